@@ -53,14 +53,14 @@ class Graph:
 
     def neighbours(self, peer: PeerName) -> tuple[PeerName, ...]:
         """Return the neighbours of a peer of this graph, ascending."""
-        return tuple(self.names[index] for index in _members(self.adjacency[self.indices[peer]]))
+        return tuple(self.names[index] for index in members(self.adjacency[self.indices[peer]]))
 
     def reachable(self, peer: PeerName) -> frozenset[PeerName]:
         """Return the peers that can be reached from a peer, itself included; empty if the graph lacks the peer."""
         if peer not in self.indices:
             return frozenset()
         levels = _levels(self, self.indices[peer])
-        return frozenset(self.names[index] for level in levels for index in _members(level))
+        return frozenset(self.names[index] for level in levels for index in members(level))
 
 
 def next_hops(graph: Graph, me: PeerName) -> dict[PeerName, PeerName]:
@@ -70,7 +70,7 @@ def next_hops(graph: Graph, me: PeerName) -> dict[PeerName, PeerName]:
     hops: dict[int, int] = {}
     levels = _levels(graph, graph.indices[me])
     for nearer, level in itertools.pairwise(levels):
-        for index in _members(level):
+        for index in members(level):
             parent = _lowest(graph.adjacency[index] & nearer)
             hops[index] = hops.get(parent, index)
     return {graph.names[index]: graph.names[hop] for index, hop in sorted(hops.items())}
@@ -85,7 +85,7 @@ def trees(graph: Graph, me: PeerName) -> dict[PeerName, TreeRole]:
     if me not in graph.indices:
         return {}
     mine, names = graph.indices[me], graph.names
-    neighbours = [tuple(_members(links)) for links in graph.adjacency]
+    neighbours = [tuple(members(links)) for links in graph.adjacency]
     within = _within(neighbours)
     parents = _parents(within, mine, neighbours[mine])
     children = [(names[child], _parents(within, child, neighbours[child])[mine]) for child in neighbours[mine]]
@@ -94,8 +94,16 @@ def trees(graph: Graph, me: PeerName) -> dict[PeerName, TreeRole]:
             next((names[parent] for parent, sources in parents.items() if sources >> source & 1), None),
             tuple(child for child, sources in children if sources >> source & 1),
         )
-        for source in _members(within[-1][mine])
+        for source in members(within[-1][mine])
     }
+
+
+def members(bits: int) -> Iterator[int]:
+    """Yield the indices of the bits that are set, ascending."""
+    while bits:
+        low = bits & -bits
+        yield low.bit_length() - 1
+        bits ^= low
 
 
 def _within(neighbours: list[tuple[int, ...]]) -> list[list[int]]:
@@ -125,21 +133,13 @@ def _levels(graph: Graph, start: int) -> list[int]:
     seen = levels[0]
     while True:
         reached = 0
-        for index in _members(levels[-1]):
+        for index in members(levels[-1]):
             reached |= graph.adjacency[index]
         fresh = reached & ~seen
         if not fresh:
             return levels
         seen |= fresh
         levels.append(fresh)
-
-
-def _members(bits: int) -> Iterator[int]:
-    """Yield the indices of the bits that are set, ascending."""
-    while bits:
-        low = bits & -bits
-        yield low.bit_length() - 1
-        bits ^= low
 
 
 def _lowest(bits: int) -> int:

@@ -12,13 +12,12 @@ computed on first use.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from operator import and_
 
 from core.context import Context
 from core.facts.index import FactIndex
-from core.facts.keys import link_key
+from core.facts.keys import link_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord
-from core.mesh.routing import Graph, TreeRole, next_hops, trees
+from core.mesh.routing import Graph, TreeRole, members, next_hops, trees
 from core.types import PeerName
 
 TIMER = "mesh/routes"
@@ -35,6 +34,7 @@ class Topology:
         self._context = context
         self._is_eager = context.config.datapath or context.config.discovery
         self._seen: tuple[int, ...] | None = None
+        self._relinked = context.facts.watch(LinkRecord)
         self._computed_ms: int | None = None
         self._waiting = False
         self._graph = Graph.of((context.me,), ())
@@ -127,7 +127,8 @@ class Topology:
 
     def _compute(self, version: tuple[int, ...]) -> bool:
         self._seen, self._computed_ms = version, self._context.at.mono_ms
-        graph, session_graph = read_graphs(self._context.facts)
+        graph, session_graph = read_graphs(self._context.facts, (self._graph, self._session_graph), self._relinked)
+        self._relinked.clear()
         is_new = graph != self._graph
         if is_new:
             self._graph = graph
@@ -148,30 +149,39 @@ class Topology:
                 self._compute(version)
 
 
-def read_graphs(facts: FactIndex) -> tuple[Graph, Graph]:
+def read_graphs(
+    facts: FactIndex, before: tuple[Graph, Graph] | None = None, changed: Iterable[PeerName] = ()
+) -> tuple[Graph, Graph]:
     """Return the graph for frames and the graph for messages, as the facts say.
 
-    Both contain this host and the peers that have a peer fact.
+    Both contain this host and the peers that have a peer fact. If these are the peers of the graphs `before`, only the
+    links of the `changed` ones are read: a thousand hosts have 12,000 links.
     """
     peers = Graph.of((*(peer for peer, _, _ in facts.all(PeerRecord)), PeerName(facts.me.peer)), ())
-    indices = {link_key(peer): index for peer, index in peers.indices.items()}
-    bits = [1 << index for index in range(len(indices))]
-    # For each peer: those whose links it reports, those that report its links, and links that are not established.
-    reports, reported, pending = ([0] * len(bits) for _ in range(3))
-    for index, peer in enumerate(peers.names):
+    if before is None or before[0].names != peers.names:
+        before, changed = (peers, peers), peers.names
+    names, indices = before[0].names, before[0].indices
+    established, reported = list(before[0].adjacency), list(before[1].adjacency)
+    for peer in filter(indices.__contains__, changed):
+        index, says_established, says = indices[peer], 0, 0
         for key, record in facts.of(peer, LinkRecord):
-            other = indices.get(key, index)
-            if other != index:
-                reports[index] |= bits[other]
-                reported[other] |= bits[index]
-                if not record.established:
-                    pending[index] |= bits[other]
-                    pending[other] |= bits[index]
-    session_graph = Graph(peers.names, peers.indices, tuple(map(and_, reports, reported)))
-    established = tuple(links & ~some for links, some in zip(session_graph.adjacency, pending, strict=True))
-    if established == session_graph.adjacency:
-        return session_graph, session_graph
-    return Graph(peers.names, peers.indices, established), session_graph
+            if (other := indices.get(read_link_key(key), index)) != index:
+                says |= 1 << other
+                says_established |= record.established << other
+        # Links of which this end says what the graphs say are left to the other end.
+        for other in members((says ^ reported[index]) | (says_established ^ established[index])):
+            back = facts.get(names[other], link_key(peer), LinkRecord) if says >> other & 1 else None
+            _set_link(reported, index, other, is_there=back is not None)
+            is_established = back is not None and back.established and bool(says_established >> other & 1)
+            _set_link(established, index, other, is_there=is_established)
+    session_graph = Graph(names, indices, tuple(reported))
+    return session_graph if established == reported else Graph(names, indices, tuple(established)), session_graph
+
+
+def _set_link(adjacency: list[int], one: int, other: int, *, is_there: bool) -> None:
+    if adjacency[one] >> other & 1 != is_there:
+        adjacency[one] ^= 1 << other
+        adjacency[other] ^= 1 << one
 
 
 def separated_peers(

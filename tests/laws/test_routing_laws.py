@@ -7,8 +7,13 @@ from collections import Counter, deque
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from core.facts.index import FactIndex
+from core.facts.keys import link_key, peer_key
+from core.facts.types import LinkRecord, PeerRecord, gone, put
 from core.mesh.routing import Graph, next_hops, trees
+from core.mesh.topology import read_graphs
 from core.types import PeerName
+from crdt.fact import Fact, Origin
 
 
 @st.composite
@@ -92,3 +97,25 @@ def test_routes_follow_from_the_graph_alone(graph: Graph, random: object) -> Non
     for me in graph.names:
         assert trees(again, me) == trees(graph, me)
         assert next_hops(again, me) == next_hops(graph, me)
+
+
+FEW = st.sampled_from("abcd")
+
+
+@given(st.lists(st.lists(st.tuples(FEW, FEW, st.sampled_from([True, True, False, None])), max_size=8), max_size=12))
+@settings(max_examples=300, deadline=None)
+def test_a_link_counts_when_both_ends_report_it_however_the_readings_fall(batches) -> None:
+    facts, said, read = FactIndex(Origin("a", 1)), {}, None
+    changed = facts.watch(LinkRecord)
+    for batch in batches:
+        for one, other, is_established in batch:
+            said[one, other] = is_established
+            link = put(link_key(other), LinkRecord("", True, bool(is_established), ""))
+            link = gone(link.key, LinkRecord) if is_established is None else link
+            for change in (put(peer_key(), PeerRecord("", "", 1, 0)), link):
+                facts.absorb(Origin(one, 1), (Fact(1, change.key, change.kind, change.body),))
+        read = read_graphs(facts, read, changed)
+        changed.clear()
+        for graph, counting in zip(read, ({True}, {True, False}), strict=True):
+            links = [pair for pair in said if {said[pair], said.get(pair[::-1])} <= counting]
+            assert graph == Graph.of({"a", *(one for one, _ in said)}, links)
