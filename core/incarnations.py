@@ -24,7 +24,7 @@ from core.attach.requests import is_attachment
 from core.component import Component
 from core.context import Context
 from core.facts.keys import peer_key
-from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetRecord, put
+from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetList, TargetRecord, put
 from core.ipam.allocator import Allocator
 from core.mesh.mesh import Mesh
 from core.naming.registry import Registry
@@ -106,7 +106,7 @@ class Incarnations(Component):
             "WARN",
             f"peers know more of us than our journal does: it was rolled back; we go on as life {me.incarnation}",
         )
-        present = tuple(NAMES[kind] for kind in (PeerRecord, LinkRecord, TargetRecord))
+        present = tuple(NAMES[kind] for kind in (PeerRecord, LinkRecord, TargetRecord, TargetList))
         facts = [
             Change(fact.key, fact.kind, fact.body)
             for fact in self._pending_writes.own.live()

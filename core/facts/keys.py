@@ -54,6 +54,11 @@ def target_key(target: str) -> str:
     return _fitting(f"target/{target}")
 
 
+def target_list_key(number: int) -> str:
+    """Key of a list of further targets."""
+    return f"targets/{number}"
+
+
 def forgotten_key(peer: PeerName) -> str:
     """Key of the fact that this host must not connect to `peer` any more."""
     return f"{FORGOTTEN_PREFIX}{peer}"

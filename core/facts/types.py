@@ -204,6 +204,14 @@ class TargetRecord:
 
 
 @dataclass(frozen=True, slots=True)
+class TargetList:
+    """`targets/<number>`: further targets of a host that has more than 32."""
+
+    names: bytes
+    """As the operator typed them, each followed by a line feed; compressed with zlib (RFC 1950)."""
+
+
+@dataclass(frozen=True, slots=True)
 class ForgottenRecord:
     """`forgotten/<peer>`: the operator told this host not to connect to that peer any more."""
 
@@ -485,6 +493,7 @@ Body = (
     | UnmaskedRecord
     | ClosedRecord
     | TargetRecord
+    | TargetList
     | ForgottenRecord
     | RetiredRecord
     | TakeoverRecord
@@ -518,6 +527,7 @@ KINDS: dict[str, type[Body]] = {
     "unmasked.1": UnmaskedRecord,
     "closed.1": ClosedRecord,
     "target.1": TargetRecord,
+    "targets.1": TargetList,
     "forgotten.1": ForgottenRecord,
     "retired.2": RetiredRecord,
     "takeover.1": TakeoverRecord,

@@ -33,12 +33,13 @@ from functools import lru_cache
 
 from core.context import Context
 from core.facts.keys import accepted_key, decided_key, is_decided_key, peer_key, promise_key, proposal_key
-from core.facts.types import PeerRecord, SeedAccepted, SeedPromise, SeedProposal, TargetRecord, gone, put
+from core.facts.types import PeerRecord, SeedAccepted, SeedPromise, SeedProposal, gone, put
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
 from core.ipam.ring_membership import ring_id_of as ring_id_of
 from core.ipam.universe import Universe
+from core.mesh.named_targets import named_targets
 from core.types import Address, PeerName
 
 RING_REQUEST = SeedProposal(0, ())
@@ -152,7 +153,7 @@ class Bootstrap:
         config = self._context.config
         if self._expected:
             return self._expected // 2 + 1
-        targets = sum(1 for _ in self._context.facts.of(self._context.me, TargetRecord))
+        targets = len(named_targets(self._context.facts))
         expected = config.seed.count or (targets or len(config.targets)) + 1
         if self._is_needed:
             self._expected = expected

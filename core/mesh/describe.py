@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from core.context import Context
 from core.facts.keys import peer_key, read_link_key
-from core.facts.types import LinkRecord, PeerRecord, TargetRecord
+from core.facts.types import LinkRecord, PeerRecord
 from core.mesh.dialler import Dialler, DialTarget
+from core.mesh.named_targets import named_targets
 from core.mesh.session import Session
 from core.mesh.sessions import Sessions
 from core.mesh.short_ids import ShortIds
@@ -46,7 +47,7 @@ def describe_facts(context: Context, topology: Topology, short_ids: ShortIds) ->
     connections = tuple(_connection(context, key, link) for key, link in context.facts.of(context.me, LinkRecord))
     return MeshStatus(
         connections=tuple(sorted(connections, key=lambda line: (line.outbound, line.address))),
-        targets=tuple(record.name for _, record in context.facts.of(context.me, TargetRecord)),
+        targets=named_targets(context.facts),
         peers=peers,
         short_id=short_ids.mine(),
         in_sync=True,

@@ -28,7 +28,7 @@ Source: Weave Net's `mesh/connection_maker.go`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from core.component import Component
@@ -36,8 +36,9 @@ from core.config import TARGETS_MAX
 from core.context import Context
 from core.effects import Dial
 from core.events import Connect, DialFailed, Forget, LinkUp
-from core.facts.keys import forgotten_key, link_key, peer_key, read_forgotten_key, read_link_key, target_key
-from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, TargetRecord, gone, put
+from core.facts.keys import forgotten_key, link_key, peer_key, read_forgotten_key, read_link_key
+from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, gone, put
+from core.mesh.named_targets import changes_to_name, named_targets
 from core.mesh.separation import separated_neighbours
 from core.mesh.session import Closed, limit_of
 from core.mesh.sessions import HOLD, Sessions
@@ -153,19 +154,18 @@ class Dialler(Component):
         """
         context = self._context
         goes_on = context.config.resume and context.store.seq(context.facts.me) > 0
-        kept = (record.name for _, record in context.facts.of(context.me, TargetRecord))
-        self.add_named(dict.fromkeys(kept if goes_on else context.config.targets), replace=True)
+        self.add_named(dict.fromkeys(named_targets(context.facts) if goes_on else context.config.targets), replace=True)
         self._release_separated()
 
     def connect(self, request: RequestId, command: Connect) -> None:
         """Add targets that the operator names, unless they are too many."""
         context = self._context
-        before = {record.name: None for _, record in context.facts.of(context.me, TargetRecord)}
-        new = [target for target in dict.fromkeys(command.peers) if target not in before]
-        count = len(new) + (0 if command.replace else len(before))
-        why = context.excess([put(target_key(target), TargetRecord(target)) for target in new]) if new else ""
-        if count > TARGETS_MAX:
-            why = f"{count} targets are more than the {TARGETS_MAX} that a host may have; see 'weave forget'"
+        after = tuple(dict.fromkeys((*(() if command.replace else named_targets(context.facts)), *command.peers)))
+        if len(after) > TARGETS_MAX:
+            why = f"{len(after)} targets are more than the {TARGETS_MAX} that a host may have; see 'weave forget'"
+        else:
+            new = [change for change in changes_to_name(context.facts, after) if change.body is not None]
+            why = context.excess(new) if new else ""
         if why:
             context.refuse(request, why)
             return
@@ -182,8 +182,8 @@ class Dialler(Component):
         """Add targets that the operator names; with `replace`, remove the others."""
         context = self._context
         if replace:
-            old = [record.name for _, record in context.facts.of(context.me, TargetRecord)]
-            self.remove_named(tuple(name for name in old if name not in targets))
+            self.remove_named(tuple(name for name in named_targets(context.facts) if name not in targets))
+        self._keep_named((*named_targets(context.facts), *targets))
         by_address = self._peers_by_address()
         for target in targets:
             entry = self._dial_targets.get(target)
@@ -193,9 +193,6 @@ class Dialler(Component):
             if entry.state == "final":
                 entry.state = "idle"
             entry.due_ms, entry.wait_ms = self._first_call_ms(len(targets)), 0
-            key = target_key(target)
-            if context.facts.get(context.me, key, TargetRecord) is None:
-                context.write(put(key, TargetRecord(target)))
             self._stop_forgetting(self._peer_at(target, by_address))
         self._identify_targets()
         self.dial_due()
@@ -204,10 +201,8 @@ class Dialler(Component):
         """Stop dialling targets. Open connections are kept."""
         context, by_address = self._context, self._peers_by_address()
         peers = {target: self._peer_at(target, by_address) for target in targets}
+        self._keep_named(name for name in named_targets(context.facts) if name not in peers)
         for target in targets:
-            key = target_key(target)
-            if context.facts.get(context.me, key, TargetRecord) is not None:
-                context.write(gone(key, TargetRecord))
             if target in self._dial_targets:
                 self._dial_targets[target].is_named = False
         named = {entry.peer: None for entry in self._dial_targets.values() if entry.is_named}
@@ -217,6 +212,10 @@ class Dialler(Component):
                 if not context.excess((change,)):
                     context.write(change)
         self.discover()
+
+    def _keep_named(self, targets: Iterable[str]) -> None:
+        for change in changes_to_name(self._context.facts, tuple(dict.fromkeys(targets))):
+            self._context.write(change)
 
     def follow(self, targets: dict[str, None]) -> None:
         """Dial the nodes that the API server lists, and no longer those that it listed before."""

@@ -10,16 +10,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from core.component import Component
-from core.config import TARGETS_MAX
 from core.context import Context
 from core.events import KernelDumped, Started
-from core.facts.keys import peer_key, read_link_key, target_key
-from core.facts.types import LinkRecord, PeerRecord, TargetRecord, parse, put
+from core.facts.keys import peer_key, read_link_key
+from core.facts.types import Body, LinkRecord, PeerRecord, parse, put
 from core.kernel.objects import Identity, Tunnel
 from core.kernel.part import EVERYTHING
 from core.mesh.describe import describe
 from core.mesh.dialler import Dialler
 from core.mesh.gossip import Gossip
+from core.mesh.named_targets import targets_in
 from core.mesh.passwords import password_alarms
 from core.mesh.relay import Relay
 from core.mesh.renewal import Renewal
@@ -194,7 +194,7 @@ class Mesh(Component):
 
         Other hosts know the facts of these incarnations. With `resume`, the targets named in them are dialled, too.
         """
-        named: dict[str, None] = {}
+        bodies: list[Body | None] = []
         for origin in previous_incarnations(self._context):
             stream = self._context.store.stream(origin)
             assert stream is not None, "origins come from the store"
@@ -202,8 +202,8 @@ class Mesh(Component):
                 body = None if fact.body is None else parse(fact.kind, fact.body)
                 if isinstance(body, LinkRecord) and body.established:
                     self._earlier_transports[read_link_key(fact.key)] = body.transport
-                elif isinstance(body, TargetRecord) and fact.key == target_key(body.name) and len(named) < TARGETS_MAX:
-                    named[body.name] = None
+                bodies.append(body)
+        named = dict.fromkeys(targets_in(bodies))
         if named and self._context.config.resume and self._context.room:
             self.dialler.add_named(named, replace=False)
         for peer, link in tuple(self.sessions.links.items()):

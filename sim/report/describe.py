@@ -40,12 +40,14 @@ from core.facts.types import (
     SeedProposal,
     ShortIdRecord,
     TakeoverRecord,
+    TargetList,
     TargetRecord,
     TextRecord,
     UnmaskedRecord,
     parse,
 )
 from core.kernel.objects import Again, AlreadySo, Done, Op, OpResult, Verb
+from core.mesh.named_targets import targets_in
 from core.messages import Deltas, Message, Routed, SpaceAsk
 from core.types import Address, address_text
 from crdt.fact import Fact, Origin
@@ -277,6 +279,10 @@ def _target(words: Describer, who: str, _key: str, body: TargetRecord) -> str:
     return f"{who} is to dial {words.target(body.name)}"
 
 
+def _targets(_words: Describer, who: str, _key: str, body: TargetList) -> str:
+    return f"{who} is to dial {len(targets_in((body,)))} further targets"
+
+
 def _forgotten(words: Describer, who: str, key: str, _body: ForgottenRecord) -> str:
     return f"{who} is not to dial {words.peer(read_forgotten_key(key))} any more"
 
@@ -311,6 +317,7 @@ _FACTS: dict[type[Body], Callable[[Describer, str, str, Any], str]] = {
     AttachmentRecord: _attachment,
     UnmaskedRecord: _unmasked,
     TargetRecord: _target,
+    TargetList: _targets,
     ForgottenRecord: _forgotten,
     RetiredRecord: _retired,
     TakeoverRecord: _takeover,

@@ -6,6 +6,7 @@ ends one agent would end all of them, and again at every start, for facts are ke
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterator
 from dataclasses import fields
 
@@ -46,6 +47,7 @@ from core.facts.types import (
     ServiceRecord,
     ShortIdRecord,
     TakeoverRecord,
+    TargetList,
     TargetRecord,
     TextRecord,
     TurnRecord,
@@ -87,6 +89,7 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.unmasked_key(RANGE), UnmaskedRecord(RANGE, 1)),
         (keys.closed_key(RANGE), ClosedRecord(RANGE, 1)),
         ("target/10.0.0.9", TargetRecord("10.0.0.9")),
+        (keys.target_list_key(0), TargetList(zlib.compress(b"10.0.0.10\n"))),
         (keys.forgotten_key(HIGH), ForgottenRecord("10.0.0.9")),
         ("retired/02:00:00:00:00:0f", RetiredRecord(1, 5, 1, ())),
         (keys.takeover_key(), TakeoverRecord(("02:00:00:00:00:0f",), 1, "b", False, 1)),

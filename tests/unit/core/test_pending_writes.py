@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from playbook import Playbook, config, of
 
@@ -70,7 +72,9 @@ def service(number: int) -> ServiceSet:
 
 
 def targets(number: int) -> Connect:
-    return Connect(tuple(f"h{number}-{index}.{'b' * 200}" for index in range(50)), replace=False)
+    # Many targets are compressed, so they are drawn from many letters.
+    draw, letters = random.Random(number).choices, [chr(code) for code in range(0x4E00, 0x9FFF)]
+    return Connect(tuple("".join(draw(letters, k=200)) for _ in range(20)), replace=False)
 
 
 @waits

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import zlib
+
+import pytest
 from playbook import HIGH, ME, Playbook, config, of, sent
 
 from core.effects import Answer, Dial, Ok, Persist, Refusal
@@ -17,12 +20,16 @@ from core.events import (
     Persisted,
     PersistFailed,
     RemovePeers,
+    TimerFired,
 )
-from core.facts.keys import peer_key
-from core.facts.types import PeerRecord, TargetRecord
+from core.facts.keys import peer_key, target_key
+from core.facts.types import PeerRecord, TargetList, TargetRecord, put
+from core.mesh.mesh import ALONE
+from core.mesh.named_targets import SINGLE_MAX, named_targets, targets_in
 from core.messages import Buckets, Deltas, Have, Need
 from core.types import Instant, RequestId
 from crdt.fact import Delta, Origin
+from crdt.store import Store
 
 
 def ask(book: Playbook, number: int, command: object) -> list[Answer]:
@@ -180,6 +187,36 @@ def test_targets_outlive_the_journal_for_those_who_resume() -> None:
         assert of(book.start(), Dial) == called
         targets = [record.name for _, record in book.replica.facts.of(ME, TargetRecord)]
         assert targets == [dial.target for dial in called]
+
+
+@pytest.mark.parametrize("incarnation", [1, 2], ids=["journal kept", "journal lost"])
+def test_thousands_of_targets_take_few_facts_and_outlast_a_restart(incarnation: int) -> None:
+    names = tuple(f"node-{number}.rack-{number % 7}.example.org" for number in range(3_000))
+    before = Playbook(config(targets=names))
+    before.start()
+    before.happens(TimerFired(ALONE))
+    ask(before, 1, Forget((names[0], names[-1])))
+    stream: Delta = before.replica.store.delta_for(Origin(ME, 1), 0)
+    assert len(stream.facts) < 50
+    assert sum(len(fact.body or b"") for fact in stream.facts) < 20_000
+    book = Playbook(config(resume=True), streams=(stream,), incarnation=incarnation)
+    book.start()
+    book.happens(TimerFired(ALONE))
+    assert sorted(book.replica.mesh.dialler.named()) == sorted(names[1:-1])
+
+
+def test_targets_that_an_older_version_has_saved_one_by_one_are_all_kept() -> None:
+    names = [f"10.0.0.{number}" for number in range(200)]
+    stream = Store().write(Origin(ME, 1), [put(target_key(name), TargetRecord(name)) for name in names])
+    book = Playbook(config(resume=True), streams=(stream,))
+    book.start()
+    assert sorted(named_targets(book.replica.facts)) == sorted(book.replica.mesh.dialler.named()) == sorted(names)
+    assert len(book.replica.facts.of(ME, TargetRecord)) == SINGLE_MAX
+
+
+@pytest.mark.parametrize("names", [b"", b"no zlib", zlib.compress(b"\xff\n"), zlib.compress(bytes(1 << 23))], ids=len)
+def test_a_forged_list_of_targets_names_none(names: bytes) -> None:
+    assert targets_in([TargetList(names)]) == ()
 
 
 def test_no_target_is_too_long_to_be_remembered() -> None:

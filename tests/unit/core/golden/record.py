@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import sys
+import zlib
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
 from typing import Any
@@ -24,6 +25,7 @@ from core.facts.keys import (
     node_key,
     policy_key,
     port_key,
+    target_list_key,
     turn_key,
     underlay_key,
     workload_key,
@@ -37,6 +39,7 @@ from core.facts.types import (
     NodeRecord,
     PolicyRecord,
     PortRecord,
+    TargetList,
     TurnRecord,
     UnderlayRecord,
     WorkloadRecord,
@@ -91,6 +94,7 @@ def main() -> None:
         put(node_key(), NodeRecord("c1f0", "node-1", "0c4f", 1_234)),
         put(policy_key("default", "closed"), CLOSED),
         put(underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
+        put(target_list_key(0), TargetList(zlib.compress(b"host33\nhost34:6783\n"))),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),
     ):
         before = store.seq(origin)
