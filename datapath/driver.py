@@ -29,6 +29,7 @@ from core.kernel.objects import (
     AlreadySo,
     Association,
     Bridge,
+    DirectedArp,
     Done,
     Endpoint,
     EndpointAddress,
@@ -212,6 +213,8 @@ class KernelDriver:
             found.append(Identity(number))
         found.extend(Hop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops())
         found.extend(_tree(source, value) for source, value in programs.trees())
+        if programs.directs_arp():
+            found.append(DirectedArp())
         found.extend(map(Territory, programs.subnets()))
         found.extend(programs.mac_owners.taken())
         return found
@@ -351,6 +354,8 @@ class KernelDriver:
                 return self._set_hop(item)
             case Tree():
                 return self._set_tree(item)
+            case DirectedArp():
+                return self._programs.direct_arp(is_on=True)
             case TakenMacs(last_octet, macs):
                 return self._programs.mac_owners.set_taken(last_octet, macs)
             case AgentPorts():
@@ -411,6 +416,8 @@ class KernelDriver:
                 return self._programs.remove_hop(item.destination)
             case Tree():
                 return self._programs.remove_tree(item.source)
+            case DirectedArp():
+                return self._programs.direct_arp(is_on=False)
             case TakenMacs(last_octet):
                 return self._programs.mac_owners.set_taken(last_octet, ())
             case AgentPorts():

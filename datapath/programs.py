@@ -266,6 +266,16 @@ class Programs:
         """Remove the broadcast tree of a source; say whether there was one."""
         return bpf_syscall.map_delete(self._maps["trees"], struct.pack("<I", source))
 
+    def directs_arp(self) -> bool:
+        """Say whether ARP requests go only to the host where their address was last seen."""
+        return any(bpf_syscall.map_lookup(self._maps["arp_directed"], bytes(4), 4) or b"")
+
+    def direct_arp(self, *, is_on: bool) -> bool:
+        """Switch that on or off; say whether it has changed."""
+        was_on = self.directs_arp()
+        bpf_syscall.map_update(self._maps["arp_directed"], bytes(4), struct.pack("<I", is_on))
+        return was_on != is_on
+
     # Subnets.
 
     def subnets(self) -> Iterator[str]:

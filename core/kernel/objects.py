@@ -84,6 +84,18 @@ class Identity:
 
 
 @dataclass(frozen=True, slots=True)
+class DirectedArp:
+    """ARP requests go only to the host where their address was last seen (`datapath/bpf/arp.h`). Ours because the map
+    `arp_directed` is."""
+
+    stage = Stage.ROUTE
+
+    @property
+    def key(self) -> tuple[str, ...]:
+        return ("directed-arp",)
+
+
+@dataclass(frozen=True, slots=True)
 class Hop:
     """The next hop of frames for a destination, in the map `hops`."""
 
@@ -403,7 +415,7 @@ _HostObject = Bridge | VxlanPort | Tap | Guard | Association | Identity | Tunnel
 _Attached = Endpoint | HandedPair | EndpointAddress | PolicyPort | EndpointRoute | EndpointUp
 _Policy = PolicyGate | PolicyTables | PolicyChange
 _ForContainers = NameServerPort | AgentPorts | TakenMacs
-KernelObject = _HostObject | Hop | Tree | Territory | _Attached | Services | _Policy | _ForContainers
+KernelObject = _HostObject | Hop | Tree | DirectedArp | Territory | _Attached | Services | _Policy | _ForContainers
 
 
 class Verb(Enum):

@@ -21,6 +21,7 @@ from core.kernel.objects import (
     FASTDP,
     SLEEVE,
     Bridge,
+    DirectedArp,
     Guard,
     Hop,
     Identity,
@@ -61,7 +62,8 @@ class Overlay(Component):
         """Have the kernel follow if anything differs on which its objects depend."""
         mesh, addresses = self._mesh, self.neighbour_addresses()
         policies = mesh.transport_selection.link_policies
-        seen = (mesh.short_ids.of_peers(), mesh.topology.graph, addresses, self._transports, policies, mesh.in_sync)
+        routes = (mesh.topology.graph, mesh.sessions.own_links.is_sparse)
+        seen = (mesh.short_ids.of_peers(), *routes, addresses, self._transports, policies, mesh.in_sync)
         direct = self._direct_hops()
         if direct != self._direct or any(new is not old for new, old in zip_longest(seen, self._seen)):
             self._seen, self._direct = seen, direct
@@ -69,7 +71,7 @@ class Overlay(Component):
 
     def desired_objects(self) -> Iterable[KernelObject]:
         mesh, addresses = self._mesh, self.neighbour_addresses()
-        return overlay_objects(
+        yield from overlay_objects(
             self._context.config,
             mesh.short_ids.mine(),
             mesh.short_ids.of_peers(),
@@ -79,6 +81,8 @@ class Overlay(Component):
             transports=self._transports,
             link_policies=mesh.transport_selection.link_policies,
         )
+        if mesh.sessions.own_links.is_sparse:
+            yield DirectedArp()
 
     def _direct_hops(self) -> dict[PeerName, PeerName]:
         """Return the peers that are their own next hop by a direct path.

@@ -35,6 +35,7 @@
 // That also saves the kernel a search through all addresses for each packet.
 //
 // Answers of connections that a host's own IP stack translates have to pass that stack again: flows.h. Network policy: policy.h.
+// ARP requests that need not reach everybody: arp.h.
 //
 // Maps outlive the agent, because attached programs hold them. The agent writes `self`, `hops`, `neighbours` and `trees`;
 // the programs learn `macs`. A broadcast is accepted only from this host's parent in the tree of its source, so wrong trees
@@ -386,6 +387,7 @@ static __always_inline int may_hear(__u32 ifindex, const struct talk *talk, int 
 	return !is_somebodys(&talk->from) && (port->is_open || is_member(port, &talk->to));
 }
 
+#include "arp.h"
 #include "flows.h"
 #include "policy.h"
 
@@ -633,12 +635,14 @@ static __always_inline int arrive(struct __sk_buff *skb, struct self *me, const 
 		if (come->via ? tree->parent_id != come->via : tree->parent != come->ip)
 			return drop(DROP_PARENT);
 		learn(&from, source, 0);
+		learn_holder(skb, source);
 		if (come->ttl > 1 && flood(skb, me, tree, source, come->ttl - 1) < 0)
 			return drop(DROP_TAGS);
 		return hand_in(skb, me, come);
 	}
 	if (come->target != me->id)
 		return relay(skb, me, come);
+	learn_holder(skb, source);
 	return deliver(skb, me, come, &to, &from);
 }
 
@@ -685,25 +689,24 @@ SEC("tc/vxlan_out") int vxlan_out(struct __sk_buff *skb)
 		follow(skb);
 		skb->mark &= ~(FOLLOWED | VOUCHED);
 	}
-	if (!is_group(&to)) {
-		struct place *place = bpf_map_lookup_elem(&macs, &to);
-		if (place && !place->peer)
-			return drop(DROP_LOCAL);
-		if (place) {
-			__u32 peer = place->peer & ID_MASK;
-			struct neighbour *hop = bpf_map_lookup_elem(&hops, &peer);
-			if (!hop)
-				return drop(DROP_NO_HOP);
+	struct place *place = is_group(&to) ? 0 : bpf_map_lookup_elem(&macs, &to);
+	__u32 peer = place ? place->peer : is_group(&to) ? whom_to_ask(skb) : EVERYBODY;
+	if (!peer)
+		return place ? drop(DROP_LOCAL) : TC_ACT_SHOT;
+	struct neighbour *hop = peer == EVERYBODY ? 0 : bpf_map_lookup_elem(&hops, &peer);
+	if (hop) {
+		if (place)
 			note_talked(peer);
-			if (hop->by == BY_SLEEVE)
-				return send_by_sleeve(skb, me, hop, me->id, peer, TTL);
-			count_sent(skb, peer);
-			int sent = send_direct(skb, me, me->id | peer << ID_BITS, hop->ip, TTL);
-			if (sent >= 0)
-				return sent;
-			return set_key(skb, me->id | peer << ID_BITS, hop->ip, TTL) < 0 ? drop(DROP_KEY) : leave(skb);
-		}
+		if (hop->by == BY_SLEEVE)
+			return send_by_sleeve(skb, me, hop, me->id, peer, TTL);
+		count_sent(skb, peer);
+		int sent = send_direct(skb, me, me->id | peer << ID_BITS, hop->ip, TTL);
+		if (sent >= 0)
+			return sent;
+		return set_key(skb, me->id | peer << ID_BITS, hop->ip, TTL) < 0 ? drop(DROP_KEY) : leave(skb);
 	}
+	if (place)
+		return drop(DROP_NO_HOP);
 	__u32 id = me->id;
 	struct tree *tree = bpf_map_lookup_elem(&trees, &id);
 	if (!tree)
@@ -857,6 +860,7 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 		return drop(DROP_POLICY);
 	if (is_group(&to))
 		return TC_ACT_OK;
+	learn_holder(skb, 0);
 	if (host && is_for_host(host, &to)) {
 		struct door *door = has_policy ? door_at(skb->ifindex) : 0;
 		return enter_stack(skb, host, door ? door->side.tag : ROUTED);
@@ -895,8 +899,11 @@ SEC("tc/to_container") int to_container(struct __sk_buff *skb)
 	if (read_macs(skb, &to, &from) < 0 || read_talk(skb, &talk) < 0 || !may_hear(skb->ifindex, &talk, is_group(&to)))
 		return drop(DROP_SUBNET);
 	struct self *me = who_am_i();
-	if (me && skb->ingress_ifindex != me->vxlan)
+	if (me && skb->ingress_ifindex != me->vxlan) {
 		unlearn(&from);
+		if (!is_group(&to))
+			learn_holder(skb, 0);
+	}
 	struct home *host = my_home();
 	if (evades_policy(host, skb->ifindex, &talk)
 	    || (host && host->has_policy && talk.kind == PACKET && !may_receive(skb, host, &talk)))

@@ -17,6 +17,7 @@ from core.kernel.objects import (
     AlreadySo,
     Association,
     Bridge,
+    DirectedArp,
     Done,
     Endpoint,
     EndpointAddress,
@@ -46,7 +47,7 @@ from core.kernel.reconciler import KnownObjects
 from core.kernel.subnets import FREE, Territory
 from core.types import Address, PeerName
 from sim.world.ipsec_model import VxlanRules, vxlan_rules_of
-from sim.world.packets import Branch, EndpointId, Exit, Place, Plug, Tables
+from sim.world.packets import Branch, EndpointId, Exit, Journey, Place, Plug, Tables
 
 RETRY_MS = 100
 LOAD_BYTES = 1 << 20
@@ -65,6 +66,8 @@ class FakeKernel:
         self.fail = fail
         self.macs: dict[str, Place] = {}
         """What the programs have learnt."""
+        self.holders: dict[str, int] = {}
+        """And from ARP: the number of the host of each IPv4 address, 0 for this one."""
         self.meddled: dict[EndpointId, bool] = {}
         """Attachments that somebody else has changed and the agent not yet repaired, and whether it has seen that."""
         self.strangers: dict[Address, int] = {}
@@ -166,6 +169,15 @@ class FakeKernel:
             self._locks = None
         return self._tables
 
+    def learn(self, host: int, journey: Journey) -> None:
+        """Keep what the programs have learnt from a frame; `host` is this one's index in the journey."""
+        self.macs.update((mac, place) for where, mac, place in journey.learnt if where == host)
+        for (where, ip), holder in journey.holders.items():
+            if where == host and holder is None:
+                self.holders.pop(ip, None)
+            elif where == host and holder is not None:
+                self.holders[ip] = holder
+
     # As others do.
 
     def lose(self, item: KernelObject, *, is_held: bool = True) -> None:
@@ -180,9 +192,10 @@ class FakeKernel:
         self._drop(item.key)
         if isinstance(item, VxlanPort) and not is_held:
             self.macs.clear()
+            self.holders.clear()
             self.policy.clear()
             for other in tuple(self._objects.values()):
-                if isinstance(other, Identity | Hop | Tree | Territory | PolicyPort):
+                if isinstance(other, Identity | Hop | Tree | DirectedArp | Territory | PolicyPort):
                     self._drop(other.key)
                 elif isinstance(other, Endpoint):
                     # Its programs work on maps that nobody can find any more.
@@ -366,4 +379,5 @@ class FakeKernel:
                         place, item.mac, ifindex, is_up, key not in self._loose, key not in self._bare
                     )
         accepted = tuple(tunnel.address for tunnel in self.tunnels() if tunnel.tries_fastdp)
-        return Tables(number, has_port, is_joined, hops, trees, plugs, self.macs, has_tap, accepted)
+        arp = (DirectedArp().key in self._objects, self.holders)
+        return Tables(number, has_port, is_joined, hops, trees, plugs, self.macs, has_tap, accepted, *arp)

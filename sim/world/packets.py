@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 TTL = 64
@@ -103,10 +103,22 @@ class Tables:
     """The way to and from the sleeve is there, with its program."""
     accepted: tuple[str, ...] = ()
     """Addresses of neighbours from which VXLAN is accepted, next hops or not."""
+    directs_arp: bool = False
+    holders: Mapping[str, int] = field(default_factory=dict)
+    """The number of the host where each IPv4 address was last seen; 0 for this one."""
 
     def plug_of(self, endpoint: EndpointId) -> Plug | None:
         """Return the interface of an endpoint."""
         return next((plug for plug in self.plugs.values() if plug.endpoint == endpoint), None)
+
+
+class Arp(NamedTuple):
+    """What a frame of ARP says. An announcement is a request for the sender's own address."""
+
+    sender: str
+    """IPv4 address."""
+    wanted: str = ""
+    """The address that it asks for; empty in an answer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +127,7 @@ class Frame:
 
     source: str
     target: str
+    arp: Arp | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,6 +155,8 @@ class Journey:
     """Copies that ended."""
     learnt: tuple[tuple[int, str, Place], ...]
     """What each host learnt, in order: host, MAC address, place."""
+    holders: dict[tuple[int, str], int | None] = field(default_factory=dict)
+    """What changes in `Tables.holders`, by host and IPv4 address; None removes the entry."""
 
 
 def nowhere(_host: int, _number: int) -> None:
@@ -158,7 +173,7 @@ def send(
     else:
         walk.bridge(host, None)
     walk.finish()
-    return Journey(walk.copies, walk.arrivals, tuple(walk.hops), tuple(walk.drops), tuple(walk.learnt))
+    return Journey(walk.copies, walk.arrivals, tuple(walk.hops), tuple(walk.drops), tuple(walk.learnt), walk.holders)
 
 
 class _Crossing(NamedTuple):
@@ -186,6 +201,7 @@ class _Walk:
         self.hops: list[tuple[int, int]] = []
         self.drops: list[Drop] = []
         self.learnt: list[tuple[int, str, Place]] = []
+        self.holders: dict[tuple[int, str], int | None] = {}
         self._tables = tables
         self._frame = frame
         self._is_group = is_group(frame.target)
@@ -216,6 +232,8 @@ class _Walk:
     def _from_container(self, host: int, plug: Plug) -> None:
         here = self._tables[host]
         self._learn(host, Place(0, plug.ifindex))
+        if not self._is_group:
+            self._learn_holder(host, 0)
         place = None if self._is_group else self._place(host)
         if place is None or (not place.peer and place.ifindex == plug.ifindex):
             self._to_bridge(host, plug)
@@ -243,6 +261,8 @@ class _Walk:
             for plug in others if self._is_group else known[-1:]:
                 if plug is not source:
                     self._deliver(host, plug)
+        if known and not is_from_overlay:
+            self._learn_holder(host, 0)
         if (self._is_group or not known) and here.is_joined and not is_from_overlay:
             self._vxlan_out(host)
 
@@ -271,7 +291,12 @@ class _Walk:
         if frame.target.startswith(LINK_LOCAL):
             return
         place = None if self._is_group else self._place(host)
-        if place is not None and not place.peer:
+        holder = self._whom_to_ask(host) if self._is_group else None
+        if holder == 0:
+            return
+        if holder is not None and holder in here.hops:
+            self._cross(host, here.hops[holder], here.number, holder, TTL)
+        elif place is not None and not place.peer:
             self._drop(host, "local", f"{frame.target} was last seen here")
         elif place is not None and place.peer not in here.hops:
             self._drop(host, "no_hop", f"to number {place.peer}")
@@ -281,6 +306,14 @@ class _Walk:
             self._drop(host, "no_tree", f"of number {here.number}")
         else:
             self._flood(host, here.trees[here.number], here.number, TTL)
+
+    def _whom_to_ask(self, host: int) -> int | None:
+        """Return the number of the one host that a broadcast is for, 0 for this one; None if it is for everybody."""
+        here, arp = self._tables[host], self._frame.arp
+        if arp is None or self._learn_holder(host, 0) or arp.wanted in ("", arp.sender) or not here.directs_arp:
+            return None
+        self.holders[host, arp.wanted] = None
+        return here.holders.get(arp.wanted)
 
     def _arrive(self, crossing: _Crossing) -> None:
         host, remote, via, source, target, ttl = crossing
@@ -297,6 +330,7 @@ class _Walk:
             self._take_broadcast(crossing)
         elif target == here.number:
             self._learn(host, Place(source, 0))
+            self._learn_holder(host, source)
             self._count(host)
             if place is not None and not place.peer and place.ifindex:
                 self._redirect(host, place.ifindex)
@@ -322,6 +356,7 @@ class _Walk:
             self._drop(host, "parent", f"{one} is not our parent {other} in the tree of number {source}")
             return
         self._learn(host, Place(source, 0))
+        self._learn_holder(host, source)
         if ttl > 1:
             self._flood(host, tree, source, ttl - 1)
         self._count(host)
@@ -392,6 +427,14 @@ class _Walk:
         mac = self._frame.source
         if self._is_learnable and self._tables[host].macs.get(mac) != place:
             self.learnt.append((host, mac, place))
+
+    def _learn_holder(self, host: int, number: int) -> bool:
+        """Note where the sender of an ARP frame is; say whether that is news."""
+        arp = self._frame.arp
+        if arp is None:
+            return False
+        self.holders[host, arp.sender] = number
+        return self._tables[host].holders.get(arp.sender) != number
 
     def _count(self, host: int) -> None:
         self.arrivals[host] = self.arrivals.get(host, 0) + 1

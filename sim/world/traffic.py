@@ -28,7 +28,7 @@ from sim.world.host import Host
 from sim.world.kernel import FakeKernel
 from sim.world.names import address_of
 from sim.world.network import Network
-from sim.world.packets import EVERYBODY, Frame, Journey, Plug, send
+from sim.world.packets import EVERYBODY, Arp, Frame, Journey, Plug, send
 from sim.world.tunnels import Tunnels
 
 STRANGER = "02:5a:00:00:00:01"
@@ -44,7 +44,7 @@ class Traffic:
         self, hosts: tuple[Host, ...], network: Network, tunnels: Tunnels, clock: Callable[[], int] = lambda: 0
     ) -> None:
         self._hosts = hosts
-        self.neighbours = NeighbourCaches(hosts, self.send, lambda host, plug, _: self.broadcast(host, plug), clock)
+        self.neighbours = NeighbourCaches(hosts, self.send, clock)
         """What containers believe of each other's addresses."""
         self.talked: dict[int, dict[int, None]] = {}
         """By host: the short ids to which it has sent frames since its agent last asked."""
@@ -66,10 +66,9 @@ class Traffic:
         plug = None if place == EXPOSED else host.kernel.tables().plug_of(place)
         if place != EXPOSED and (plug is None or not plug.is_up):
             return
-        journey = self.broadcast(host, plug)
-        found = addresses or host.kernel.addresses_of(place)
         mac = host.config.peer if plug is None else plug.mac
-        self.neighbours.announced(journey, mac, tuple(cidr.partition("/")[0] for cidr in found))
+        for ip in _ips(addresses or host.kernel.addresses_of(place)) or ("",):
+            self.neighbours.announced(self.send(host, plug, EVERYBODY, _arp(ip, ip)), mac, ip)
 
     def answers(self, host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:
         """Return which containers that a host reaches have addresses: address and MAC address."""
@@ -80,15 +79,15 @@ class Traffic:
             found += [(address, plug.mac) for address in addresses if address in carried and plug is not None]
         return tuple(found)
 
-    def send(self, host: Host, plug: Plug | None, target: str) -> Journey:
+    def send(self, host: Host, plug: Plug | None, target: str, arp: Arp | None = None) -> Journey:
         """Send one frame to a MAC address."""
         tables = [other.kernel.tables() for other in self._hosts]
         source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
         if (place := host.kernel.macs.get(target)) is not None and place.peer in tables[host.index].hops:
             self.talked.setdefault(host.index, {})[place.peer] = None
-        journey = send(tables, host.index, ifindex, Frame(source, target), self._wires, self._tunnels.sleeve)
-        for index, mac, place in journey.learnt:
-            self._hosts[index].kernel.macs[mac] = place
+        journey = send(tables, host.index, ifindex, Frame(source, target, arp), self._wires, self._tunnels.sleeve)
+        for other in self._hosts:
+            other.kernel.learn(other.index, journey)
         return journey
 
     def _wires(self, source: int, address: str) -> tuple[int, str] | None:
@@ -124,18 +123,17 @@ class Entry:
     """When it was first used since it is stale; -1 if it was not."""
 
 
-Send = Callable[[Host, Plug, str], Journey]
+Send = Callable[[Host, Plug, str, Arp | None], Journey]
 """Lets a container send a frame to a MAC address."""
 
 
 class NeighbourCaches:
     """The caches of all containers."""
 
-    def __init__(self, hosts: tuple[Host, ...], send: Send, broadcast: Send, clock: Callable[[], int]) -> None:
-        """`broadcast` is as `send` to everybody; `clock` returns virtual microseconds."""
+    def __init__(self, hosts: tuple[Host, ...], send: Send, clock: Callable[[], int]) -> None:
+        """`clock` returns virtual microseconds."""
         self._hosts = hosts
         self._send = send
-        self._broadcast = broadcast
         self._clock = clock
         self._caches: dict[int, tuple[FakeKernel, dict[int, dict[str, Entry]]]] = {}
 
@@ -150,7 +148,7 @@ class NeighbourCaches:
                 entry.used_us = now_us
             if now_us - entry.used_us < DELAY_US:
                 return entry.mac
-            if ip in self._answers(host, plug, entry.mac, ip):
+            if self._answer(host, plug, entry.mac, ip):
                 self._confirm(entry, ip, now_us)
                 return entry.mac
             if now_us - entry.used_us < DELAY_US + PROBES_US:
@@ -166,30 +164,29 @@ class NeighbourCaches:
 
     def ask(self, host: Host, plug: Plug, ip: str) -> str:
         """Ask everybody who has an IP address; return the MAC address of who answers first, empty if nobody does."""
-        return self._answers(host, plug, "", ip).get(ip, "")
+        # The first request may be directed to a host that the address has left. Linux repeats it, and holds the packet.
+        return self._answer(host, plug, EVERYBODY, ip) or self._answer(host, plug, EVERYBODY, ip)
 
-    def announced(self, journey: Journey, mac: str, ips: tuple[str, ...]) -> None:
+    def announced(self, journey: Journey, mac: str, ip: str) -> None:
         """Let all whom an announcement has come to correct what they believe."""
         for index, endpoint in journey.copies:
             plug = self._hosts[index].kernel.tables().plug_of(endpoint)
             cache = {} if plug is None else self._cache(self._hosts[index], plug.ifindex)
-            for ip in ips:
-                entry = cache.get(ip)
-                if entry is not None and entry.mac != mac:
-                    entry.mac, entry.fresh_until_us, entry.used_us = mac, 0, -1
+            entry = cache.get(ip)
+            if entry is not None and entry.mac != mac:
+                entry.mac, entry.fresh_until_us, entry.used_us = mac, 0, -1
 
-    def _answers(self, host: Host, plug: Plug, mac: str, ip: str) -> dict[str, str]:
-        """Ask at a MAC address, or everybody, for an IP address; return it with the MAC address that answers."""
-        journey = self._send(host, plug, mac) if mac else self._broadcast(host, plug, "")
-        for index, endpoint in journey.copies:
+    def _answer(self, host: Host, plug: Plug, mac: str, ip: str) -> str:
+        """Ask at a MAC address for an IP address; return the MAC address that answers, empty if none does."""
+        own = next((one for one in _ips(host.kernel.addresses_of(plug.endpoint)) if "." in one), "")
+        for index, endpoint in self._send(host, plug, mac, _arp(own, ip) if "." in ip else None).copies:
             other = self._hosts[index]
             found = other.kernel.tables().plug_of(endpoint)
-            has_it = any(cidr.partition("/")[0] == ip for cidr in other.kernel.addresses_of(endpoint))
-            if found is not None and has_it:
-                back = self._send(other, found, plug.mac)
+            if found is not None and ip in _ips(other.kernel.addresses_of(endpoint)):
+                back = self._send(other, found, plug.mac, _arp(ip, ""))
                 if (host.index, plug.endpoint) in back.copies:
-                    return {ip: found.mac}
-        return {}
+                    return found.mac
+        return ""
 
     def _confirm(self, entry: Entry, ip: str, now_us: int) -> None:
         low, high = REACHABLE_US
@@ -208,3 +205,12 @@ class NeighbourCaches:
             for gone in [index for index in caches if index not in there]:
                 del caches[gone]
         return caches.setdefault(ifindex, {})
+
+
+def _ips(cidrs: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(cidr.partition("/")[0] for cidr in cidrs)
+
+
+def _arp(sender: str, wanted: str) -> Arp | None:
+    """Return what the programs read of a frame about addresses. They do not look into those of IPv6."""
+    return Arp(sender, wanted) if "." in sender else None

@@ -6,6 +6,7 @@ import ipaddress
 import json
 import os
 import re
+import select
 import signal
 import socket
 import subprocess
@@ -19,7 +20,7 @@ from typing import Any
 import pytest
 from datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, line_of_three, pair, sh
 
-from core.kernel.objects import Again, Bridge, Endpoint, EndpointUp, Op, Refused, Verb, VxlanPort
+from core.kernel.objects import Again, Bridge, DirectedArp, Endpoint, EndpointUp, Op, Refused, Verb, VxlanPort
 from core.kernel.plan import creation_order
 from datapath import host_devices, kernel_features
 from datapath.driver import KernelDriver
@@ -69,6 +70,36 @@ def test_a_host_notes_where_its_own_frames_go_but_not_those_that_it_relays(line:
         host.driver.take_talked()
     ping(line[0].containers[0], "10.32.0.3")
     assert [host.driver.take_talked() for host in line] == [(3,), (), (1,)]
+
+
+def test_directed_arp_spares_other_hosts_and_finds_an_address_that_has_moved_without_a_word(
+    line: tuple[Host, Host, Host],
+) -> None:
+    asker, between, holder = (host.containers[0] for host in line)
+    wanted = "10.32.0.77"
+
+    def requests_seen_between() -> int:
+        with between.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(0x0806))) as ear:
+            asker.sh("ip", "neigh", "flush", "all")
+            assert asker.sh("ping", "-c1", "-W5", wanted).returncode == 0
+            count = 0
+            while select.select([ear], [], [], 0)[0]:
+                count += ear.recv(64)[24:28] == socket.inet_aton(wanted)
+            return count
+
+    holder.sh("ip", "addr", "add", f"{wanted}/12", "dev", "ethwe")
+    line[0].execute(Verb.CREATE, DirectedArp())
+    try:
+        assert DirectedArp() in line[0].observe()
+        assert [requests_seen_between() for _ in range(3)] == [1, 0, 0]
+        holder.sh("ip", "addr", "del", f"{wanted}/12", "dev", "ethwe")
+        between.sh("ip", "addr", "add", f"{wanted}/12", "dev", "ethwe")
+        assert requests_seen_between() == 1
+    finally:
+        line[0].execute(Verb.REMOVE, DirectedArp())
+        for container in (between, holder):
+            container.sh("ip", "addr", "del", f"{wanted}/12", "dev", "ethwe")
+        asker.sh("ip", "neigh", "flush", "all")
 
 
 def test_a_full_frame_passes_two_hops_unfragmented(line: tuple[Host, Host, Host]) -> None:

@@ -10,9 +10,21 @@ from dataclasses import replace
 import pytest
 from twin_world import HOSTS, Edges, Twins, mac_of
 
-from core.kernel.objects import FASTDP, SLEEVE, Endpoint, EndpointUp, Hop, Identity, Op, Tree, Verb, VxlanPort
+from core.kernel.objects import (
+    FASTDP,
+    SLEEVE,
+    DirectedArp,
+    Endpoint,
+    EndpointUp,
+    Hop,
+    Identity,
+    Op,
+    Tree,
+    Verb,
+    VxlanPort,
+)
 from core.types import ShortId
-from sim.world.packets import EVERYBODY
+from sim.world.packets import EVERYBODY, Arp
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 
@@ -66,6 +78,28 @@ def test_who_is_not_known_is_looked_for_everywhere(twins: Twins) -> None:
     assert {where for where, _ in twins.send(host, None, LLDP).copies} == {0}
     assert twins.send(host, None, EVERYBODY).copies
     assert twins.send(host, None, NOBODY).arrivals == {1: 1, 2: 1, 3: 1}
+
+
+def test_a_directed_arp_request_reaches_the_holder_only_and_everybody_when_it_is_repeated(twins: Twins) -> None:
+    (_, asker), (_, beside), *_, (far, holder) = twins.pairs()
+    own, near, wanted = (f"10.32.200.{number}" for number in (1, 2, 3))
+
+    def hosts_asked(ip: str, sender: str = own) -> list[int]:
+        return sorted(twins.send(0, asker, EVERYBODY, Arp(sender, ip)).arrivals)
+
+    for host, pair, ip in ((0, asker, own), (0, beside, near), (far, holder, wanted)):
+        twins.send(host, pair, EVERYBODY, Arp(ip, ip))
+    assert hosts_asked(wanted) == [1, 2, 3], "a small network"
+    twins.execute(0, Op(Verb.CREATE, DirectedArp()))
+    assert [hosts_asked(wanted), hosts_asked(wanted)] == [[far], [1, 2, 3]]
+    twins.send(far, holder, asker.mac, Arp(wanted))
+    assert hosts_asked(own) == [1, 2, 3], "an announcement"
+    twins.send(1, twins.pairs()[2][1], EVERYBODY, Arp("10.32.200.4", "10.32.200.4"))
+    assert hosts_asked(wanted, sender="10.32.200.4") == [1, 2, 3], "the sender has just moved here"
+    assert hosts_asked(wanted) == [far]
+    for answering in (beside, None):
+        twins.send(0, answering, asker.mac, Arp(near))
+        assert [hosts_asked(near), hosts_asked(near)] == [[], [1, 2, 3]]
 
 
 def test_a_missing_hop_or_tree_stops_one_direction_only(twins: Twins) -> None:

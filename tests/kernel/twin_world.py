@@ -10,6 +10,7 @@ import contextlib
 import itertools
 import select
 import socket
+import struct
 import time
 from dataclasses import dataclass
 
@@ -26,13 +27,14 @@ from core.mesh.routing import Graph, next_hops, trees
 from core.types import HostPort, PeerName, ShortId
 from datapath.programs import DROP_REASONS
 from sim.world.kernel import FakeKernel
-from sim.world.packets import EVERYBODY, Frame, Journey, Place, Tables, send
+from sim.world.packets import EVERYBODY, Arp, Frame, Journey, Place, Tables, send
 
 HOSTS = 4
 CONTAINERS = (2, 1, 1, 1)
 """On each host."""
 ETHERTYPE = 0x88B5
 """For experiments (IEEE 802)."""
+ALL_TYPES, ARP = 0x0003, 0x0806
 PATIENCE_S = 2.0
 """For what must come."""
 GRACE_S = 0.01
@@ -177,10 +179,10 @@ class Twins:
             if isinstance(item, Endpoint)
         ]
 
-    def send(self, host: int, pair: Endpoint | None, target: str) -> Journey:
+    def send(self, host: int, pair: Endpoint | None, target: str, arp: Arp | None = None) -> Journey:
         """Send a frame through both, from an endpoint or with None from a host itself; they must agree."""
         source = mac_of(host, 99) if pair is None else pair.mac
-        frame = Frame(source, target)
+        frame = Frame(source, target, arp)
         before = [self._drops(index) for index in range(HOSTS)]
         journey = self._send_symbolic(host, pair, frame)
         self._serial += 1
@@ -200,8 +202,8 @@ class Twins:
             assert plug is not None
             ifindex = plug.ifindex
         journey = send(tables, host, ifindex, frame, self._wires, self._sleeves)
-        for where, mac, place in journey.learnt:
-            self.fakes[where].macs[mac] = place
+        for index, fake in enumerate(self.fakes):
+            fake.learn(index, journey)
         return journey
 
     def _send_real(
@@ -212,7 +214,7 @@ class Twins:
             place = next(c for c in self.hosts[host].containers if c.name == pair.container)
         device = "weave" if pair is None else pair.ifname
         addresses = bytes.fromhex(frame.target.replace(":", "") + frame.source.replace(":", ""))
-        raw = addresses + ETHERTYPE.to_bytes(2, "big") + self._serial.to_bytes(4, "big") + bytes(46)
+        raw = (addresses + _content(frame)).ljust(60, b"\0") + self._serial.to_bytes(4, "big")
         place.run(lambda: _emit(device, raw))
         heard: dict[tuple[int, tuple[str, str]], int] = {}
         wanted = sum(journey.copies.values())
@@ -239,7 +241,7 @@ class Twins:
                 with contextlib.suppress(OSError):
                     # An interface that went down says so once.
                     data, place = found.recvfrom(256)
-                    if place[2] not in (OUTGOING, OTHERHOST) and data[14:18] == self._serial.to_bytes(4, "big"):
+                    if place[2] not in (OUTGOING, OTHERHOST) and data[60:] == self._serial.to_bytes(4, "big"):
                         where = by_socket[found].where
                         heard[where] = heard.get(where, 0) + 1
 
@@ -262,8 +264,8 @@ class Twins:
         container = next(c for c in self.hosts[host].containers if c.name == item.container)
 
         def open_ear() -> socket.socket:
-            made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ETHERTYPE))
-            made.bind((item.ifname, ETHERTYPE))
+            made = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(ALL_TYPES))
+            made.bind((item.ifname, ALL_TYPES))
             return made
 
         if where in self._ears:
@@ -327,6 +329,15 @@ def _place_text(place: Place, tables: Tables, outer: dict[tuple[str, ...], str])
         return f"peer {place.peer}"
     plug = tables.plugs.get(place.ifindex)
     return f"behind {'nothing' if plug is None else outer[plug.endpoint]}"
+
+
+def _content(frame: Frame) -> bytes:
+    """Return what follows the addresses of a frame."""
+    if frame.arp is None:
+        return ETHERTYPE.to_bytes(2, "big")
+    head = struct.pack("!HHHBBH", ARP, 1, 0x0800, 6, 4, 1 if frame.arp.wanted else 2)
+    sender, wanted = (socket.inet_aton(ip or frame.arp.sender) for ip in frame.arp)
+    return head + bytes.fromhex(frame.source.replace(":", "")) + sender + bytes(6) + wanted
 
 
 def _emit(device: str, raw: bytes) -> None:

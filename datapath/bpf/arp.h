@@ -1,0 +1,60 @@
+// Directed ARP: in a large network, an ARP request goes only to the host where its address was last seen.
+//
+// The programs learn that from the sender of every ARP frame. Nobody answers in the holder's place, and the frame stays as it
+// is. A request uses its entry up, and the answer makes it anew. So if the address has moved without a word, the request that
+// the asker repeats a second later goes to everybody.
+//
+// These always go to everybody: announcements, probes for duplicates (RFC 5227), and a request from an address that is new on
+// this host, because others may have to correct their caches by it.
+
+#define EVERYBODY PEERS_MAX
+#define HOLDERS_MAX 65536
+#define ARP_REQUEST 1
+
+// For each IPv4 address, in network byte order: the short id of its host, or 0 for this one.
+MAP(arp_holders, BPF_MAP_TYPE_LRU_HASH, __be32, __u32, HOLDERS_MAX, 0);
+// The agent writes 1 here in a large network.
+MAP(arp_directed, BPF_MAP_TYPE_ARRAY, __u32, __u32, 1, 0);
+
+// A packet of ARP from its operation on.
+struct arp { __be16 operation; __u8 from_mac[ETH_ALEN]; __be32 from; __u8 to_mac[ETH_ALEN]; __be32 to; } __attribute__((packed));
+
+// Read a frame, and say whether it is ARP with a sender. Addresses in a VLAN are not those of the network.
+static __always_inline int read_arp(struct __sk_buff *skb, struct arp *arp)
+{
+	return skb->protocol == bpf_htons(ETH_P_ARP) && !skb->vlan_present
+	       && bpf_skb_load_bytes(skb, ETH_HLEN + 6, arp, sizeof(*arp)) == 0 && arp->from;
+}
+
+// Note where an address is; say whether that is news.
+static __always_inline int set_holder(__be32 ip, __u32 peer)
+{
+	__u32 *known = bpf_map_lookup_elem(&arp_holders, &ip);
+	if (known && *known == peer)
+		return 0;
+	bpf_map_update_elem(&arp_holders, &ip, &peer, BPF_ANY);
+	return 1;
+}
+
+static __always_inline void learn_holder(struct __sk_buff *skb, __u32 peer)
+{
+	struct arp arp;
+	if (read_arp(skb, &arp))
+		set_holder(arp.from, peer);
+}
+
+// Return where a broadcast of this host must go: to one short id, to EVERYBODY, or with 0 to no other host.
+static __always_inline __u32 whom_to_ask(struct __sk_buff *skb)
+{
+	struct arp arp;
+	if (!read_arp(skb, &arp) || set_holder(arp.from, 0) || arp.operation != bpf_htons(ARP_REQUEST) || arp.from == arp.to)
+		return EVERYBODY;
+	__u32 zero = 0;
+	__be32 wanted = arp.to;
+	__u32 *is_on = bpf_map_lookup_elem(&arp_directed, &zero), *holder = bpf_map_lookup_elem(&arp_holders, &wanted);
+	if (!is_on || !*is_on || !holder)
+		return EVERYBODY;
+	__u32 peer = *holder;
+	bpf_map_delete_elem(&arp_holders, &wanted);
+	return peer;
+}
