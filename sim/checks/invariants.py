@@ -20,10 +20,11 @@ I14 An address that moves to another container is found there.
 I15 On the nodes of a Kubernetes cluster, nobody takes over the addresses of a node that exists.
 I16 Once faults have ended, all hosts know the labels of all pods, and none of pods that have ended.
 I17 A kernel lets nothing pass that the policies known at its host deny.
+I18 Once faults have ended, the links of a sparse graph come to rest: both ends report each, and one of them needs it.
 
 The numbers are those of the design. Reports quote these sentences. I5, I9 and I11 are checked in `reachability`, I6 in
-`names`, I12 in `addresses`, I13 in `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, the
-others here, in `rings` and in `replicas`.
+`names`, I12 in `addresses`, I13 in `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18
+in `links`, the others here, in `rings` and in `replicas`.
 
 `sim.run` makes a `Checks` for each run. The world tells it of everything that happens; it raises `Violation`.
 """
@@ -50,6 +51,7 @@ from sim.checks import services as serving
 from sim.checks.addresses import StrangerChecks, leaked_addresses, misplaced_addresses, users_in_conflict
 from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.cluster import ClusterChecks
+from sim.checks.links import LinkChecks
 from sim.checks.mobility import MobilityChecks
 from sim.checks.names import NameChecks
 from sim.checks.policies import PolicyChecks
@@ -84,6 +86,7 @@ class Checks:
         self._relayed = RelayedFacts()
         self._strangers = StrangerChecks()
         self._mobility = MobilityChecks(simulation)
+        self._links = LinkChecks(simulation, self._facts)
         self._names = NameChecks(simulation)
         self._cluster = ClusterChecks(simulation, self._store, self._facts)
         self._policies = PolicyChecks(simulation)
@@ -227,6 +230,7 @@ class Checks:
                 problems.append(f"{host.name} has routes to {', '.join(ghosts)}, long without power")
             problems.extend(self._rings.unclaimed_gifts(host))
             problems.extend(leaked_addresses(self._simulation, host, replica))
+        problems.extend(self._links.unfinished(replicas))
         problems.extend(self._names.unfinished(replicas))
         problems.extend(self._cluster.unfinished(replicas))
         problems.extend(self._policies.unfinished(replicas))

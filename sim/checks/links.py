@@ -1,0 +1,48 @@
+"""Checks I18: in a sparse graph the links come to rest once faults have ended.
+
+Then no link fact has changed for `REST_US`, both ends report each link, and one of them needs it: so no fact names a
+direct path. I9 is checked on that graph, and not on one that hosts are still thinning out.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from core.facts.index import FactIndex
+from core.facts.keys import link_key
+from core.facts.types import LinkRecord
+from core.replica import Replica
+from sim.simulation import Simulation
+from sim.world.host import Host
+
+REST_US = 30_000_000
+"""Three times as long as a host waits for a neighbour before it passes it over."""
+
+
+class LinkChecks:
+    """Watches the link facts of all hosts."""
+
+    def __init__(self, simulation: Simulation, facts: FactIndex) -> None:
+        """`facts` hold what everybody has on disk about themselves."""
+        self._simulation = simulation
+        self._facts = facts
+        self._version: tuple[int, ...] = ()
+        self._since_us = 0
+
+    def unfinished(self, replicas: Sequence[tuple[Host, Replica]]) -> Iterator[str]:
+        """Say why the graph is not at rest."""
+        if not self._simulation.scenario.sparse:
+            return
+        now_us, version = self._simulation.world.now_us, self._facts.version(LinkRecord)
+        if version != self._version:
+            self._version, self._since_us = version, now_us
+        if now_us - self._since_us < REST_US:
+            yield "I18: links keep changing"
+        for host, replica in replicas:
+            sessions = replica.mesh.sessions
+            for peer in sessions.own_links.published():
+                session = sessions.session(peer)
+                if self._facts.get(peer, link_key(host.config.peer), LinkRecord) is None:
+                    yield f"I18: only {host.name} reports its link to {peer}"
+                elif session is None or not session.is_link:
+                    yield f"I18: {host.name} reports a link to {peer} that neither end needs"
