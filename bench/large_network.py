@@ -2,7 +2,7 @@
 
     python -m bench.large_network SIZE            first start, idle, one fact, restart, loss, split, a third vanishes
     python -m bench.large_network SIZE nats       a third of the hosts is behind NATs
-    python -m bench.large_network SIZE upgrade    hosts that link each to each are upgraded one after the other
+    python -m bench.large_network SIZE upgrade    hosts of version 0.3.0 are upgraded one after the other
 
 All figures but processor time and memory are the same on every machine.
 """
@@ -14,16 +14,20 @@ import resource
 import sys
 import time
 
+from bench.released_agent import Release
 from sim.large_network import LargeNetwork
 
 IDLE_S = 30
+OLDER = "c0070a8d"
+"""Version 0.3.0, whose hosts link each to each."""
 
 
 def main(size: int, story: str = "") -> None:
     """Play one story."""
     # Nearly all objects live to the end, and looking through them would take half of the time.
     gc.set_threshold(10_000_000)
-    network = LargeNetwork(size, with_nats=story == "nats", is_old=story == "upgrade")
+    older = Release(OLDER).start if story == "upgrade" else None
+    network = LargeNetwork(size, with_nats=story == "nats", older=older)
 
     def say(text: str) -> None:
         links, facts = network.link_counts(), network.running[0][1].store.fact_count()
@@ -42,7 +46,6 @@ def main(size: int, story: str = "") -> None:
     if not story:
         say(f"20 % loss: facts are at all hosts after {network.lose_packets(20):.1f} s")
         say(f"all restart: one network after {network.restart_all():.1f} s")
-        gc.collect()
         say(f"split: one network {network.split_and_heal():.1f} s after the heal")
         say(f"a third vanishes: all others know after {network.lose_a_third():.1f} s")
 

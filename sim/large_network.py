@@ -1,29 +1,33 @@
 """Many hosts that were launched with the address of one other, and the adversities that they must live through.
 
-The hosts find each other as real ones do, but have no kernels (see `sim.fleet`). A container is an address: with names,
-a thousand hosts need more than 12 GB.
+The hosts find each other as real ones do, but have no kernels (see `sim.fleet`). A container is an address. Only the
+first of each host has a name, too: with names for ten, a thousand hosts need 10 GB more.
 
-Each adversity ends with `settle`, which fails unless all hosts that run agree, reach each other, and have few links.
+Each adversity ends with `settle`, which fails unless all hosts that run agree, reach each other, have few links, and
+answer exactly the names of these hosts.
 `tests/sim/test_sparse_graph.py` runs this with some dozen hosts, `bench.large_network` with a thousand.
 """
 
 from __future__ import annotations
 
+import gc
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import product
+from typing import Protocol, cast
 
 from core.config import Config, Recovered, SeedMode
-from core.events import Allocate, Commanded
-from core.facts.types import AddressRecord, LinkRecord
+from core.context import Network
+from core.events import Allocate, Commanded, NameAdd
+from core.facts.types import AddressRecord, LinkRecord, NameRecord
 from core.ipam.universe import universe_of
 from core.replica import Replica
-from core.types import SHORT_ID_MAX
+from core.types import Address, address_text
 from crdt.store import Pool
 from sim.fleet import SEEDS_MAX, UNIVERSE, GossipMetrics, Ledger, lan_path
-from sim.world.host import Host
+from sim.world.host import Host, MakeReplicaLike, ReplicaLike
 from sim.world.names import address_of, peer_name
 from sim.world.world import World
 
@@ -34,6 +38,14 @@ CALM_S = 12
 """Longer than any host waits before it changes a link."""
 LINKS_MAX = 40
 """Hosts that others can call make up for those behind NATs. Without NATs there are 12."""
+
+
+class Agent(ReplicaLike, Protocol):
+    """A replica of any version."""
+
+    @property
+    def mesh(self) -> Network:
+        """Whom it reaches."""
 
 
 class KeptJournal(Ledger):
@@ -48,12 +60,13 @@ class KeptJournal(Ledger):
 class LargeNetwork:
     """The hosts, and what can happen to them. Methods return virtual seconds, and raise AssertionError."""
 
-    def __init__(self, size: int, *, names_all: bool = False, with_nats: bool = False, is_old: bool = False) -> None:
-        """Each host names the first of its hundred, or all. Old hosts link each to each, as versions up to 0.4.0 do."""
+    def __init__(
+        self, size: int, *, names_all: bool = False, with_nats: bool = False, older: MakeReplicaLike | None = None
+    ) -> None:
+        """Each host names the first of its hundred, or all. With `older`, they begin with agents of another version."""
         self._entropy = random.Random(size)
         seeds = SeedMode("seed", tuple(map(peer_name, range(min(size, SEEDS_MAX)))))
-        self._today = Config(peer_name(0), "", universe=universe_of(UNIVERSE), seed=seeds, datapath=False)
-        common = replace(self._today, full_mesh_max=SHORT_ID_MAX) if is_old else self._today
+        common = Config(peer_name(0), "", universe=universe_of(UNIVERSE), seed=seeds, datapath=False)
         configs = (
             replace(common, peer=peer_name(index), nickname=f"h{index}", targets=_targets(index, size, names_all))
             for index in range(size)
@@ -62,13 +75,13 @@ class LargeNetwork:
         self.world.trace.is_kept = False
         self.world.network.draw_path = lan_path
         for host in self.world.hosts:
-            host.disk = KeptJournal(host.config.peer)
+            host.disk, host.make = KeptJournal(host.config.peer), older
             if with_nats and host.index % 100 % 3 == 1:
                 self.world.network.put_behind_nat(host.index)
 
     @property
-    def running(self) -> list[tuple[Host, Replica]]:
-        return [(host, host.replica) for host in self.world.hosts if isinstance(host.replica, Replica)]
+    def running(self) -> list[tuple[Host, Agent]]:
+        return [(host, cast(Agent, host.replica)) for host in self.world.hosts if host.replica is not None]
 
     def link_counts(self) -> list[int]:
         """Return how many links each host has, ascending."""
@@ -88,6 +101,10 @@ class LargeNetwork:
         self._until(
             lambda: all(len(own.facts.of(host.config.peer, AddressRecord)) >= count for host, own in self.running)
         )
+        for host, replica in self.running:
+            address = address_text(Address(replica.facts.of(host.config.peer, AddressRecord)[0][1].address))
+            name = NameAdd("c0", f"c0.{host.name}.weave.local", (address,))
+            self.world.apply(host, Commanded(host.next_request(), name))
         self.settle()
         addresses = dict.fromkeys(record.address for _, _, record in self.running[0][1].facts.all(AddressRecord))
         assert len(addresses) == count * len(self.running), "each container has an address of its own"
@@ -108,17 +125,20 @@ class LargeNetwork:
         before = self.running[0][1].store.digest.root
         for host, replica in self.running:
             self._stop(host, replica)
+        # The parts of an agent refer to each other, and there is no room for two thousand agents.
+        gc.collect()
         took_s = self.start()
         assert self.running[0][1].store.digest.root == before, "a restart has changed facts"
         return took_s
 
     def upgrade_in_turn(self) -> float:
-        """Replace each agent by one of today. No host may lose sight of another meanwhile."""
+        """Replace each agent by one of today. No host may lose sight of another, or miss a fact, meanwhile."""
         for host, replica in self.running:
             self._stop(host, replica)
-            host.config = replace(host.config, full_mesh_max=self._today.full_mesh_max)
+            host.make = None
             self.world.start(host)
-            self.wait(2)
+            self.wait(1)
+            self.measure(2, writes=1)
             assert all(len(other.mesh.reached) == len(self.world.hosts) for _, other in self.running)
         return self.settle()
 
@@ -158,7 +178,11 @@ class LargeNetwork:
         else:
             raise AssertionError("facts keep changing")
         assert _is_one_network(self.running)
-        is_old = self.world.hosts[0].config.full_mesh_max == SHORT_ID_MAX
+        names = {
+            record.name: None for host, own in self.running for _, record in own.facts.of(host.config.peer, NameRecord)
+        }
+        assert all(host.served.keys() == names.keys() for host, _ in self.running), "a host answers other names"
+        is_old = any(host.make for host in self.world.hosts)
         assert is_old or self.link_counts()[-1] <= LINKS_MAX, self.link_counts()
         return took_s
 
@@ -172,7 +196,7 @@ class LargeNetwork:
             self.world.run(self.world.now_us + LOOK_US)
         return (self.world.now_us - began_us) / SECOND_US
 
-    def _stop(self, host: Host, replica: Replica) -> None:
+    def _stop(self, host: Host, replica: Agent) -> None:
         streams = filter(None, map(replica.store.stream, replica.store.origins()))
         self.world.crash(host, power=False)
         host.disk = journal = KeptJournal(host.config.peer)
@@ -184,7 +208,7 @@ def _targets(index: int, size: int, names_all: bool) -> tuple[str, ...]:
     return tuple(address_of(other) for other in named if other != index)
 
 
-def _is_one_network(members: Sequence[tuple[Host, Replica]]) -> bool:
+def _is_one_network(members: Sequence[tuple[Host, Agent]]) -> bool:
     """Say whether each of these hosts is in sync, and finds that it reaches exactly these."""
     names = frozenset(host.config.peer for host, _ in members)
     return all(replica.mesh.in_sync and replica.mesh.reached == names for _, replica in members)

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import subprocess
 from dataclasses import replace
 from itertools import permutations, product
 
 import pytest
 from rare import hosts
 
-from core.facts.types import LinkRecord
+from bench.large_network import OLDER
+from bench.released_agent import Release
+from core.facts.types import LinkRecord, TargetRecord
 from core.mesh.direct_paths import IDLE_MS
+from core.mesh.named_targets import SINGLE_MAX
+from core.mesh.own_links import OwnLinks
 from sim.actions import Attach, SetPassword
 from sim.explore.campaign import explore
 from sim.large_network import LargeNetwork
-from sim.run import Run
+from sim.run import Run, play
 from sim.scenario import Scenario, Step
+from sim.world.packets import EVERYBODY, Arp
 
 COUNT = 7
 
@@ -110,6 +116,24 @@ def test_the_only_link_between_two_sites_stays(gateway: int) -> None:
     assert replica.facts.version(LinkRecord) == before, "nothing flaps"
 
 
+def test_an_arp_request_goes_to_one_host_and_finds_an_address_that_was_last_seen_elsewhere() -> None:
+    world = settled().world
+    traffic, (asker, holder, other) = world.traffic, world.hosts[:3]
+    own, wanted = (host.kernel.addresses_of(("c", "ethwe"))[0].partition("/")[0] for host in (asker, holder))
+    plug, mac = traffic.plugs(asker)[0], traffic.plugs(holder)[0].mac
+    assert traffic.neighbours.ask(asker, plug, wanted) == mac
+    assert list(traffic.send(asker, plug, EVERYBODY, Arp(own, wanted)).arrivals) == [holder.index]
+    asker.kernel.holders[wanted] = other.kernel.tables().number
+    assert traffic.neighbours.ask(asker, plug, wanted) == mac
+
+
+def test_links_that_are_never_withdrawn_break_a_promise(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(OwnLinks, "withdraw", lambda *_: None)
+    monkeypatch.setattr("sim.run.SETTLE_US", 100_000_000)
+    report = play(Scenario("sparse", hosts(COUNT), "10.32.0.0/24", "seed", 6_000, sparse=True))
+    assert "that neither end needs" in report.violation
+
+
 def test_no_seed_breaks_a_promise() -> None:
     campaign = explore(range(6), profile="sparse")
     assert campaign.is_clean, str(campaign)
@@ -121,6 +145,7 @@ def test_more_hosts_join_than_one_may_have_connections_and_live_through_adversit
         host.config = replace(host.config, connection_limit=20)
     network.start()
     assert network.link_counts()[-1] <= 12
+    network.add_containers(2)
     network.restart_all()
     network.split_and_heal()
     network.lose_a_third()
@@ -129,7 +154,24 @@ def test_more_hosts_join_than_one_may_have_connections_and_live_through_adversit
 def test_hosts_that_all_name_each_other_keep_few_connections_and_show_no_failures() -> None:
     network = LargeNetwork(40, names_all=True)
     network.start()
+    assert sum(1 for _ in network.running[0][1].facts.all(TargetRecord)) == 40 * SINGLE_MAX
     for host, replica in network.running:
+        assert replica.allocator.bootstrap.quorum() == 21, "all targets count"
         lines = replica.describe(host.clock.at(network.world.now_us)).mesh.connections
         assert len(lines) <= 12
         assert {line.state for line in lines} == {"established"}
+
+
+def test_hosts_of_an_older_release_are_upgraded_one_after_the_other() -> None:
+    try:
+        older = Release(OLDER)
+    except subprocess.CalledProcessError:
+        pytest.skip(f"this copy of the repository lacks the commit {OLDER}")
+    network = LargeNetwork(12, older=older.start)
+    for host in network.world.hosts:
+        host.config = replace(host.config, full_mesh_max=3, circles=2)
+    network.start()
+    network.add_containers(2)
+    assert network.link_counts() == [11] * 12
+    network.upgrade_in_turn()
+    assert network.link_counts()[-1] <= 4

@@ -1,0 +1,88 @@
+"""Runs the replica of an earlier commit on simulated hosts, beside today's.
+
+Its `core` and `crdt` are imported under another name. Events and effects pass between the versions in the form of
+recordings, and messages as bytes of the wire. The agent of today that replaces it starts from what it has saved.
+"""
+
+from __future__ import annotations
+
+import importlib
+import random
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from core.config import Config, Recovered
+from core.effects import Effect, Persist
+from core.events import Event
+from core.facts.index import FactIndex
+from core.serialization import codec_of
+from core.types import Instant
+from crdt.store import Joined, Pool, Store
+
+REPOSITORY = Path(__file__).parents[1]
+
+
+class Release:
+    """The code of one commit. Any: its types are not those of today."""
+
+    def __init__(self, commit: str) -> None:
+        """Raises: subprocess.CalledProcessError if the repository lacks the commit."""
+        self._package = "released_" + re.sub(r"\W", "_", commit)
+        archive = subprocess.check_output(("git", "-C", REPOSITORY, "archive", commit, "core", "crdt"))
+        with tempfile.TemporaryDirectory() as folder:
+            (package := Path(folder, self._package)).mkdir()
+            subprocess.run(("tar", "-xC", package), input=archive, check=True)
+            for path in package.rglob("*.py"):
+                path.write_text(re.sub(r"(?m)^from (core|crdt)\b", rf"from {self._package}.\1", path.read_text()))
+            sys.path.insert(0, folder)
+            for name in ("core.replica", "core.serialization"):
+                importlib.import_module(f"{self._package}.{name}")
+            sys.path.remove(folder)
+        self._codec_of = self._find("core.serialization.codec_of")
+        self._pool, self.pool_of_today = self._find("crdt.store.Pool")(), Pool()
+
+    def start(self, config: Config, recovered: Recovered, entropy: random.Random) -> ReleasedAgent:
+        """Make an agent of this release, with an empty journal."""
+        assert not recovered.streams
+        settings = self.its(config, without="version")
+        replica = self._find("core.replica.Replica")(settings, self.its(recovered), entropy, self._pool)
+        return ReleasedAgent(self, replica, recovered)
+
+    def its(self, value: Any, without: str = "") -> Any:
+        """Return a dataclass of today in the release's form, without the fields that are newer."""
+        kind = self._find(f"{type(value).__module__}.{type(value).__name__}")
+        plain = codec_of(type(value)).plain(value)
+        assert isinstance(plain, dict)
+        return self._codec_of(kind).typed({name: plain[name] for name in kind.__slots__ if name != without})
+
+    def of_today(self, effect: Any) -> Effect:
+        """Return an effect of the release in today's form."""
+        found: Effect = codec_of(Effect).typed([type(effect).__name__, self._codec_of(type(effect)).plain(effect)])
+        return found
+
+    def _find(self, name: str) -> Any:
+        module, _, attribute = name.rpartition(".")
+        return getattr(sys.modules[f"{self._package}.{module}"], attribute)
+
+
+class ReleasedAgent:
+    """A replica of a release, as the simulator sees it. `store` and `facts` hold what it has saved."""
+
+    def __init__(self, release: Release, replica: Any, recovered: Recovered) -> None:
+        self._release, self._replica = release, replica
+        self.mesh, self.marks = replica.mesh, replica.marks
+        self.store, self.facts = Store(release.pool_of_today), FactIndex(recovered.origin)
+
+    def apply(self, event: Event, at: Instant) -> list[Effect]:
+        """Let it decide."""
+        release = self._release
+        effects = list(map(release.of_today, self._replica.apply(release.its(event), release.its(at))))
+        for delta in (delta for effect in effects if isinstance(effect, Persist) for delta in effect.deltas):
+            if isinstance(joined := self.store.join(delta), Joined):
+                shared = None if delta.origin == self.facts.me else self.store.stream(delta.origin)
+                self.facts.absorb(delta.origin, joined.changed, joined.removed, shared)
+        return effects
