@@ -153,15 +153,6 @@ static __always_inline void count_sent(struct __sk_buff *skb, __u32 peer)
 	}
 }
 
-static __always_inline void note_talked(__u32 peer)
-{
-	__u32 zero = 0;
-	struct talked *flags = bpf_map_lookup_elem(&talked, &zero);
-	// Without the test, all processors would write to one cache line for each packet.
-	if (flags && !flags->to[peer & ID_MASK])
-		flags->to[peer & ID_MASK] = 1;
-}
-
 static __always_inline void count_received(struct __sk_buff *skb, __u32 peer)
 {
 	struct traffic *traffic = bpf_map_lookup_elem(&stats, &peer);
@@ -343,6 +334,19 @@ static __always_inline int read_talk(struct __sk_buff *skb, struct talk *talk)
 		return -1;
 	}
 	return 0;
+}
+
+// ARP and neighbour discovery do not count. Linux confirms its entry five seconds after a single ping, on both sides.
+static __always_inline void note_talked(struct __sk_buff *skb, __u32 peer)
+{
+	__u32 zero = 0;
+	struct talked *flags = bpf_map_lookup_elem(&talked, &zero);
+	// Without the test, all processors would write to one cache line for each packet.
+	if (!flags || flags->to[peer & ID_MASK])
+		return;
+	struct talk talk = {};
+	if (read_talk(skb, &talk) == 0 && talk.kind != ABOUT)
+		flags->to[peer & ID_MASK] = 1;
 }
 
 static __always_inline int is_member(const struct membership *port, const struct address *address)
@@ -695,8 +699,7 @@ SEC("tc/vxlan_out") int vxlan_out(struct __sk_buff *skb)
 		return place ? drop(DROP_LOCAL) : TC_ACT_SHOT;
 	struct neighbour *hop = peer == EVERYBODY ? 0 : bpf_map_lookup_elem(&hops, &peer);
 	if (hop) {
-		if (place)
-			note_talked(peer);
+		note_talked(skb, peer);
 		if (hop->by == BY_SLEEVE)
 			return send_by_sleeve(skb, me, hop, me->id, peer, TTL);
 		count_sent(skb, peer);
@@ -882,7 +885,7 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 	struct neighbour *hop = bpf_map_lookup_elem(&hops, &peer);
 	if (!me->id || !hop)
 		return TC_ACT_OK;
-	note_talked(peer);
+	note_talked(skb, peer);
 	if (hop->by == BY_SLEEVE)
 		return send_by_sleeve(skb, me, hop, me->id, peer, TTL);
 	count_sent(skb, peer);

@@ -83,7 +83,8 @@ class Traffic:
         """Send one frame to a MAC address."""
         tables = [other.kernel.tables() for other in self._hosts]
         source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
-        if (place := host.kernel.macs.get(target)) is not None and place.peer in tables[host.index].hops:
+        place = host.kernel.macs.get(target)
+        if arp is None and place is not None and place.peer in tables[host.index].hops:
             self.talked.setdefault(host.index, {})[place.peer] = None
         journey = send(tables, host.index, ifindex, Frame(source, target, arp), self._wires, self._tunnels.sleeve)
         for other in self._hosts:

@@ -72,6 +72,25 @@ def test_a_host_notes_where_its_own_frames_go_but_not_those_that_it_relays(line:
     assert [host.driver.take_talked() for host in line] == [(3,), (), (1,)]
 
 
+@pytest.mark.parametrize("from_host", [False, True], ids=["a container", "the host"])
+def test_a_confirmation_of_a_neighbour_does_not_ask_for_a_direct_path(line: tuple[Host, ...], from_host: bool) -> None:
+    """Linux sends one five seconds after a single ping."""
+    ping(line[0].containers[0], "10.32.0.3")
+    target, source = bytes.fromhex("020000000203"), bytes.fromhex("020000007701")
+    arp = bytes.fromhex("0806 0001 0800 0604 0001") + source + bytes((10, 32, 0, 1, *bytes(6), 10, 32, 0, 99))
+    addresses = b"".join(ipaddress.ip_address(f"fe80::{number}").packed for number in (1, 3))
+    solicitation = bytes.fromhex("86dd 60000000 0018 3a ff") + addresses + bytes((135, *bytes(7))) + addresses[16:]
+    place, device = (line[0], "weave") if from_host else (line[0].containers[0], "ethwe")
+    line[0].containers[0].sh("ip", "neigh", "flush", "all")
+    talked = []
+    with place.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as sender:
+        for content in (arp, solicitation, b"\x88\xb5" + bytes(46)):
+            line[0].driver.take_talked()
+            sender.sendto(target + source + content, (device, int.from_bytes(content[:2])))
+            talked.append(line[0].driver.take_talked())
+    assert talked == [(), (), (3,)]
+
+
 def test_directed_arp_spares_other_hosts_and_finds_an_address_that_has_moved_without_a_word(
     line: tuple[Host, Host, Host],
 ) -> None:
