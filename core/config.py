@@ -36,7 +36,7 @@ class Config:
     """Its peer name, which is also the bridge's MAC address."""
     nickname: str
     """Its nickname."""
-    version: str = "0.5.0"
+    version: str = "0.6.0"
     """Software version; other hosts show it."""
     port: int = 6783
     """Control port; the overlay uses the next one."""

@@ -221,7 +221,7 @@ def test_the_story_is_told(tmp_path: Path) -> None:
     out = io.StringIO()
     assert replay_recording(file_of(tmp_path, lived() + encode(Ended("the agent was stopped"))), None, out) == 0
     first, second, third, *lines = out.getvalue().splitlines()
-    assert first == f"{ME}(me), life 1, 1 streams found in the journal; weave 0.5.0 on Python 3.0"
+    assert first == f"{ME}(me), life 1, 1 streams found in the journal; weave 0.6.0 on Python 3.0"
     assert second == "time counts from 2023/11/14 22:13:20.123000 UTC"
     assert third.startswith("     0.000 s  Started() -> ")
     assert any(line.startswith("     0.200 s  Commanded(") and "Dial(target='10.0.0.9')" in line for line in lines)
@@ -242,7 +242,7 @@ def test_a_difference_is_told_and_is_a_failure(tmp_path: Path) -> None:
     story = out.getvalue()
     assert "DIFFERENT: 5 events in 0.400 s, then, at record 11, LinkUp(" in story
     assert "recorded is DumpKernel; now it is nothing more" in story
-    assert "recorded by weave 0.5.0 on Python 3.0; replayed by weave " in story.splitlines()[-1]
+    assert "recorded by weave 0.6.0 on Python 3.0; replayed by weave " in story.splitlines()[-1]
 
 
 def test_what_cannot_be_read_is_explained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -29,7 +29,7 @@ from core.views.status import Status
 from crdt.fact import Origin
 
 STATUS = """\
-        Version: 0.5.0 (version check update disabled)
+        Version: 0.6.0 (version check update disabled)
 
         Service: router
        Protocol: weavenet 1..1

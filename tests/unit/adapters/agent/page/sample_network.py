@@ -105,7 +105,7 @@ def _peer(index: int) -> str:
 
 def _me(nickname: str) -> Item:
     return {
-        "peer": _peer(0), "nickname": nickname, "version": "0.5.0", "universe": "10.32.0.0/12",
+        "peer": _peer(0), "nickname": nickname, "version": "0.6.0", "universe": "10.32.0.0/12",
         "domain": "weave.local.", "in_sync": True, "has_password": True, "ring_state": "ready", "disk": "",
     }  # fmt: skip
 
@@ -113,7 +113,7 @@ def _me(nickname: str) -> Item:
 def _host(index: int, nickname: str, hosts: int) -> Item:
     is_lost = hosts > len(SMALL) and index % 37 == 17
     return {
-        "nickname": nickname, "version": "0.5.0", "short_id": index + 1, "is_reachable": not is_lost,
+        "nickname": nickname, "version": "0.6.0", "short_id": index + 1, "is_reachable": not is_lost,
         "is_me": index == 0, "via": "" if is_lost or index == 0 else _peer(index), "born_ms": 1_795_000_000_000,
         "facts": 200 + index, "addresses": 2**20 // hosts, "active": 30, "parts": [2**20 // hosts],
     }  # fmt: skip
