@@ -144,6 +144,11 @@ class Context:
         return self.network.in_sync
 
     @property
+    def is_large(self) -> bool:
+        """Whether more hosts are known than a small network has."""
+        return len(self.facts.peers()) > self.config.full_mesh_max
+
+    @property
     def room(self) -> int:
         """Bytes that may be written in reaction to what others say.
 

@@ -270,7 +270,7 @@ class Bootstrap:
             is_our_turn = not self._awaits_copies or (proposal is not None and proposal.value == self.names)
             if must_keep or (len(same) < COPIES_WANTED and is_our_turn):
                 self._context.write(put(self.decided_key, SeedAccepted(0, me, self.names)))
-        elif not must_keep and me in same[COPIES_WANTED:] and len(facts.peers()) > self._context.config.full_mesh_max:
+        elif not must_keep and me in same[COPIES_WANTED:] and self._context.is_large:
             # The lowest names keep theirs, so hosts that delete at the same time leave enough.
             self._context.write(gone(self.decided_key, SeedAccepted))
 

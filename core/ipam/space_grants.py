@@ -15,6 +15,9 @@ from core.ipam.takeover_votes import takeovers
 from core.messages import SpaceAsk
 from core.types import Address, PeerName, address_text
 
+SHARE_MIN = 64
+"""Addresses. However many hosts share a subnet, a grant is not cut to less: each costs two facts."""
+
 
 class SpaceGrants:
     """Decides what other hosts get."""
@@ -59,5 +62,10 @@ class SpaceGrants:
         # The last address of a subnet is never used. It is granted with the rest, so that halving leaves no fragments.
         if hi == request.hi and self._space.free_count(hi, hi + 1):
             hi = Address(hi + 1)
-        self._space.grant(Address(lo + size // 2), hi, asker)
+        self._space.grant(Address(max(lo + size // 2, hi - self._share(request))), hi, asker)
         return ""
+
+    def _share(self, request: SpaceAsk) -> int:
+        """Return the most addresses for one grant. Twenty askers that each got half would leave none of a million."""
+        wanted, context = request.hi - request.lo, self._context
+        return max(SHARE_MIN, wanted // (2 * len(context.facts.peers()))) if context.is_large else wanted

@@ -3,6 +3,7 @@
 The allocator calls `keep` with the ranges that its pending requests need. This module sends a `SpaceAsk` to the owner
 that seems to have the most free addresses. If that refuses, or is silent for `SILENCE_MS`, it tries the next one. When
 all have refused, the request rests. A new round starts after `REST_MS`, or earlier if the ring or reachability changes.
+In a large network it draws the owner, weighted by free addresses, because hundreds of new hosts may ask at once.
 A grant arrives as a fact, not as an answer to the message; the allocator then no longer needs the range.
 """
 
@@ -181,6 +182,9 @@ class SpaceRequests:
         view, network = self._ring.view(), self._context.network
         owners = [owner for owner in view.owners(lo, hi) if owner != self._context.me and owner not in request.tried]
         ranked = sorted((-view.free_hint(owner, lo, hi), owner) for owner in owners)
+        if self._context.is_large and ranked and ranked[0][0]:
+            (drawn,) = self._context.entropy.choices(range(len(ranked)), [-hint for hint, _ in ranked])
+            ranked.insert(0, ranked.pop(drawn))
         for hint, owner in ranked:
             if self._membership.is_elsewhere(owner):
                 request.tried[owner] = Outcome.ELSEWHERE

@@ -80,7 +80,7 @@ class Mesh(Component):
         context.timer(ALONE, ALONE_MS)
         self.sessions.started()
         self.gossip.started()
-        if len(context.facts.peers()) > config.full_mesh_max and self.topology.refresh():
+        if context.is_large and self.topology.refresh():
             # The journal knows this host's neighbours. It need not call the host that everybody names.
             self.sparse_graph.graph_changed()
         self.dialler.started()

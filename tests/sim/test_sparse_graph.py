@@ -11,6 +11,7 @@ from rare import hosts
 
 from bench.large_network import OLDER
 from bench.released_agent import Release
+from core.config import SeedMode
 from core.facts.types import LinkRecord, TargetRecord
 from core.mesh.direct_paths import IDLE_MS
 from core.mesh.named_targets import SINGLE_MAX
@@ -149,6 +150,19 @@ def test_more_hosts_join_than_one_may_have_connections_and_live_through_adversit
     network.restart_all()
     network.split_and_heal()
     network.lose_a_third()
+
+
+@pytest.mark.parametrize("owners", [1, 6])
+def test_many_hosts_that_ask_for_addresses_at_once_each_get_a_useful_part(owners: int) -> None:
+    network = LargeNetwork(24)
+    seed = SeedMode("seed", tuple(host.config.peer for host in network.world.hosts[:owners]))
+    for host in network.world.hosts:
+        host.config = replace(host.config, seed=seed, full_mesh_max=3, circles=2)
+    network.start()
+    network.add_containers(10)
+    shares = network.running[0][1].allocator.ring.view().shares()
+    assert min(shares.values()) > 2**20 // 24 // 4
+    assert sum(shares[peer] < 2**20 // 8 for peer in seed.names) >= owners // 2, "they did not all ask the same one"
 
 
 def test_hosts_that_all_name_each_other_keep_few_connections_and_show_no_failures() -> None:
