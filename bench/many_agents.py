@@ -1,9 +1,10 @@
-"""Real agents on one switch, all launched with the address of the first: joining, direct paths, and idle cost.
+"""Real agents on one switch, all launched with the address of the first: joining, idle cost, ARP, direct paths.
 
     python -m bench.many_agents HOSTS
     python -m bench.many_agents HOSTS WEAVE    launch with this older command, and upgrade each host under pings
 
-Root only. An agent and its sleeve need some 70 MB.
+Root only. An agent and its sleeve need some 70 MB. All hosts share this machine's ARP table, so
+`net.ipv4.neigh.default.gc_thresh3` must be the square of their number.
 """
 
 from __future__ import annotations
@@ -15,12 +16,18 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from bench.idle import QUIET_S, SECONDS, processes, processor_ns, sent_bytes
+from core.mesh.direct_paths import BUSY_MS
 
 WAIT_MAX_S = 600.0
+LAUNCHES = 20
+"""At a time. Each join costs every host some work, and this machine does that of all."""
+CONTAINERS = 10
+"""Broadcasts of a new container make all hosts probe their links often for a while. One machine bears few of these."""
 
 
 def lab_text(hosts: list[str]) -> str:
@@ -50,6 +57,11 @@ def neighbours(lab: Lab, host: str) -> list[str]:
     return re.findall(r"established .* \S+\((h\d+)\)", run(lab, host, "weave", "status", "connections"))
 
 
+def routes(lab: Lab, host: str) -> int:
+    """Return to how many hosts a host has a route, itself included."""
+    return len(json.loads(run(lab, host, "weave", "report"))["Router"]["UnicastRoutes"])
+
+
 def seconds_until(is_so: Callable[[], bool]) -> float:
     """Wait for something."""
     began_s = time.monotonic()
@@ -57,6 +69,28 @@ def seconds_until(is_so: Callable[[], bool]) -> float:
         assert time.monotonic() - began_s < WAIT_MAX_S
         time.sleep(0.3)
     return time.monotonic() - began_s
+
+
+def ping_all(lab: Lab, host: str, addresses: dict[str, str]) -> None:
+    """Let a host's container ask for each address by ARP, and ping it until it answers."""
+    pings = (f"until ping -qc1 -W3 {address}; do :; done" for address in addresses.values())
+    run(lab, f"{host}.c", "sh", "-c", "; ".join(("ip neigh flush all", *pings)))
+
+
+def print_arp_cost(lab: Lab, addresses: dict[str, str]) -> None:
+    """Let one container ask for all others, and count the frames that another one gets."""
+    *_, bystander, asker = addresses
+
+    def received() -> int:
+        shown = json.loads(run(lab, f"{bystander}.c", "ip", "-s", "-j", "link", "show", "ethwe"))
+        return int(shown[0]["stats64"]["rx"]["packets"])
+
+    # A host that was upgraded has not heard the announcements of running containers.
+    ping_all(lab, asker, addresses)
+    time.sleep(2 * BUSY_MS / 1_000)
+    before = received()
+    ping_all(lab, asker, addresses)
+    print(f"a container pings {len(addresses) - 1} others: one of them gets {received() - before} frames", flush=True)
 
 
 def under_pings(lab: Lab, host: str, address: str, action: Callable[[], str]) -> None:
@@ -91,21 +125,27 @@ def main(count: int, weave: str = "weave") -> None:
     text = lab_text(hosts)
     with Lab(parse(text), text=text, say=lambda _: None) as lab:
         began_s = time.monotonic()
-        for host in hosts:
+
+        def launch(host: str) -> None:
             run(lab, host, weave, *lab.launch_command(host)[1:], "--no-dns", *(["198.19.0.1"] if host != "h1" else ()))
-        launched_s = time.monotonic()
-        first, last = lab.attach("h1", "c"), hosts[-1]
-        lab.attach(last, "c")
-        run(lab, f"{last}.c", "sh", "-c", f"until ping -c1 -W1 {first}; do :; done")
-        took = f"{launched_s - began_s:.0f} s; the last reaches the first {time.monotonic() - launched_s:.1f} s later"
-        print(f"{count} hosts launched in {took}", flush=True)
+
+        launch("h1")
+        with ThreadPoolExecutor(LAUNCHES) as pool:
+            tuple(pool.map(launch, hosts[1:]))
+        launched_s = time.monotonic() - began_s
+        took_s = seconds_until(lambda: all(routes(lab, host) == count for host in reversed(hosts)))
+        print(f"{count} hosts launched in {launched_s:.0f} s; all had all routes within {took_s:.0f} s", flush=True)
+        addresses = {host: lab.attach(host, "c") for host in (*hosts[: CONTAINERS - 1], hosts[-1])}
+        first, last = addresses["h1"], hosts[-1]
         print_idle_cost(lab, hosts)
+        print_arp_cost(lab, addresses)
         if weave != "weave":
             under_pings(
                 lab, last, first, lambda: f"{len([run(lab, one, 'weave', 'upgrade') for one in hosts])} upgraded"
             )
             print_idle_cost(lab, hosts)
-        far = next(host for host in hosts[1:-1] if host not in neighbours(lab, last))
+            print_arp_cost(lab, addresses)
+        far = next(host for host in addresses if host not in ("h1", last, *neighbours(lab, last)))
 
         def open_path() -> str:
             took_s = seconds_until(lambda: far in neighbours(lab, last))
@@ -113,7 +153,7 @@ def main(count: int, weave: str = "weave") -> None:
             seconds_until(lambda: far in neighbours(lab, last))
             return f"a direct path after {took_s:.1f} s, and again after a restart"
 
-        under_pings(lab, last, lab.attach(far, "c"), open_path)
+        under_pings(lab, last, addresses[far], open_path)
 
 
 if __name__ == "__main__":
