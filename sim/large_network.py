@@ -106,8 +106,7 @@ class LargeNetwork:
             name = NameAdd("c0", f"c0.{host.name}.weave.local", (address,))
             self.world.apply(host, Commanded(host.next_request(), name))
         self.settle()
-        addresses = dict.fromkeys(record.address for _, _, record in self.running[0][1].facts.all(AddressRecord))
-        assert len(addresses) == count * len(self.running), "each container has an address of its own"
+        assert len(self._addresses()) == count * len(self.running), "each container has an address of its own"
 
     def measure(self, seconds: int, *, writes: int = 0) -> GossipMetrics:
         """Count all messages for a while. At first some hosts change one fact each, which must reach all."""
@@ -132,15 +131,22 @@ class LargeNetwork:
         return took_s
 
     def upgrade_in_turn(self) -> float:
-        """Replace each agent by one of today. No host may lose sight of another, or miss a fact, meanwhile."""
+        """Replace each agent by one of today, as soon as the one before is in sync. Containers start meanwhile.
+
+        No host may lose sight of another.
+        """
+        before = len(self._addresses())
         for host, replica in self.running:
             self._stop(host, replica)
             host.make = None
             self.world.start(host)
-            self.wait(1)
-            self.measure(2, writes=1)
-            assert all(len(other.mesh.reached) == len(self.world.hosts) for _, other in self.running)
-        return self.settle()
+            writer, _ = self._entropy.choice(self.running)
+            self.world.apply(writer, Commanded(writer.next_request(), Allocate(f"after-{host.name}", "")))
+            self._until(lambda: all(one.mesh.in_sync for _, one in self.running))
+            assert _is_one_network(self.running), f"a host is out of reach after the upgrade of {host.name}"
+        took_s = self.settle()
+        assert len(self._addresses()) == before + len(self.running), "each container has an address of its own"
+        return took_s
 
     def lose_packets(self, percent: int) -> float:
         """Let all paths lose packets for a minute; return how long facts take to the last host."""
@@ -188,6 +194,9 @@ class LargeNetwork:
 
     def wait(self, seconds: int) -> None:
         self.world.run(self.world.now_us + seconds * SECOND_US)
+
+    def _addresses(self) -> dict[int, None]:
+        return {record.address: None for _, _, record in self.running[0][1].facts.all(AddressRecord)}
 
     def _until(self, is_so: Callable[[], bool]) -> float:
         began_us = self.world.now_us
