@@ -3,8 +3,9 @@
     python -m bench.many_agents HOSTS
     python -m bench.many_agents HOSTS WEAVE    launch with this older command, and upgrade each host under pings
 
-Root only. An agent and its sleeve need some 70 MB. All hosts share this machine's ARP table, so
-`net.ipv4.neigh.default.gc_thresh3` must be the square of their number.
+Root only; more than 32 hosts. An agent and its sleeve need some 70 MB. Each join costs every host some work, so two
+processors bear about 40. All hosts share this machine's ARP table, so `net.ipv4.neigh.default.gc_thresh3` must be the
+square of their number.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ import signal
 import sys
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
@@ -24,8 +24,6 @@ from bench.idle import QUIET_S, SECONDS, processes, processor_ns, sent_bytes
 from core.mesh.direct_paths import BUSY_MS
 
 WAIT_MAX_S = 600.0
-LAUNCHES = 20
-"""At a time. Each join costs every host some work, and this machine does that of all."""
 CONTAINERS = 10
 """Broadcasts of a new container make all hosts probe their links often for a while. One machine bears few of these."""
 
@@ -125,17 +123,12 @@ def main(count: int, weave: str = "weave") -> None:
     text = lab_text(hosts)
     with Lab(parse(text), text=text, say=lambda _: None) as lab:
         began_s = time.monotonic()
-
-        def launch(host: str) -> None:
+        for host in hosts:
             run(lab, host, weave, *lab.launch_command(host)[1:], "--no-dns", *(["198.19.0.1"] if host != "h1" else ()))
-
-        launch("h1")
-        with ThreadPoolExecutor(LAUNCHES) as pool:
-            tuple(pool.map(launch, hosts[1:]))
         launched_s = time.monotonic() - began_s
         took_s = seconds_until(lambda: all(routes(lab, host) == count for host in reversed(hosts)))
         print(f"{count} hosts launched in {launched_s:.0f} s; all had all routes within {took_s:.0f} s", flush=True)
-        addresses = {host: lab.attach(host, "c") for host in (*hosts[: CONTAINERS - 1], hosts[-1])}
+        addresses = {host: lab.attach(host, "c") for host in (*hosts[:-1][: CONTAINERS - 1], hosts[-1])}
         first, last = addresses["h1"], hosts[-1]
         print_idle_cost(lab, hosts)
         print_arp_cost(lab, addresses)
