@@ -1,0 +1,92 @@
+"""Codes for the problems that an agent reports.
+
+The code is assigned where the cause is known: at the socket, in the handshake, in the prober. It travels with the
+message for people, and `core.views.advice` selects the advice by the code alone. Recordings and `weave doctor --json`
+contain the values, so a released value never changes.
+"""
+
+from __future__ import annotations
+
+import errno
+from enum import StrEnum
+
+
+class Problem(StrEnum):
+    """The cause of a problem."""
+
+    UNKNOWN = "unknown"
+
+    # The TCP connection to a peer.
+    LOOKUP_FAILED = "lookup-failed"
+    NETWORK_UNREACHABLE = "network-unreachable"
+    HOST_UNREACHABLE = "host-unreachable"
+    """The host is down, or a firewall replies with ICMP "host prohibited"."""
+    PROHIBITED = "prohibited"
+    CONNECTION_REFUSED = "connection-refused"
+    CONNECT_TIMEOUT = "connect-timeout"
+    CONNECTION_CLOSED = "connection-closed"
+    CONNECTION_STALLED = "connection-stalled"
+    """An established connection has stopped delivering data."""
+
+    # The handshake and the session.
+    HANDSHAKE_TIMEOUT = "handshake-timeout"
+    NOT_A_PEER = "not-a-peer"
+    VERSION_MISMATCH = "version-mismatch"
+    PASSWORD_MISSING = "password-missing"
+    """Only one end has a password."""
+    WRONG_PASSWORD = "wrong-password"
+    THROTTLED = "throttled"
+    """A rate limit has ended the handshake before the password was checked."""
+    CONNECTION_LIMIT = "connection-limit"
+    PROTOCOL_VIOLATION = "protocol-violation"
+    OWN_ADDRESS = "own-address"
+    NAME_IN_USE = "name-in-use"
+    """Another host has this host's peer name."""
+    NAME_CONFLICT = "name-conflict"
+    """Two other hosts have the same peer name."""
+    PEER_DEPARTED = "peer-departed"
+
+    # The transports that carry container traffic to a neighbour.
+    NOT_PROBED = "not-probed"
+    TRANSPORT_DISABLED = "transport-disabled"
+    ESP_UNSUPPORTED = "esp-unsupported"
+    ADDRESS_UNSUPPORTED = "address-unsupported"
+    """VXLAN cannot be sent to the kind of IPv6 address that the connection uses."""
+    ENCRYPTION_CHANGING = "encryption-changing"
+    VXLAN_BLOCKED = "vxlan-blocked"
+    ESP_BLOCKED = "esp-blocked"
+    SLEEVE_BLOCKED = "sleeve-blocked"
+    STREAM_FAILED = "stream-failed"
+    PATH_MTU = "path-mtu"
+    BEHIND_NAT = "behind-nat"
+
+    # Other parts of the agent.
+    ALARM = "alarm"
+    """An alarm whose text includes its advice."""
+    KERNEL_OPERATION = "kernel-operation"
+    DNS_SERVER_FAILED = "dns-server-failed"
+    DNS_LISTENER = "dns-listener"
+    ADDRESS_PENDING = "address-pending"
+    INTERFACE_DOWN = "interface-down"
+    SERVICE = "service"
+    POLICY_INVALID = "policy-invalid"
+    POLICY_STRICTER = "policy-stricter"
+
+
+_BY_ERRNO = {
+    errno.ENETUNREACH: Problem.NETWORK_UNREACHABLE,
+    errno.EHOSTUNREACH: Problem.HOST_UNREACHABLE,
+    errno.EHOSTDOWN: Problem.HOST_UNREACHABLE,
+    errno.EACCES: Problem.PROHIBITED,
+    errno.EPERM: Problem.PROHIBITED,
+    errno.ECONNREFUSED: Problem.CONNECTION_REFUSED,
+    errno.ECONNRESET: Problem.CONNECTION_CLOSED,
+    errno.EPIPE: Problem.CONNECTION_CLOSED,
+}
+
+
+def socket_problem(number: int | None, *, is_established: bool) -> Problem:
+    """Return the code for the errno of a TCP socket, while it connects or after it has connected."""
+    if number == errno.ETIMEDOUT:
+        return Problem.CONNECTION_STALLED if is_established else Problem.CONNECT_TIMEOUT
+    return _BY_ERRNO.get(number or 0, Problem.UNKNOWN)
