@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 OK, LOOK, WRONG = "ok", "look", "wrong"
 """Verdicts: all is well; somebody should know it; something does not work, or will not."""
@@ -22,6 +22,8 @@ class Finding:
     """What was found, with numbers."""
     advice: str = ""
     """What to do; empty if nothing is."""
+    code: str = field(default="", kw_only=True)
+    """A value of `core.problems.Problem` if the agent has reported the finding; otherwise empty."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ TIMEOUT_S = 20.0
 
 def ask_troubles(control: Path, *, shown_password: str = "") -> list[Trouble]:
     """Return the troubles of the agent at a control socket. Advice may have `shown_password`. Raises: AgentError."""
-    found = [Trouble(**item) for item in json.loads(ask(control, "GET", "/troubles", timeout_s=TIMEOUT_S))]
+    found = [Trouble(**item) for item in json.loads(ask(control, "GET", "/troubles?code=true", timeout_s=TIMEOUT_S))]
     others = [one for one in found if one.what != PEER_NAME]
     clone = next((one for one in found if one.what == PEER_NAME), None)
     if clone is None:

@@ -49,6 +49,7 @@ from typing import Any
 
 from core.key_derivation import ASKS_FOR_STREAM, STREAM_TAG_SIZE
 from core.mesh.passwords import Keys, answering_key, attempts
+from core.problems import Problem
 
 MAGIC = b"weave"
 VERSION_MIN, VERSION_MAX = 3, 3
@@ -102,6 +103,7 @@ class Refused:
     """Another password might be accepted."""
     peer_has_two: bool = field(default=False, compare=False)
     """The acceptor has another password than the one that it has used."""
+    code: Problem = field(default=Problem.UNKNOWN, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
