@@ -1,14 +1,13 @@
-"""Record how this release speaks: `python tests/unit/core/golden/record.py > tests/unit/core/golden/wire-VERSION.json`.
+"""Record the wire format of this release: `python -m tests.unit.core.golden.record > …/golden/wire-VERSION.json`.
 
-Run once for each release, before its version is raised. Some seeds are simulated; of every kind of message, and of
-every kind of fact inside, the first few that are sent are kept: as bytes, and as what they mean. What is newer than the
-last release is in `wire-unreleased.json`, which ends with the next one.
+Run this once per release, before the version is raised. It simulates some seeds and keeps the first few samples of
+every message type and of every kind of fact, both as bytes and decoded. Samples of types added since the last release
+go into `wire-unreleased.json`, which the next recording replaces.
 """
 
 from __future__ import annotations
 
 import json
-import sys
 import zlib
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
@@ -102,8 +101,13 @@ def main() -> None:
         keep(Deltas((store.delta_for(origin, before),)))
     for message in RARE:
         keep(message)
-    json.dump(dict(sorted(kept.items())), sys.stdout, indent=0)
-    print()
+    print(formatted(dict(sorted(kept.items()))))
+
+
+def formatted(samples: dict[str, list[dict[str, Any]]]) -> str:
+    """Return the recording as JSON with one line per sample."""
+    kinds = (f"{json.dumps(kind)}: [\n" + ",\n".join(map(json.dumps, each)) + "\n]" for kind, each in samples.items())
+    return "{\n" + ",\n".join(kinds) + "\n}"
 
 
 def kinds_of(message: Message) -> Iterator[str]:
