@@ -131,9 +131,15 @@ class StatusRoutes(AgentPart):
         """Return what people call the workloads in the containers of all hosts."""
         return web.json_response(dict((await self._status.snapshot()).status.workloads))
 
-    async def _show_troubles(self, _request: web.Request) -> web.Response:
-        snapshot = await self._status.snapshot()
-        text = await snapshot.text("troubles", lambda status: json.dumps([asdict(one) for one in troubles(status)]))
+    async def _show_troubles(self, request: web.Request) -> web.Response:
+        """Include the codes only on request: the `weave` command of 0.6.0 rejects unknown fields."""
+        omitted = "" if request.query.get("code") == "true" else "code"
+
+        def as_json(status: Status) -> str:
+            problems = map(asdict, troubles(status))
+            return json.dumps([{key: one[key] for key in one if key != omitted} for one in problems])
+
+        text = await (await self._status.snapshot()).text(f"troubles/{omitted}", as_json)
         return web.json_response(text=text)
 
     async def _show_hosts(self, _request: web.Request) -> web.Response:
