@@ -14,6 +14,7 @@ from core.kernel.objects import KernelObject, Op, OpResult
 from core.kernel.part import Part
 from core.kernel.policy_objects import PolicyDrop
 from core.messages import Message
+from core.problems import Problem
 from core.services.health_checks import CheckResult
 from core.types import Address, HostPort, LinkId, RequestId, Ticket
 
@@ -51,6 +52,7 @@ class DialFailed:
     """As given in `Dial`."""
     reason: str
     """What the operating system or the resolver said."""
+    code: Problem = field(default=Problem.UNKNOWN, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +61,7 @@ class LinkDown:
 
     link: LinkId
     reason: str
+    code: Problem = field(default=Problem.UNKNOWN, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,6 +128,7 @@ class PathDown:
     transport: str
     """`fastdp`, `sleeve` or `stream`; `prober` if the process that probes has ended or hangs."""
     why: str
+    code: Problem = field(default=Problem.UNKNOWN, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from core.events import DialFailed, Event, LinkUp
 from core.mesh.passwords import Keys, answering_key, attempts
+from core.problems import Problem
 from core.types import HostPort, LinkId
 from sim.world.host import Host
 from sim.world.names import address_of, nat_address_of
@@ -69,11 +70,11 @@ class TcpHandshakes:
         other = self._by_address.get(name)
         if other is None or other.config.port != (int(port) if port else host.config.port):
             call = self._under_way[host.index, target] = Call(host, host.life, host, target)
-            self._schedule(NO_ROUTE_US, lambda: self._fail(call, "no route to host"))
+            self._schedule(NO_ROUTE_US, lambda: self._fail(call, "no route to host", Problem.HOST_UNREACHABLE))
             return
         call = self._under_way[host.index, target] = Call(host, host.life, other, target)
         self._ask(call)
-        self._schedule(DIAL_TIMEOUT_US, lambda: self._fail(call, "connection timed out"))
+        self._schedule(DIAL_TIMEOUT_US, lambda: self._fail(call, "connection timed out", Problem.CONNECT_TIMEOUT))
 
     def opened(self, connection: Connection, end: End) -> bool:
         """Let an agent know that it has been called; say whether it is still the one that was."""
@@ -104,7 +105,7 @@ class TcpHandshakes:
             if is_there:
                 self._schedule(delay_us, lambda: self._stand(call, life))
             else:
-                self._schedule(delay_us, lambda: self._fail(call, "connection refused"))
+                self._schedule(delay_us, lambda: self._fail(call, "connection refused", Problem.CONNECTION_REFUSED))
 
     def _stand(self, call: Call, other_life: int) -> None:
         host, other = call.host, call.other
@@ -112,7 +113,7 @@ class TcpHandshakes:
             return
         common = _common_keys(host.keys, other.keys)
         if not common:
-            self._fail(call, "its password is another one")
+            self._fail(call, "its password is another one", Problem.WRONG_PASSWORD)
             return
         self._end(call)
         near, far = _new_end(host, host.life), _new_end(other, other_life)
@@ -122,10 +123,10 @@ class TcpHandshakes:
         connection.key = common[0]
         self._apply(host, _link_up(host, near, connection, remote, call.target))
 
-    def _fail(self, call: Call, reason: str) -> None:
+    def _fail(self, call: Call, reason: str, code: Problem) -> None:
         if not call.is_over and call.host.life == call.life:
             self._end(call)
-            self._apply(call.host, DialFailed(call.target, reason))
+            self._apply(call.host, DialFailed(call.target, reason, code))
 
     def _end(self, call: Call) -> None:
         call.is_over = True
