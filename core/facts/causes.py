@@ -47,6 +47,8 @@ class Mark(Enum):
     """An previous incarnation of the host leased it, and a later one has adopted the lease."""
     ENDED = "ended"
     """The container that had it has ended. It is released unless the container comes back soon."""
+    ALIAS = "alias"
+    """Of a DNS record: a further name of a container. Reverse lookups prefer names without this mark."""
 
 
 @dataclass(frozen=True, slots=True)
