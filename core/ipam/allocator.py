@@ -19,7 +19,8 @@ from core.component import Component
 from core.context import Context
 from core.events import AddressesProbed, ContainerGone, Leave, Prime, RemovePeers, RequestCancelled, Started
 from core.facts.causes import Cause, Reason
-from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim
+from core.facts.keys import home_key
+from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim, gone
 from core.ipam import (
     bootstrap,
     decommission,
@@ -120,6 +121,10 @@ class Allocator(Component):
         parts = self._ready()
         if self.bootstrap is None or self.bootstrap.ring is None:
             self._has_left = True
+            if self.bootstrap is not None:
+                self.bootstrap.membership.withdraw()
+            elif self._context.facts.get(self._context.me, home_key(), HomeRecord) is not None:
+                self._context.write(gone(home_key(), HomeRecord))
             self._host.vacate(lambda: forget_all(self._context, request))
         elif parts is None:
             self._context.refuse(
