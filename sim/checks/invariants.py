@@ -66,8 +66,10 @@ REPAIR_US = 80_000_000
 """A sweep finds what nobody has told, and one retry may have to be waited for."""
 
 
-EXCUSES = (Obstacle.UNREACHABLE, Obstacle.ELSEWHERE, Obstacle.NO_RING)
-"""What users may wait for when not all hosts come back, or not all share one range."""
+EXCUSES = (Obstacle.UNREACHABLE, Obstacle.ELSEWHERE, Obstacle.NO_RING, Obstacle.DISAGREED)
+"""What users may wait for when not all hosts come back, or not all share one range.
+
+`DISAGREED` is `NO_RING` with an alarm: too few hosts have this host's range to form a quorum."""
 
 
 class Checks:
