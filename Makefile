@@ -13,7 +13,7 @@ SLOWEST := --durations=12 --durations-min=5
 # They begin in the order of tests/conftest.py. Otherwise those with the fewest tests would come last, and these are long.
 BESIDE := --numprocesses=2 --dist=loadfile --no-loadscope-reorder
 
-KUBERNETES = PYTHONPATH=tests/surroundings $(PY) tests/kubernetes/programs.py
+KUBERNETES = $(PY) -m tests.kubernetes.programs
 
 # On a busy machine a test may miss its time limit. So what has failed is tried once more, when its part is over.
 define tested

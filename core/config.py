@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 from core.ipam.universe import Universe
 from core.types import PeerName, Subnet
+from core.version import VERSION
 from crdt.fact import Delta, Origin
 
 TARGETS_MAX = 4096
@@ -36,7 +37,7 @@ class Config:
     """Its peer name, which is also the bridge's MAC address."""
     nickname: str
     """Its nickname."""
-    version: str = "0.6.0"
+    version: str = VERSION
     """Software version; other hosts show it."""
     port: int = 6783
     """Control port; the overlay uses the next one."""

@@ -54,9 +54,9 @@ def main() -> int:
 def project_version() -> str:
     """Return the version of the agent."""
     sys.path.insert(0, str(rootfs.ROOT))
-    from core.config import Config
+    from core.version import VERSION
 
-    return str(Config.__dataclass_fields__["version"].default)
+    return VERSION
 
 
 def layers() -> tuple[Path, Path]:

@@ -16,7 +16,7 @@ import random
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import chain, pairwise, zip_longest
 from pathlib import Path
@@ -43,6 +43,7 @@ from core.recording import (
 )
 from core.replica import Replica
 from core.types import Instant
+from core.version import VERSION
 from sim.world.trace import effects_text, event_text
 
 MakeReplica = Callable[[Config, Recovered, random.Random], Replica]
@@ -50,8 +51,6 @@ DIFFERENCE_SIZE_MAX = 4_000
 """Characters; one effect can hold a whole store."""
 WALL_MAX_MS = 253_402_300_800_000
 """The year 10000."""
-VERSION = next(field.default for field in fields(Config) if field.name == "version")
-"""Of the software that replays."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,14 +18,13 @@ from adapters.shared.http_message import quoted
 def version(words: list[str]) -> str:
     """Return the version of this command, and of the agent if one answers. Raises: Misuse."""
     no_words(words)
-    from core.config import Config
+    from core.version import VERSION
 
-    here = str(Config.__dataclass_fields__["version"].default)
     try:
         agent = ask_raw("GET", "/report?format=%7B%7B.Version%7D%7D")
     except AgentError:
-        agent = here
-    return f"weave script {here}\nweave {agent}\n"
+        agent = VERSION
+    return f"weave script {VERSION}\nweave {agent}\n"
 
 
 def status(words: list[str]) -> str:

@@ -287,14 +287,13 @@ def _text_of(answer: Answer) -> str:
 
 def _why_too_old(path: Path | str) -> str:
     """Say that the agent is of another version than the one that is installed; empty if that is not known."""
-    from core.config import Config
+    from core.version import VERSION
 
-    here = Config.__dataclass_fields__["version"].default
     try:
         there = _text_of(exchange(f"unix://{path}", "GET", f"/report?format={quoted('{{.Version}}')}", timeout_s=5))
     except (OSError, Refused):
         return ""
-    return "" if there == here else f"the agent is still {there}: run 'weave upgrade' to replace it by {here}"
+    return "" if there == VERSION else f"the agent is still {there}: run 'weave upgrade' to replace it by {VERSION}"
 
 
 def _has_ended(path: Path | str, error: OSError) -> bool:

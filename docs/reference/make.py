@@ -75,18 +75,17 @@ def man() -> str:
     """Return `weave.1`, the manual page, in the language of man(7)."""
     from adapters.command.help import USAGE, VERBS
     from adapters.shared.options.settings import help_text
-    from core.config import Config
+    from core.version import VERSION
 
     os.environ["COLUMNS"] = "80"
     with mock.patch.object(argparse.HelpFormatter, "_format_action_invocation", _option):
         launch = help_text().partition("options:\n")[2]
-    version = Config.__dataclass_fields__["version"].default
     verbs = "".join(
         f".TP\n.B {_roff(verb)}\n{_roff(about)}\n" + (f".br\nExample: {_roff(example)}\n" if example else "")
         for verb, (about, example) in VERBS.items()
     )
     return (
-        f'.TH WEAVE 1 "" "weavenet {version}" "User Commands"\n'
+        f'.TH WEAVE 1 "" "weavenet {VERSION}" "User Commands"\n'
         ".SH NAME\nweave \\- join containers on many hosts into one network\n"
         f".SH SYNOPSIS\n.nf\n{_roff(USAGE.removeprefix('Usage:').strip())}\n.fi\n"
         f".SH COMMANDS\n{verbs}"

@@ -6,7 +6,7 @@ import ast
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from house_rules import PACKAGES, Import, imports_of
+from tests.arch.house_rules import PACKAGES, Import, imports_of
 
 ROOT = Path(__file__).parents[2]
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from house_rules import PACKAGES, PURE, problems_of
+
+from tests.arch.house_rules import PACKAGES, PURE, problems_of
 
 ROOT = Path(__file__).parents[2]
 FILES = sorted(

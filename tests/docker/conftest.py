@@ -2,18 +2,12 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
-from proxied import Proxied, text_for
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
-
-# The newest Docker is unpacked there.
-sys.path.append(str(Path(__file__).parents[1] / "surroundings"))
+from tests.docker.proxied import Proxied, text_for
+from tests.support.labs import quiet_lab
 
 
 @pytest.fixture(scope="session")
@@ -22,7 +16,7 @@ def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxied]:
     folder = tmp_path_factory.mktemp("docker")
     text = text_for(folder)
     # The agent is there first, and waits for the daemon.
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         made = Proxied(lab, "A", folder)
         try:
             yield made

@@ -1,7 +1,7 @@
 """After each test of Docker: no interface, address or name without its container, and no running one robbed of its own.
 
-A test file says `from orphans import no_orphans as no_orphans` and has a fixture `docker` (or overrides `watched_hosts`
-for several daemons) with members `lab`, `host` and `direct`, the daemon's own socket as `unix://PATH`.
+A test file imports `no_orphans` and has a fixture `docker` (or overrides `watched_hosts` for several daemons)
+with members `lab`, `host` and `direct`, the daemon's own socket as `unix://PATH`.
 """
 
 from __future__ import annotations

@@ -14,9 +14,10 @@ import tarfile
 from http.client import HTTPResponse
 from pathlib import Path
 
-from test_attach import NAME, TIMEOUT_S, Docker, eventually
-
 from adapters.command.lab.hosts import Lab
+from tests.support.docker_daemon import NAME, Docker
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 ADDRESS = r"10\.\d+\.\d+\.\d+"
 BARE = "weavenet-test/bare:1"

@@ -11,7 +11,9 @@ import subprocess
 import tarfile
 from pathlib import Path
 
-from test_attach import IMAGE, PROGRAMS, TIMEOUT_S, eventually
+from tests.support.docker_daemon import IMAGE, PROGRAMS
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 PLACES = ("/run", "/var/lib", "/etc/docker")
 """What each host has for itself."""

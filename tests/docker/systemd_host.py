@@ -12,11 +12,14 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 import pytest
+
+from tests.support import waiting
+from tests.support.timeouts import BOOT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
 SYSTEMD = Path("/lib/systemd/systemd")
@@ -29,8 +32,6 @@ NEEDS = [
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed: its unit is not tested"),
     pytest.mark.skipif(GROUPS is None, reason="there are no control groups of version 2: systemd's unit is not tested"),
 ]
-PATIENCE_S = 300.0
-"""An agent that starts in a second takes a minute beside enough others."""
 UNIT = "system.slice/weave.service"
 TARGETS = ("sysinit", "basic", "shutdown", "network-online", "multi-user")
 ETC = ("alternatives", "docker", "group", "hosts", "ld.so.cache", "nsswitch.conf", "passwd", "ssl")
@@ -60,12 +61,7 @@ DOCKER = {
 LASTING = ("adapters.name_server", "adapters.docker_proxy", "adapters.docker_plugin", "datapath.sleeve")
 
 
-def eventually(is_so: Callable[[], bool]) -> None:
-    """Wait until something is so."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not is_so():
-        assert time.monotonic() < deadline, "it did not happen"
-        time.sleep(0.1)
+eventually = partial(waiting.eventually, timeout_s=BOOT_TIMEOUT_S)
 
 
 class SystemdHost:
@@ -140,7 +136,7 @@ class SystemdHost:
             "SYSTEMD_IGNORE_CHROOT": "1",
         }
         return subprocess.run(
-            command, capture_output=True, text=True, check=False, env=environment, timeout=PATIENCE_S, cwd="/"
+            command, capture_output=True, text=True, check=False, env=environment, timeout=BOOT_TIMEOUT_S, cwd="/"
         )
 
     def run(self, *words: str) -> str:

@@ -2,111 +2,26 @@
 
 from __future__ import annotations
 
-import os
 import re
-import shutil
-import subprocess
-import time
-from collections.abc import Callable, Iterator
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
-pytestmark = [
-    pytest.mark.skipif(os.geteuid() != 0, reason="Docker and namespaces need root"),
-    pytest.mark.skipif(shutil.which("dockerd") is None, reason="dockerd is not installed: nothing of Docker is tested"),
-    pytest.mark.skipif(not Path("/bin/busybox").exists(), reason="busybox-static is not installed: no image"),
-]
-NAME = f"wnd{os.getpid()}"
-TWO = f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=2"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "B"
-name = "b1"
-attach = true
-"""
-IMAGE = "weavenet-test/busybox:1"
-TIMEOUT_S = 60.0
-PROGRAMS = ("sh", "sleep", "ip", "ping", "cat", "id", "hostname", "true", "wc")
-
-
-class Docker:
-    """A daemon on one host of a lab."""
-
-    program = "dockerd"
-
-    def __init__(self, lab: Lab, host: str, folder: Path, *options: str) -> None:
-        self.lab = lab
-        self.host = host
-        self._folder = folder
-        self.direct = self.socket = f"unix://{folder}/docker.sock"
-        self._options = options or ("--bridge=none", "--iptables=false")
-        self._log = (folder / "log").open("w")
-        self._start()
-        self._import(folder)
-
-    def try_to(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(("docker", "-H", self.socket, *words), capture_output=True, text=True, check=False)
-
-    def __call__(self, *words: str) -> str:
-        done = self.try_to(*words)
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
-
-    def weave(self, *words: str) -> subprocess.CompletedProcess[str]:
-        environment = {**self.lab.environment(self.host), "DOCKER_HOST": self.socket}
-        command = self.lab.command(self.host, "weave", *words)
-        return subprocess.run(command, capture_output=True, text=True, check=False, env=environment, timeout=TIMEOUT_S)
-
-    def end(self) -> None:
-        ids = self("ps", "-aq").split()
-        if ids:
-            self("rm", "-f", *ids)
-        self._daemon.terminate()
-        self._daemon.wait(TIMEOUT_S)
-        self._log.close()
-        # The daemon leaves its own namespace mounted, and one that was killed its data: no folder to remove.
-        for path in ("exec/netns/default", "data"):
-            subprocess.run(("umount", "--lazy", f"{self._folder}/{path}"), capture_output=True, check=False)
-
-    def _start(self) -> None:
-        folder = self._folder
-        words = ("--data-root", f"{folder}/data", "--exec-root", f"{folder}/exec", "--pidfile", f"{folder}/pid")
-        words += ("-H", self.socket, *self._options)
-        self._daemon = subprocess.Popen(
-            self.lab.command(self.host, self.program, *words),
-            stdout=self._log,
-            stderr=self._log,
-        )
-        eventually(lambda: self.try_to("version").returncode == 0)
-
-    def _import(self, folder: Path) -> None:
-        binaries = folder / "image" / "bin"
-        binaries.mkdir(parents=True)
-        shutil.copy("/bin/busybox", binaries)
-        for program in PROGRAMS:
-            (binaries / program).symlink_to("busybox")
-        tar = subprocess.run(("tar", "-C", str(folder / "image"), "-c", "."), capture_output=True, check=True).stdout
-        subprocess.run(("docker", "-H", self.socket, "import", "-", IMAGE), input=tar, capture_output=True, check=True)
+TWO = lab_file(NAME, "AB", launch=("--ipalloc-init", "consensus=2"), attached=("B.b1",))
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(TWO), text=TWO, say=lambda _: None) as made:
+    with quiet_lab(TWO) as made:
         yield made
 
 
@@ -115,13 +30,6 @@ def docker(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Docke
     made = Docker(lab, "A", tmp_path_factory.mktemp("docker"))
     yield made
     made.end()
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.1)
 
 
 def test_a_container_is_attached_by_name_and_listed_by_id(lab: Lab, docker: Docker) -> None:

@@ -9,16 +9,18 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-import debian_root
 import pytest
-from download_cache import UnavailableError
-from orphans import WatchedHost, orphans
-from orphans import no_orphans as no_orphans
-from test_attach import IMAGE, NAME, TIMEOUT_S, Docker, eventually
-from test_attach import pytestmark as docker_marks
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.docker.orphans import WatchedHost, orphans
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.support import debian_root
+from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.docker_daemon import pytestmark as docker_marks
+from tests.support.download_cache import UnavailableError
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = [
     *docker_marks,
@@ -167,7 +169,7 @@ def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewestDocker]:
     except UnavailableError as error:
         pytest.skip(f"COMPOSE 2 IS NOT TESTED: {error}")
     text = ONE.format(name=NAME, folder=folder)
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         made = NewestDocker(lab, folder, root)
         try:
             made.make_image_without_layers()
@@ -182,7 +184,7 @@ def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewestDocker]:
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Composed, Composed]]:
     folder = tmp_path_factory.mktemp("compose")
     text = TWO.format(name=NAME, folder=folder)
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         made = [Composed(lab, "A", folder, "web")]
         try:
             made.append(Composed(lab, "B", folder, "client"))

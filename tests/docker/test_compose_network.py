@@ -10,13 +10,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from test_attach import IMAGE, NAME, TIMEOUT_S, eventually
-from test_attach import pytestmark as docker_marks
-from test_plugin import LAB, Networked
-from test_plugin import nothing_is_left as nothing_is_left
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from tests.docker.test_plugin import LAB, Networked
+from tests.docker.test_plugin import nothing_is_left as nothing_is_left
+from tests.support.docker_daemon import IMAGE, NAME
+from tests.support.docker_daemon import pytestmark as docker_marks
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = [
     *docker_marks,
@@ -65,7 +66,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, 
     folders = {host: tmp_path_factory.mktemp(host) for host in "AB"}
     hosts = "".join(HOST.format(host=host, folder=folder) for host, folder in folders.items())
     text = LAB.format(name=f"{NAME}n", hosts=hosts)
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         made = [Networked(lab, host, folder) for host, folder in folders.items()]
         try:
             for docker, service in zip(made, ("web", "client"), strict=True):

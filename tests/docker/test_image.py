@@ -11,13 +11,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from image_world import made_image
-from test_attach import IMAGE, NAME, TIMEOUT_S, Docker, eventually
-from test_attach import pytestmark as pytestmark
 
 from adapters.agent.verbs.docker_containers import SHIM_STAYS
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.docker.image_world import made_image
+from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 LAB = f"{NAME}i"
 PEER = "7e:00:00:00:0a:01"
@@ -72,7 +74,7 @@ class Host(Docker):
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(TWO), text=TWO, say=lambda _: None) as made:
+    with quiet_lab(TWO) as made:
         yield made
 
 

@@ -10,22 +10,17 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from test_attach import IMAGE, NAME, TIMEOUT_S, Docker, eventually
-from test_attach import pytestmark as pytestmark
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
 from core.kernel.desired import host_ifname
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
-ONE = f"""
-[lab]
-name = "{NAME}i"
-[[host]]
-name = "A"
-launch = false
-"""
+ONE = lab_file(f"{NAME}i", "A", launch=None)
 REPORT = Path(__file__).parent / "weave_net" / "report.json"
 PEER = "8a:3e:3e:3e:3e:3e"
 OLD = (
@@ -66,7 +61,7 @@ class Old(Docker):
 
 @pytest.fixture(scope="module")
 def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Old]:
-    with Lab(parse(ONE), text=ONE, say=lambda _: None) as lab:
+    with quiet_lab(ONE) as lab:
         made = Old(lab, "A", tmp_path_factory.mktemp("import"))
         try:
             yield made

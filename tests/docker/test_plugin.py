@@ -13,13 +13,15 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 
 import pytest
-from systemd_socket import socket_activated
-from test_attach import IMAGE, NAME, TIMEOUT_S, Docker, eventually
-from test_attach import pytestmark as pytestmark
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.command.lab.kernel import directory
+from tests.docker.systemd_socket import socket_activated
+from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 HANG_S = 25.0
 """Docker tries for a quarter of a minute where no plugin answers, for each of the two or more calls of each test."""
@@ -86,7 +88,7 @@ def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, 
     hosts = "".join(HOST.format(host=host, folder=folder) for host, folder in folders.items())
     text = LAB.format(name=NAME, hosts=hosts)
     # The agents are there first, and wait for the daemons.
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         made = [Networked(lab, host, folder) for host, folder in folders.items()]
         try:
             for docker in made:

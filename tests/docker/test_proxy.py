@@ -10,11 +10,14 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from proxied import ADDRESS, BARE, Proxied, run
-from test_attach import IMAGE, TIMEOUT_S, eventually
-from test_attach import pytestmark as pytestmark
+
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.proxied import ADDRESS, BARE, Proxied, run
+from tests.support.docker_daemon import IMAGE
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 
 def test_the_first_instruction_of_a_container_sees_the_network(docker: Proxied) -> None:

@@ -6,11 +6,12 @@ import subprocess
 from collections.abc import Iterator
 
 import pytest
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from proxied import TLS_ADDRESS, Proxied
-from test_attach import TIMEOUT_S
-from test_attach import pytestmark as pytestmark
+
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.proxied import TLS_ADDRESS, Proxied
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.timeouts import TIMEOUT_S
 
 OPTIONS = "--name 7e:00:00:00:0d:01 --ipalloc-init consensus=1 --no-dns --plugin=false --no-detect-tls"
 LOOK = 'eval $(weave env); echo "$DOCKER_HOST"; docker version -f "{{.Server.Os}}"'

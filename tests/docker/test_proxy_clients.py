@@ -16,11 +16,13 @@ from pathlib import Path
 import docker as docker_py
 import pytest
 from docker.errors import APIError, ContainerError, ImageNotFound, NotFound
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from proxied import ADDRESS, BARE, Proxied, run
-from test_attach import IMAGE, TIMEOUT_S
-from test_attach import pytestmark as pytestmark
+
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.proxied import ADDRESS, BARE, Proxied, run
+from tests.support.docker_daemon import IMAGE
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.timeouts import TIMEOUT_S
 
 DATA = bytes(range(256)) * 1024
 DEBIAN_DOCKER = "/usr/bin/docker"

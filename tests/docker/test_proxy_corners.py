@@ -8,11 +8,12 @@ import json
 import re
 import subprocess
 
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from proxied import ADDRESS, Proxied, request, run
-from test_attach import IMAGE, eventually
-from test_attach import pytestmark as pytestmark
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.proxied import ADDRESS, Proxied, request, run
+from tests.support.docker_daemon import IMAGE
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.waiting import eventually
 
 COMMITTED = "weavenet-test/committed:1"
 

@@ -10,11 +10,14 @@ import time
 from pathlib import Path
 
 import pytest
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from proxied import BARE, Proxied, proxies, request, run
-from test_attach import IMAGE, TIMEOUT_S, eventually
-from test_attach import pytestmark as pytestmark
+
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.proxied import BARE, Proxied, proxies, request, run
+from tests.support.docker_daemon import IMAGE
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 KILLED = (137, 143)
 """Exit statuses of containers that a daemon ends when it does."""

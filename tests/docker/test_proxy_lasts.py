@@ -8,11 +8,13 @@ import subprocess
 import time
 from pathlib import Path
 
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from proxied import BARE, Proxied, proxies, run
-from test_attach import IMAGE, TIMEOUT_S, eventually
-from test_attach import pytestmark as pytestmark
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.proxied import BARE, Proxied, proxies, run
+from tests.support.docker_daemon import IMAGE
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 TICKS = "i=0; while true; do i=$((i + 1)); echo $i; sleep 0.05; done"
 

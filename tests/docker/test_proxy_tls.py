@@ -7,11 +7,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from proxied import BARE, TLS_ADDRESS, Proxied, run
-from test_attach import IMAGE, TIMEOUT_S
-from test_attach import pytestmark as pytestmark
+
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.proxied import BARE, TLS_ADDRESS, Proxied, run
+from tests.support.docker_daemon import IMAGE
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.timeouts import TIMEOUT_S
 
 ADDRESSES = ("tcp://127.0.0.1:12376", "tcp://127.0.0.1:12377")
 DATA = bytes(range(256)) * 4096

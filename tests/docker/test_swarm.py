@@ -10,10 +10,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from image_world import MAKE_S, ROOT
-from swarm_world import SwarmHost, Wire
-from test_attach import IMAGE, eventually
-from test_attach import pytestmark as pytestmark
+
+from tests.docker.image_world import MAKE_S, ROOT
+from tests.docker.swarm_world import SwarmHost, Wire
+from tests.support.docker_daemon import IMAGE
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.waiting import eventually
 
 PLUGIN = "weavenet/net-plugin"
 NETWORK = "across"

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from systemd_host import DOCKER, NEEDS, ROOT, SystemdHost, eventually
-from test_attach import PROGRAMS
+
+from tests.docker.systemd_host import DOCKER, NEEDS, ROOT, SystemdHost, eventually
+from tests.support.docker_daemon import PROGRAMS
 
 pytestmark = NEEDS
 NAME = ("--name", "7e:00:00:00:0f:01")

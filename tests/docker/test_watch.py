@@ -8,14 +8,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from orphans import no_orphans as no_orphans
-from orphans import watched_hosts as watched_hosts
-from systemd_socket import socket_activated
-from test_attach import IMAGE, NAME, TIMEOUT_S, Docker, eventually
-from test_attach import pytestmark as pytestmark
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.docker.orphans import no_orphans as no_orphans
+from tests.docker.orphans import watched_hosts as watched_hosts
+from tests.docker.systemd_socket import socket_activated
+from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.docker_daemon import pytestmark as pytestmark
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 ONE = """
 [lab]
@@ -69,7 +71,7 @@ def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
     direct = f"unix://{folder}/docker.sock"
     listen = f'"-H", "unix://{folder}/proxy.sock"'
     text = ONE.format(name=NAME, direct=direct, proxy="true", listen=listen)
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         made = Watched(lab, "A", folder)
         try:
             yield made

@@ -17,8 +17,7 @@ import uuid
 from collections.abc import Callable
 from pathlib import Path
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from tests.support.labs import quiet_lab
 
 HOSTS = ("host1", "host2", "host3")
 LAB = """
@@ -74,7 +73,7 @@ class Machines:
 
     def __init__(self, folder: Path, name: str) -> None:
         text = LAB.format(name=name)
-        self._lab = Lab(parse(text), text=text, say=lambda _: None)
+        self._lab = quiet_lab(text)
         self._folder = folder
         self._inits: dict[str, subprocess.Popen[bytes]] = {}
         self._has_docker: set[str] = set()

@@ -7,14 +7,10 @@ from __future__ import annotations
 
 import shlex
 import subprocess
-import sys
-from pathlib import Path
 
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("runtimes", "surroundings")]
-
-from download_cache import UnavailableError as UnavailableError
-from machines import IMAGES, Machines, image
-from podman_world import CONTAINERS, programs
+from tests.docs.machines import IMAGES, Machines, image
+from tests.runtimes.podman_world import CONTAINERS, programs
+from tests.support.download_cache import UnavailableError as UnavailableError
 
 STORAGE = """
 [storage]

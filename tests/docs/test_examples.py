@@ -12,10 +12,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from examples import Example, examples, is_like
-from machines import HOSTS, Machines, Shell
 
 from adapters.command.launch.token import decode
+from tests.docs.examples import Example, examples, is_like
+from tests.docs.machines import HOSTS, Machines, Shell
 
 ROOT = Path(__file__).parents[2]
 DOCS = ROOT / "docs"
@@ -116,7 +116,7 @@ def _typed(shell: Shell, line: str) -> str:
 
 
 def _give_podman_5(machines: Machines, host: str, shell: Shell, stack: ExitStack) -> None:
-    import podman_5
+    from tests.docs import podman_5
 
     try:
         first = podman_5.prepare(machines, host)

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from examples import examples, is_like
+
+from tests.docs.examples import examples, is_like
 
 PAGE = """
 # A page

@@ -5,13 +5,11 @@ from __future__ import annotations
 import contextlib
 import socket
 import subprocess
-import time
-from collections.abc import Callable
 
 from adapters.command.lab.hosts import Lab
 from datapath.netns import run_in
+from tests.support.timeouts import TIMEOUT_S
 
-TIMEOUT_S = 60.0
 QUIET_S = 0.6
 """After this long nobody answers any more: what passes takes a millisecond."""
 
@@ -108,13 +106,6 @@ class World:
                     accepted.sendall(b"hello")
                     assert talk.recv(5) == b"hello"
         return str(peer[0])
-
-    def eventually(self, said: Callable[[], object], wanted: object) -> None:
-        """Wait until something is as wanted."""
-        until = time.monotonic() + TIMEOUT_S
-        while (found := said()) != wanted:
-            assert time.monotonic() < until, f"{found!r}, not {wanted!r}"
-            time.sleep(0.05)
 
     def has_edge(self, host: str) -> bool:
         """Say whether a host has the rules."""

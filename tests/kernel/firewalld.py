@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from edge_world import World
+from tests.kernel.edge_world import World
 
 ARCHIVES = Path(__file__).parents[2] / "build" / "firewalld"
 """Downloaded and unpacked once."""

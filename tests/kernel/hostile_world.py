@@ -19,10 +19,11 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from datapath import bpf_syscall, overlay_firewall
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 T = TypeVar("T")
 SLEEVE_PORT, VXLAN_PORT = 6783, 6784
-TIMEOUT_S = 60.0
 IP_TRANSPARENT = 19
 SOL_UDP, UDP_SEGMENT = 17, 103
 SEGMENTS = 44
@@ -181,7 +182,7 @@ class World:
 
     def pings_within(self, seconds: float) -> None:
         """Wait until pings pass, so long at most."""
-        eventually(lambda: " 0% packet loss" in self.ping(count=2), seconds)
+        eventually(lambda: " 0% packet loss" in self.ping(count=2), timeout_s=seconds)
 
 
 def _text(name: str, options: tuple[str, ...], setup: tuple[str, ...]) -> str:
@@ -213,14 +214,6 @@ def resident_kb(pid: int) -> int:
     """Return the memory of a process."""
     lines = Path(f"/proc/{pid}/status").read_text().splitlines()
     return int(next(line for line in lines if line.startswith("VmRSS")).split()[1])
-
-
-def eventually(is_so: Callable[[], bool], seconds: float = TIMEOUT_S) -> None:
-    """Wait for something. Raises: AssertionError."""
-    until = time.monotonic() + seconds
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.1)
 
 
 def chunk(datagrams: list[bytes]) -> tuple[bytes, int]:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from adapters.command.lab.hosts import Lab
 from core.defaults import NAME_SERVER
+from tests.support.timeouts import TIMEOUT_S
 
-TIMEOUT_S = 60.0
 SERVERS = {"A": "10.47.255.1", "B": "10.47.255.2"}
 """What the bridges get for addresses, far from those that are given to containers."""
 MANY = tuple(f"10.46.0.{number}" for number in range(1, 51))

@@ -14,11 +14,6 @@ from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from datapath_world import Host, Namespace, devices, endpoint, sh
-from kube_proxy_rules import PORT as SERVICE_PORT
-from kube_proxy_rules import Service, by_nftables
-from services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, said
-
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import AlreadySo, Done, KernelObject, Verb
 from core.kernel.policy_objects import (
@@ -37,6 +32,10 @@ from core.kernel.policy_objects import (
 )
 from datapath import nftables
 from datapath.netns import run_in
+from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
+from tests.kernel.kube_proxy_rules import PORT as SERVICE_PORT
+from tests.kernel.kube_proxy_rules import Service, by_nftables
+from tests.kernel.services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, said
 
 T = TypeVar("T")
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"

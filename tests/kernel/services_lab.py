@@ -9,9 +9,9 @@ import threading
 import time
 from collections import Counter
 
-from edge_world import World as Edges
-
 from datapath.netns import run_in
+from tests.kernel.edge_world import World as Edges
+from tests.support.waiting import eventually_equal
 
 WAIT_S = 1.0
 """Who is let through answers within a millisecond."""
@@ -77,7 +77,7 @@ class World(Edges):
     def seconds_until(self, places: tuple[str, ...], place: str, address: str, port: int) -> float:
         """Return how long it takes until it is served so."""
         begin = time.monotonic()
-        self.eventually(lambda: self.is_served_by(places, place, address, port), True)
+        eventually_equal(lambda: self.is_served_by(places, place, address, port), True)
         return time.monotonic() - begin
 
 

@@ -9,12 +9,11 @@ import struct
 import threading
 from collections.abc import Iterator
 
-from datapath_world import Host, Namespace, cable, endpoint, pair, sh
-
 from core.kernel.nat_objects import BridgeAddress, Edge, Listener, Services
 from core.kernel.objects import AlreadySo, Done, KernelObject, Verb
 from core.kernel.plan import plan
 from datapath.netns import run_in
+from tests.kernel.datapath_world import Host, Namespace, cable, endpoint, pair, sh
 
 RANGE = "10.32.0.0/12"
 GATE, GATE_SIX = "10.32.0.9", "fd00:32::9"

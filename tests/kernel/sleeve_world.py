@@ -12,11 +12,10 @@ import threading
 import time
 from dataclasses import dataclass, field
 
-from datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, sh
-
 from core.kernel.objects import SLEEVE, Hop, Tap, Tree
 from core.types import ShortId
 from datapath import tap
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, sh
 
 TUNSETOFFLOAD = 0x400454D0
 OFFLOADS = (0x01 | 0x02 | 0x04 | 0x20 | 0x40, 0x01 | 0x02 | 0x04)

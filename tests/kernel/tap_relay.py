@@ -7,11 +7,10 @@ import os
 import select
 import threading
 
-from datapath_world import Host
-
 from core.mesh.overlay import TAP_NAME
 from datapath.sleeve import frame
 from datapath.sleeve.tap import open_tap
+from tests.kernel.datapath_world import Host
 
 NUMBER_MASK = 0xFFF
 """Of a tag; the rest is priority."""

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from datapath_world import Host, Namespace, devices, endpoint, sh
 
 from adapters.agent import main as agent
 from adapters.shared.options.settings import parse
@@ -20,6 +19,7 @@ from core.kernel.part import EVERYTHING, Part
 from datapath import endpoints, netns
 from datapath.kernel_events import Monitor
 from datapath.routes import underlay_mtu
+from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 CONTAINERS = 4

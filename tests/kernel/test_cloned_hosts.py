@@ -6,10 +6,11 @@ import json
 import os
 
 import pytest
-from edge_world import World
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.command.lab.hosts import peer_name
+from tests.kernel.edge_world import World
+from tests.support.labs import quiet_lab
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wncl{os.getpid()}"
@@ -36,11 +37,11 @@ name = "web"
 
 
 def test_clones_say_what_is_wrong_and_work_once_one_has_another_name() -> None:
-    with Lab(parse(TEXT), text=TEXT, say=lambda _: None) as lab:
+    with quiet_lab(TEXT) as lab:
         world = World(lab)
         for host, other in ("AB", "BA"):
             wrong = f"another host has our name {peer_name(NAME, 'A')}: {other} at {lab.address(other, host)}"
-            world.eventually(lambda host=host, wrong=wrong: wrong in world.weave(host, "status"), True)  # type: ignore[misc]
+            eventually_equal(lambda host=host, wrong=wrong: wrong in world.weave(host, "status"), True)  # type: ignore[misc]
             assert wrong in world.weave(host, "status", "connections")
             refused = world.try_to(host, "weave", "attach", world.path(f"{host}.web"))
             assert (refused.returncode, refused.stdout) == (1, "")
@@ -54,7 +55,7 @@ def test_clones_say_what_is_wrong_and_work_once_one_has_another_name() -> None:
         found = {world.weave(host, "attach", world.path(f"{host}.web")) for host in "AB"}
         assert len(found) == 2, found
         for host in "AB":
-            world.eventually(
+            eventually_equal(
                 lambda host=host: json.loads(world.weave(host, "report"))["Weavenet"]["Alarms"],  # type: ignore[misc]
                 [],
             )

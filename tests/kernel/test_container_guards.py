@@ -9,11 +9,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from edge_world import World
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab, peer_name
+from adapters.command.lab.hosts import peer_name
 from datapath.netns import run_in
+from tests.kernel.edge_world import World
+from tests.support.labs import quiet_lab
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wncg{os.getpid()}"
@@ -41,9 +42,9 @@ EXPERIMENT, ARP, IP_IN_VLAN = "88b7", "0806", "8100 0007 0800"
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[World]:
-    with Lab(parse(TEXT), text=TEXT, say=lambda _: None) as lab:
+    with quiet_lab(TEXT) as lab:
         made = World(lab)
-        made.eventually(lambda: arrives(made, "A.one", "B.far"), True)
+        eventually_equal(lambda: arrives(made, "A.one", "B.far"), True)
         yield made
 
 
@@ -76,7 +77,7 @@ def is_answered(world: World, place: str, address: str, port: int) -> bool:
 
 def test_a_container_sends_from_its_own_mac_address_and_from_nobodys(world: World) -> None:
     for taken in (mac(world, "A.two"), mac(world, "B.far"), peer_name(NAME, "A"), peer_name(NAME, "B")):
-        world.eventually(lambda taken=taken: arrives(world, "A.one", "A.two", taken), False)
+        eventually_equal(lambda taken=taken: arrives(world, "A.one", "A.two", taken), False)
     assert arrives(world, "A.one", "B.far", NOBODY)
     world.run("B.far", "ping", "-c1", "-w20", world.address("A.two"))
     world.weave("A", "upgrade", "--force")
@@ -87,11 +88,11 @@ def test_a_container_sends_from_its_own_mac_address_and_from_nobodys(world: Worl
 def test_two_that_were_attached_with_one_mac_address_keep_it_and_are_named(world: World) -> None:
     shared = mac(world, "A.one")
     world.weave("B", "attach", "--mac", shared, world.path("B.twin"))
-    world.eventually(lambda: f"have the same MAC address {shared}" in alarms(world), True)
+    eventually_equal(lambda: f"have the same MAC address {shared}" in alarms(world), True)
     assert arrives(world, "A.one", "A.two")
     assert arrives(world, "B.twin", "B.far")
     world.weave("B", "detach", world.path("B.twin"))
-    world.eventually(lambda: "same MAC" in alarms(world), False)
+    eventually_equal(lambda: "same MAC" in alarms(world), False)
 
 
 def alarms(world: World) -> str:
@@ -112,7 +113,7 @@ def test_containers_reach_the_ports_of_agents_only_at_other_containers(world: Wo
     ):
         world.run(place, "ip", *command.split())
     for call in ((place, world.lab.address(*ends)) for place in ("A.one", "A.plain") for ends in ("AB", "BA")):
-        world.eventually(lambda call=call: [is_answered(world, *call, port) for port in (6783, 6784)], [False, True])
+        eventually_equal(lambda call=call: [is_answered(world, *call, port) for port in (6783, 6784)], [False, True])
     assert not is_answered(world, "B.far", gateway, 6783)
     assert is_answered(world, "A.one", world.address("B.far"), 6783)
     with opened(world, "A.one", socket.AF_INET, socket.SOCK_DGRAM) as sender:
@@ -122,7 +123,7 @@ def test_containers_reach_the_ports_of_agents_only_at_other_containers(world: Wo
     rules = world.run("A", "nft", "list", "table", "inet", "weave-agent-ports").splitlines()
     assert sum("udp" in rule and "packets 2 " in rule for rule in rules) == 2
     world.run("A", "nft", "flush", "ruleset")
-    world.eventually(lambda: is_answered(world, "A.one", gateway, 6783), False)
+    eventually_equal(lambda: is_answered(world, "A.one", gateway, 6783), False)
 
 
 def test_a_closed_interface_passes_no_frames_that_policies_cannot_judge(world: World, tmp_path: Path) -> None:
@@ -134,7 +135,7 @@ def test_a_closed_interface_passes_no_frames_that_policies_cannot_judge(world: W
     assert all(passed())
     (tmp_path / "closed.yaml").write_text(CLOSED)
     world.weave("A", "policy", "apply", str(tmp_path / "closed.yaml"))
-    world.eventually(lambda: arrives(world, "A.one", "A.two"), False)
+    eventually_equal(lambda: arrives(world, "A.one", "A.two"), False)
     assert passed() == [True] * 4 + [False] * 8
     for place in ("A.two", "B.far"):
         # The host's bridge is no closed interface, so only the receiver's counts here.

@@ -12,58 +12,34 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from packets_each_ms import Pings
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
-from core.config import Config
+from core.version import VERSION
+from tests.kernel.packets_each_ms import Pings
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 ROOT = Path(__file__).parents[2]
-VERSION, OTHER = Config.__dataclass_fields__["version"].default, "99.0"
+OTHER = "99.0"
 NAME = f"wnc{os.getpid()}"
-THREE = f"""
-[lab]
-name = "{NAME}"
-launch = ["--no-discovery", "--proxy=false"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[host]]
-name = "C"
-[[link]]
-a = "A"
-b = "B"
-[[link]]
-a = "B"
-b = "C"
-[[container]]
-host = "A"
-name = "a"
-[[container]]
-host = "C"
-name = "c"
-[[container]]
-host = "B"
-name = "b"
-"""
+THREE = lab_file(NAME, "ABC", launch=("--no-discovery", "--proxy=false"), containers=("A.a", "C.c", "B.b"))
 """Frames between A and C pass through B, where everything happens."""
 SENT_MIN = 100
 """Packets that flow while an agent comes and goes, at the very least."""
 REPAIRED_S = 2.0
 OUTAGE_S, RESTARTED_S = 1.0, 10.0
 """How long there is no network at all, and until everything passes again after that."""
-TIMEOUT_S = 60.0
 BEFORE_S, AFTER_S = 0.3, 0.5
 """How long packets flow before something happens, and after all is said to be well."""
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(THREE), text=THREE, say=lambda _: None) as made:
+    with quiet_lab(THREE) as made:
         for host, name in (("A", "a"), ("B", "b"), ("C", "c")):
             made.attach(host, name)
         eventually(lambda: all(reaches(made, *pair) for pair in (("A.a", "C.c"), ("A.a", "B.b"))))
@@ -92,13 +68,6 @@ def address(lab: Lab, place: str) -> str:
 
 def reaches(lab: Lab, source: str, target: str) -> bool:
     return lab.run(source, "ping", "-c1", "-W1", "-q", address(lab, target)).returncode == 0
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.05)
 
 
 def weave(lab: Lab, *words: str, code: Path = ROOT) -> str:
@@ -193,10 +162,10 @@ def other_version(place: Path) -> Path:
     """Return a copy of the code that calls itself another version."""
     for package in ("adapters", "core", "crdt", "datapath"):
         shutil.copytree(ROOT / package, place / package, ignore=shutil.ignore_patterns("__pycache__"))
-    config = place / "core/config.py"
-    text = config.read_text()
-    config.write_text(text.replace(f'version: str = "{VERSION}"', f'version: str = "{OTHER}"'))
-    assert config.read_text() != text
+    source = place / "core/version.py"
+    text = source.read_text()
+    source.write_text(text.replace(f'VERSION = "{VERSION}"', f'VERSION = "{OTHER}"'))
+    assert source.read_text() != text
     return place
 
 

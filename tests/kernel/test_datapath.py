@@ -18,12 +18,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, line_of_three, pair, sh
 
 from core.kernel.objects import Again, Bridge, DirectedArp, Endpoint, EndpointUp, Op, Refused, Verb, VxlanPort
 from core.kernel.plan import creation_order
 from datapath import host_devices, kernel_features
 from datapath.driver import KernelDriver
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, line_of_three, pair, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 PROBE = str(Path(__file__).parents[2] / "bench" / "probe.py")

@@ -12,11 +12,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
 from pyroute2.ethtool.ioctl import IoctlEthtool
 
 from core.kernel.objects import Guard, Tap, Verb
 from datapath import port_changes, tc_filters
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 PROBE = str(Path(__file__).parents[2] / "bench" / "probe.py")

@@ -14,7 +14,6 @@ import pytest
 
 from adapters.agent import main as agent
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared.options.settings import parse as parse_options
 from core.diagnostic import LOOK, OK, WRONG, Finding
@@ -22,28 +21,17 @@ from core.kernel.nat_objects import Edge
 from datapath import nat
 from datapath.foreign_marks import mark_findings
 from datapath.netns import run_in
+from tests.support.labs import lab_file, quiet_lab
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 NAME = f"wnd{os.getpid()}"
-ONE = f"""
-[lab]
-name = "{NAME}"
-[[host]]
-name = "A"
-launch = false
-[[host]]
-name = "B"
-launch = false
-[[link]]
-a = "A"
-b = "B"
-"""
+ONE = lab_file(NAME, "AB", launch=None)
 RANGE = "10.32.0.0/12"
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(ONE), text=ONE, say=lambda _: None) as lab:
+    with quiet_lab(ONE) as lab:
         yield lab
 
 

@@ -12,13 +12,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 HOSTS = ("A", "B", "C")
 RANGE = "10.32.0.0/12,fd00:10:32::/64"
-TIMEOUT_S = 60.0
 MTU = 1376
 HEADERS = 48
 """Bytes of IPv6 and ICMPv6 in a ping."""
@@ -86,14 +86,14 @@ class Line:
 @pytest.fixture(scope="module")
 def line() -> Iterator[Line]:
     text = text_of(f"wnd{os.getpid()}") + OUTSIDE
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         yield Line(lab)
 
 
 @pytest.fixture(scope="module")
 def sleeved() -> Iterator[Line]:
     text = text_of(f"wne{os.getpid()}", "--no-fastdp", "--password", "a fairly long secret")
-    with Lab(parse(text), text=text, say=lambda _: None) as lab:
+    with quiet_lab(text) as lab:
         yield Line(lab)
 
 

@@ -23,10 +23,12 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from datapath.netns import run_in
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
@@ -54,7 +56,6 @@ host = "{0}"
 name = "member"
 attach = true
 """
-TIMEOUT_S = 60.0
 WRITE_TIMEOUT_S = 30.0
 """etcd itself gives a write up sooner, and says so: when its members do not hear of each other for some seconds."""
 PAUSE_S = 0.02
@@ -101,7 +102,7 @@ class Writer:
 @pytest.fixture(scope="module", params=["", ', "--password", "wfvAwt7sj"'], ids=["plain", "encrypted"])
 def lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     text = LINE.format(name=NAME, more=request.param, hosts="".join(map(HOST.format, HOSTS)))
-    with Lab(parse(text), text=text, say=lambda _: None) as made, ExitStack() as stack:
+    with quiet_lab(text) as made, ExitStack() as stack:
         places = {host: address(made, host) for host in HOSTS}
         cluster = ",".join(f"{host}=http://{place}:2380" for host, place in places.items())
         for host, place in places.items():
@@ -139,13 +140,6 @@ def is_healthy(lab: Lab, host: str, place: str) -> bool:
             connection.close()
 
     return run_in(str(lab.namespace(host, "member").path), ask)
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.1)
 
 
 def upgrade(lab: Lab, host: str) -> None:

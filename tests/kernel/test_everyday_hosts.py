@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from edge_world import World
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
+from tests.kernel.edge_world import World
+from tests.support.labs import quiet_lab
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 TEXT = f"""
@@ -24,7 +24,7 @@ container = [{{host = "A", name = "a", attach = true}}, {{host = "B", name = "b"
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[World]:
-    with Lab(parse(TEXT), text=TEXT, say=lambda _: None) as lab:
+    with quiet_lab(TEXT) as lab:
         yield World(lab)
 
 
@@ -44,7 +44,7 @@ def test_a_policy_knows_a_host_by_each_of_its_own_addresses(world: World, tmp_pa
         rule = {"from": [{"ipBlock": {"cidr": f"{world.lab.address(host, towards)}/32"}}]}
         file.write_text(json.dumps({**head, "spec": {"podSelector": {}, "ingress": [rule]}}))
         world.weave("A", "policy", "apply", str(file))
-        world.eventually(lambda: reaches(world, "B", target), host == "B")
+        eventually_equal(lambda: reaches(world, "B", target), host == "B")
     assert not reaches(world, "B.b", target)
     world.weave("A", "policy", "rm", "hosts")
 
@@ -53,9 +53,9 @@ def test_the_mtu_follows_a_narrow_link_and_containers_keep_what_they_have_added(
     ip(world, "A.a", "addr add 10.47.0.9/12 dev ethwe", "route add 192.0.2.0/24 dev ethwe")
     for host, device in (("A", "to-B"), ("B", "to-A")):
         ip(world, host, f"link set {device} mtu 1280")
-    world.eventually(lambda: all("mtu 1156" in ip(world, one, "link show ethwe") for one in ("A.a", "B.b")), True)
-    world.eventually(lambda: {"fastdp", "mtu=1156"} <= {*world.weave("A", "status", "connections").split()}, True)
-    world.eventually(lambda: reaches(world, "B.b", "-Mdo", "-s1128", "10.47.0.9"), True)
+    eventually_equal(lambda: all("mtu 1156" in ip(world, one, "link show ethwe") for one in ("A.a", "B.b")), True)
+    eventually_equal(lambda: {"fastdp", "mtu=1156"} <= {*world.weave("A", "status", "connections").split()}, True)
+    eventually_equal(lambda: reaches(world, "B.b", "-Mdo", "-s1128", "10.47.0.9"), True)
     assert "192.0.2.0/24" in ip(world, "A.a", "route")
 
 
@@ -69,11 +69,11 @@ def test_the_second_link_to_a_lan_is_blocked_until_the_first_fails(world: World)
     def blocked() -> list[str]:
         return [host for host in "AB" if "the link to br0 makes a loop" in world.weave(host, "status")]
 
-    world.eventually(lambda: len(blocked()) == 1 and reaches(world, "lan", world.address("B.b")), True)
-    world.eventually(lambda: len(blocked()), 1)
+    eventually_equal(lambda: len(blocked()) == 1 and reaches(world, "lan", world.address("B.b")), True)
+    eventually_equal(lambda: len(blocked()), 1)
     (spare,) = blocked()
     assert "state listening" in world.run(spare, "bridge", "link", "show", "dev", "vethweblbr0")
     ip(world, "A" if spare == "B" else "B", "link set to-lan down")
-    world.eventually(blocked, [])
+    eventually_equal(blocked, [])
     ip(world, "lan", "neigh flush dev br0")
-    world.eventually(lambda: all(reaches(world, "lan", world.address(one)) for one in ("A.a", "B.b")), True)
+    eventually_equal(lambda: all(reaches(world, "lan", world.address(one)) for one in ("A.a", "B.b")), True)

@@ -12,15 +12,16 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from edge_world import QUIET_S, World, text
-from firewalld import Firewalld, Missing
-from foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
 
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from datapath.netns import run_in
+from tests.kernel.edge_world import QUIET_S, World, text
+from tests.kernel.firewalld import Firewalld, Missing
+from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wne{os.getpid()}"
@@ -39,7 +40,7 @@ def made() -> Iterator[World]:
     with Lab(parse(text(NAME)), text=text(NAME), say=lambda _: None) as lab:
         world = World(lab)
         for host in ("A", "B", "C"):
-            world.eventually(lambda host=host: world.weave(host, "status", "peers").count("established"), 4)  # type: ignore[misc]
+            eventually_equal(lambda host=host: world.weave(host, "status", "peers").count("established"), 4)  # type: ignore[misc]
         yield world
 
 
@@ -76,9 +77,9 @@ def test_the_host_reaches_containers_everywhere_under_a_name_that_it_serves(worl
         assert world.seen("A", container, world.address(container)) == address
         assert world.seen(container, "A", address) == world.address(container)
     options = f"--dns={address} --dns-search=weave.local."
-    world.eventually(lambda: world.lab.run("A", "weave", "dns-args", "--name=c1", "-h", "c1").stdout, options)
+    eventually_equal(lambda: world.lab.run("A", "weave", "dns-args", "--name=c1", "-h", "c1").stdout, options)
     for name in ("gate.weave.local", "door"):
-        world.eventually(lambda name=name: world.weave("C", "dns-lookup", name), address)  # type: ignore[misc]
+        eventually_equal(lambda name=name: world.weave("C", "dns-lookup", name), address)  # type: ignore[misc]
     assert world.weave("A", "hide") == address
     assert world.weave("A", "hide") == ""
     assert world.weave("A", "dns-lookup", "gate.weave.local") == ""
@@ -164,12 +165,12 @@ def test_what_somebody_takes_away_comes_back(world: World, damage: tuple[str, ..
     else:
         world.run("A", *damage)
     done = time.monotonic()
-    world.eventually(lambda: world.try_to("A", "nft", "-s", "list", "table", "inet", "weave-edge").stdout, whole)
-    world.eventually(lambda: world.run("A", "sysctl", "-n", "net.ipv4.ip_forward"), "1\n")
+    eventually_equal(lambda: world.try_to("A", "nft", "-s", "list", "table", "inet", "weave-edge").stdout, whole)
+    eventually_equal(lambda: world.run("A", "sysctl", "-n", "net.ipv4.ip_forward"), "1\n")
     assert time.monotonic() - done < NOTICED_S
     server = world.lab.address("out", "A")
-    world.eventually(lambda: world.seen("A.a1", "out", server), world.lab.address("A", "out"))
-    world.eventually(lambda: world.seen("A", "C.c1", world.address("C.c1")), address)
+    eventually_equal(lambda: world.seen("A.a1", "out", server), world.lab.address("A", "out"))
+    eventually_equal(lambda: world.seen("A", "C.c1", world.address("C.c1")), address)
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
@@ -178,7 +179,7 @@ def test_rules_of_docker_and_kubernetes_stay_and_what_only_their_policy_would_dr
 ) -> None:
     server, host = world.lab.address("out", "A"), world.lab.address("A", "out")
     with foreign(world, backend, *DOCKER, *KUBE, nat=(*DOCKER_NAT, *KUBE_NAT)):
-        world.eventually(lambda: len(WITHIN.findall(saved(world, backend))), 1)
+        eventually_equal(lambda: len(WITHIN.findall(saved(world, backend))), 1)
         before = saved(world, backend)
         address = gate(world, "A")
         assert OURS.sub("", saved(world, backend)) == before, "one rule, and nothing else is touched"
@@ -191,7 +192,7 @@ def test_rules_of_docker_and_kubernetes_stay_and_what_only_their_policy_would_dr
             assert world.seen("A.a1", "out", server) == "", "what others drop by a rule stays dropped"
             rule(world, backend, "-D DOCKER-USER -i weave -j DROP")
         rule(world, backend, "-F FORWARD")
-        world.eventually(lambda: world.seen("A.a1", "out", server), host)
+        eventually_equal(lambda: world.seen("A.a1", "out", server), host)
         world.weave("A", "hide")
         assert "weave" not in WITHIN.sub("", saved(world, backend))
 
@@ -201,8 +202,8 @@ def test_groups_of_containers_hear_each_other_although_docker_drops_what_it_does
     world: World, backend: str
 ) -> None:
     with foreign(world, backend, *DOCKER):
-        world.eventually(lambda: hears(world, "A.a1", "C.c1"), True)
-        world.eventually(lambda: hears(world, "C.c1", "A.a1"), True)
+        eventually_equal(lambda: hears(world, "A.a1", "C.c1"), True)
+        eventually_equal(lambda: hears(world, "C.c1", "A.a1"), True)
 
 
 @pytest.mark.parametrize("backend", BACKENDS)
@@ -213,10 +214,10 @@ def test_who_drops_all_later_is_outdone_as_soon_as_it_is_seen(world: World, back
         assert world.seen("A.a1", "out", server) == host
         assert not OURS.search(saved(world, backend)), "nothing is dropped, and no rule needed"
         rule(world, backend, "-P FORWARD DROP")
-        world.eventually(lambda: world.seen("A.a1", "out", server), host)
+        eventually_equal(lambda: world.seen("A.a1", "out", server), host)
         rule(world, backend, "-A FORWARD -j REJECT")
         rule(world, backend, "-D FORWARD 2")
-        world.eventually(lambda: world.seen("A.a1", "out", server), host)
+        eventually_equal(lambda: world.seen("A.a1", "out", server), host)
         assert saved(world, backend).index("weave-edge") < saved(world, backend).index("REJECT")
 
 
@@ -307,7 +308,7 @@ def test_a_killed_agent_leaves_it_all_and_its_successor_changes_nothing(world: W
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "A") / "run")
     assert pid is not None
     os.kill(pid, signal.SIGKILL)
-    world.eventually(lambda: agent_process.is_alive(pid), False)
+    eventually_equal(lambda: agent_process.is_alive(pid), False)
     with towards(world, "A"):
         assert world.seen("A.a1", "out", world.lab.address("out", "A")) == world.address("A.a1")
         world.lab.launch("A")

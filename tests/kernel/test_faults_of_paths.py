@@ -13,12 +13,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 import pytest
-from hostile_world import SLEEVE_PORT, VXLAN_PORT, Member, World, datagrams, eventually, vxlan
 
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
+from tests.kernel.hostile_world import SLEEVE_PORT, VXLAN_PORT, Member, World, datagrams, vxlan
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 PASSWORD = f"correct-horse-{os.getpid()}"
@@ -101,7 +102,7 @@ def test_a_worker_that_is_killed_is_replaced(kind: str, request: pytest.FixtureR
     agent, worker = world.agent(), world.worker()
     assert worker is not None
     os.kill(worker, signal.SIGKILL)
-    eventually(lambda: world.worker() not in (None, worker), BACK_S)
+    eventually(lambda: world.worker() not in (None, worker), timeout_s=BACK_S)
     world.pings_within(BACK_S)
     assert world.agent() == agent
     assert world.report()["Weavenet"]["Dropped"]["SleeveDeaths"] == 1
@@ -115,7 +116,7 @@ def test_without_a_password_vxlan_in_the_name_of_the_peer_would_arrive(plain: Wo
 def test_flushed_rules_are_back_within_seconds(sealed: World) -> None:
     for words in (("flush", "ruleset"), ("delete", "table", "inet", "weave-guard")):
         assert sealed.lab.run("A", "nft", *words).returncode == 0
-        eventually(sealed.guard_is_there, 5)
+        eventually(sealed.guard_is_there, timeout_s=5)
         assert inject(sealed) == 0
         assert sealed.dropped()["Guard input"] > 0
 
@@ -123,8 +124,8 @@ def test_flushed_rules_are_back_within_seconds(sealed: World) -> None:
 def test_a_host_whose_address_changes_is_found_by_the_sleeve_and_then_by_vxlan(plain: World) -> None:
     move(plain)
     plain.pings_within(BACK_S)
-    eventually(lambda: MOVED in connections(plain) and "established" in connections(plain), AGAIN_S)
-    eventually(lambda: "fastdp" in connections(plain), BACK_S)
+    eventually(lambda: MOVED in connections(plain) and "established" in connections(plain), timeout_s=AGAIN_S)
+    eventually(lambda: "fastdp" in connections(plain), timeout_s=BACK_S)
     plain.pings_within(BACK_S)
 
 
@@ -133,11 +134,11 @@ def test_an_agent_that_is_killed_leaves_nothing_open(sealed: World) -> None:
     agent, worker = sealed.agent(), sealed.worker()
     assert worker is not None
     os.kill(agent, signal.SIGKILL)
-    eventually(lambda: not agent_process.is_alive(agent), BACK_S)
+    eventually(lambda: not agent_process.is_alive(agent), timeout_s=BACK_S)
     wire = sealed.wire.ear("to-B")
     assert " 0% packet loss" in sealed.ping(), "the worker carries on, and encrypts"
     os.kill(worker, signal.SIGKILL)
-    eventually(lambda: not agent_process.is_alive(worker), BACK_S)
+    eventually(lambda: not agent_process.is_alive(worker), timeout_s=BACK_S)
     assert " 0 received" in sealed.ping()
     assert " 0 received" in sealed.ping(source="B.b", target="a")
     heard = list(wire.frames(outgoing=True))
@@ -200,8 +201,8 @@ def test_a_namesake_is_refused_on_both_sides_and_calls_gently(mixed: Lab) -> Non
         return mixed.run(host, "weave", "status", "connections").stdout
 
     for host in "AN":
-        eventually(lambda host=host: "another host has our name" in seen(host), BACK_S)  # type: ignore[misc]
-    eventually(lambda: "established" in seen("A"), BACK_S)
+        eventually(lambda host=host: "another host has our name" in seen(host), timeout_s=BACK_S)  # type: ignore[misc]
+    eventually(lambda: "established" in seen("A"), timeout_s=BACK_S)
     calls = _calls(mixed)
     assert 1 <= calls <= CALLS_MAX
     assert seen("A").count("established") == 1
@@ -216,7 +217,9 @@ def test_another_range_is_named_on_both_sides_and_each_gives_from_its_own(mixed:
     done = mixed.run("R", *launch, "--ipalloc-range", "10.96.0.0/12", mixed.address("A", "R"))
     assert done.returncode == 0, done.stderr
     for host in "ABR":
-        eventually(lambda host=host: "different --ipalloc-range" in mixed.run(host, "weave", "status").stdout, BACK_S)  # type: ignore[misc]
+        eventually(
+            lambda host=host: "different --ipalloc-range" in mixed.run(host, "weave", "status").stdout, timeout_s=BACK_S
+        )  # type: ignore[misc]
     mixed.add_container("B", "b2")
     for host, name, network in (("B", "b2", "10.32.0.0/12"), ("R", "r", "10.96.0.0/12")):
         assert ipaddress.ip_address(mixed.attach(host, name)) in ipaddress.ip_network(network)

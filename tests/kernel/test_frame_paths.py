@@ -7,18 +7,19 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NUMBERS = itertools.count()
 """Of labs: several are up at once."""
-TIMEOUT_S = 60.0
 TWO = "--ipalloc-init consensus=2"
 PING_EVERY_S = 0.1
 GAP_MAX_S = 4.0
@@ -49,7 +50,7 @@ def pair(launch: str = "", **kinds: str) -> str:
 
 @contextmanager
 def up(text: str) -> Iterator[Lab]:
-    with Lab(parse(text), text=text, say=lambda _: None) as made:
+    with quiet_lab(text) as made:
         yield made
 
 
@@ -62,13 +63,6 @@ def line_about(lab: Lab, host: str, peer: str) -> str:
 def transport(lab: Lab, host: str, peer: str) -> str:
     found = re.search(r"established (?:un)?encrypted\s+(\w+) ", line_about(lab, host, peer))
     return found[1] if found else ""
-
-
-def eventually(is_so: Callable[[], bool], what: str = "it") -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, f"{what} never came about"
-        time.sleep(0.1)
 
 
 def address(lab: Lab, host: str, container: str) -> str:

@@ -8,12 +8,21 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from datapath_world import PORT, Host, joined_by_ipv6, pair
-from test_guard import GUARDS, NOBODY, check_guard_by_ipv6, gets_through, got_by_vxlan, guards_of, inject, sends_as
 
 from core.kernel.objects import AlreadySo, Done, Guard, Trust, Verb
 from core.kernel.plan import plan
 from datapath import nftables, overlay_firewall, overlay_firewall_by_ipsec
+from tests.kernel.datapath_world import PORT, Host, joined_by_ipv6, pair
+from tests.kernel.test_guard import (
+    GUARDS,
+    NOBODY,
+    check_guard_by_ipv6,
+    gets_through,
+    got_by_vxlan,
+    guards_of,
+    inject,
+    sends_as,
+)
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 World = tuple[Host, Host, tuple[str, str]]

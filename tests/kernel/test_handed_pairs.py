@@ -6,9 +6,9 @@ import os
 from collections.abc import Iterator
 
 import pytest
-from datapath_world import MTU, Host, Namespace, devices, endpoint, sh
 
 from core.kernel.objects import Done, HandedPair, Verb
+from tests.kernel.datapath_world import MTU, Host, Namespace, devices, endpoint, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 PAIR = HandedPair("e1", "ethwe", "vethwepl000000a", "vethwepg000000a", "02:57:0a:20:00:05", MTU, ("10.32.0.5/12",))

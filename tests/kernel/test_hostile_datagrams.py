@@ -19,7 +19,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 import pytest
-from hostile_world import (
+
+from tests.kernel.hostile_world import (
     SEGMENTS,
     SLEEVE_PORT,
     VXLAN_PORT,
@@ -27,11 +28,11 @@ from hostile_world import (
     by_size,
     chunk,
     datagrams,
-    eventually,
     flood,
     resident_kb,
     vxlan,
 )
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 KINDS = ("random", "truncated", "replayed", "reordered", "forged")
@@ -212,7 +213,7 @@ def test_nothing_of_it_arrives_and_nothing_else_is_disturbed(siege: Siege, kind:
             if why.startswith(words)
         )
 
-    eventually(lambda: counted("Sleeve datagrams") >= COUNTED_MIN * sent[SLEEVE_PORT], 10)
+    eventually(lambda: counted("Sleeve datagrams") >= COUNTED_MIN * sent[SLEEVE_PORT], timeout_s=10)
     assert counted(f"Sleeve datagrams {WHY[kind]}") >= WHY_MIN * sent[SLEEVE_PORT]
     if siege.is_sealed:
         # Before they are taken apart.

@@ -9,14 +9,20 @@ import socket
 from collections.abc import Iterator
 
 import pytest
-from forged import EVERYBODY, IPV4, MARK_SIZE, ethernet, packet
-from packets_each_ms import Pings
-from test_frame_paths import (
+
+from adapters.command.lab import kernel as lab_kernel
+from adapters.command.lab.hosts import Lab
+from adapters.shared import agent_process
+from core.mesh.overlay import NOWHERE
+from datapath.kernel_features import has_esp_ipv6
+from datapath.netns import run_in
+from tests.kernel.forged import EVERYBODY, IPV4, MARK_SIZE, ethernet, packet
+from tests.kernel.packets_each_ms import Pings
+from tests.kernel.test_frame_paths import (
     CONTAINER,
     HOST,
     LINK,
     address,
-    eventually,
     lab_text,
     line_about,
     pair,
@@ -25,14 +31,8 @@ from test_frame_paths import (
     rule,
     up,
 )
-from test_tcp_only import BULK_PORT, SINK, SOURCE, eventually_by, text_of
-
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.hosts import Lab
-from adapters.shared import agent_process
-from core.mesh.overlay import NOWHERE
-from datapath.kernel_features import has_esp_ipv6
-from datapath.netns import run_in
+from tests.kernel.test_tcp_only import BULK_PORT, SINK, SOURCE, eventually_by, text_of
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 ONLY_IPV6 = 'setup = ["ip -4 addr flush dev to-{0}", "ip addr add fd00:6783::{1}/64 dev to-{0} nodad"]\n'

@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import Protocol
 
 import pytest
-from datapath_world import PORT, Host, Namespace, devices, endpoint
 
 from core.kernel.nat_objects import BridgeAddress, Edge, Listener, Services
 from core.kernel.objects import (
@@ -34,6 +33,7 @@ from core.kernel.plan import creation_order, plan
 from core.kernel.subnets import FREE, Membership, Territory
 from core.types import ShortId
 from sim.world.kernel import FakeKernel
+from tests.kernel.datapath_world import PORT, Host, Namespace, devices, endpoint
 
 NUMBER = 7
 

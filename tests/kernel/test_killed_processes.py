@@ -7,46 +7,30 @@ import random
 import re
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from packets_each_ms import Pings
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from tests.kernel.packets_each_ms import Pings
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnkp{os.getpid()}"
-TWO = f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=2"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "a"
-[[container]]
-host = "B"
-name = "b"
-"""
+TWO = lab_file(NAME, "AB", launch=("--ipalloc-init", "consensus=2"), containers=("A.a", "B.b"))
 KILLS = int(os.environ.get("WEAVE_TEST_KILLS", "5"))
 HANG_S = 5.0
 """Longer than silence is borne: an agent notices in time that its worker hangs."""
-TIMEOUT_S = 60.0
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(TWO), text=TWO, say=lambda _: None) as made:
+    with quiet_lab(TWO) as made:
         for host in "AB":
             made.attach(host, host.lower())
         eventually(lambda: is_fast(made))
@@ -63,13 +47,6 @@ def pings(lab: Lab) -> Iterator[Pings]:
     flow.end()
     assert flow.sent > 1_000
     assert flow.lost == 0
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.05)
 
 
 def is_fast(lab: Lab) -> bool:

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab, command
 from bench import browser as browsers
 from bench.browser import Browser, BrowserError
+from tests.support.labs import lab_file, quiet_lab
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
@@ -22,33 +22,13 @@ pytestmark = [
     ),
 ]
 NAME = f"wnp{os.getpid()}"
-TIMEOUT_S = 60.0
 URL = "http://127.0.0.1:6784/"
-TEXT = f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=2"]
-[[host]]
-name = "ann"
-[[host]]
-name = "bob"
-[[link]]
-a = "ann"
-b = "bob"
-[[container]]
-host = "ann"
-name = "web"
-attach = true
-[[container]]
-host = "bob"
-name = "db"
-attach = true
-"""
+TEXT = lab_file(NAME, ("ann", "bob"), launch=("--ipalloc-init", "consensus=2"), attached=("ann.web", "bob.db"))
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(TEXT), text=TEXT, say=lambda _: None) as made:
+    with quiet_lab(TEXT) as made:
         yield made
 
 

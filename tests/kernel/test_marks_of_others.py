@@ -6,11 +6,11 @@ import os
 from collections.abc import Iterator
 
 import pytest
-from datapath_world import sh
-from policy_world import NOBODY, ONE, PORTS, THREE, PolicyWorld
-from services_world import GATE, RANGE
 
 from core.kernel.nat_objects import Edge, Listener
+from tests.kernel.datapath_world import sh
+from tests.kernel.policy_world import NOBODY, ONE, PORTS, THREE, PolicyWorld
+from tests.kernel.services_world import GATE, RANGE
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 OTHER = """table ip other {

@@ -10,11 +10,12 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from edge_world import TIMEOUT_S, World
 
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
 from datapath.netns import run_in
+from tests.kernel.edge_world import World
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnm{os.getpid()}"
@@ -42,10 +43,10 @@ TEXT = (
 
 @pytest.fixture(scope="module")
 def made() -> Iterator[World]:
-    with Lab(parse(TEXT), text=TEXT, say=lambda _: None) as lab, ExitStack() as stack:
+    with quiet_lab(TEXT) as lab, ExitStack() as stack:
         world = World(lab)
         for host in HOSTS:
-            world.eventually(lambda host=host: world.weave(host, "status", "peers").count("established"), 6)  # type: ignore[misc]
+            eventually_equal(lambda host=host: world.weave(host, "status", "peers").count("established"), 6)  # type: ignore[misc]
             stack.enter_context(answering(world, host))
         yield world
 
@@ -102,7 +103,7 @@ def who_answers(world: World, host: str) -> str:
 def settles(world: World, where: str, watchers: str = "ABC", *, for_s: float = 0.0) -> float:
     """Wait until all find it there; return how long that took. For some time then nobody may find it elsewhere."""
     begin = time.monotonic()
-    world.eventually(lambda: {who_answers(world, host) for host in watchers}, {where})
+    eventually_equal(lambda: {who_answers(world, host) for host in watchers}, {where})
     took = time.monotonic() - begin
     until = time.monotonic() + for_s
     while time.monotonic() < until:

@@ -14,7 +14,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from names_world import (
+
+from adapters.command.lab import kernel as lab_kernel
+from adapters.command.lab.hosts import Lab, peer_name
+from adapters.shared import agent_process
+from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAMES_ONLY
+from tests.kernel.names_world import (
     MANY,
     OUTSIDE,
     SERVERS,
@@ -28,12 +33,7 @@ from names_world import (
     wait_for,
     weave,
 )
-
-from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab, peer_name
-from adapters.shared import agent_process
-from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAMES_ONLY
+from tests.support.labs import quiet_lab
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
@@ -114,7 +114,7 @@ def resolv_conf(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def lab(resolv_conf: Path) -> Iterator[Lab]:
     file = text(NAME, str(resolv_conf))
-    with Lab(parse(file), text=file, say=lambda _: None) as made:
+    with quiet_lab(file) as made:
         give_addresses(made)
         weave(made, "A", "dns-add", *MANY, "-h", "Many.weave.local")
         weave(made, "A", "dns-add", "10.46.1.1", "fd00::1", "-h", "web.weave.local", "--ttl", "7")

@@ -10,26 +10,6 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 import pytest
-from datapath_world import PORT, Namespace, endpoint, sh
-from packets_each_ms import Pings
-from policy_world import (
-    FAR,
-    NOBODY,
-    ONE,
-    PORTS,
-    PROTOCOLS,
-    TCP,
-    THREE,
-    TWO,
-    UDP,
-    Call,
-    PolicyWorld,
-    at_once,
-    is_answered,
-    rule,
-    six,
-)
-from services_world import GATE
 
 from core.kernel.objects import AlreadySo, Done, Hop, Refused, Tree, Verb
 from core.kernel.part import THE_HOST, THE_POLICY
@@ -46,6 +26,26 @@ from core.kernel.policy_objects import (
 )
 from datapath import elf, policy_gate
 from datapath.kernel_events import Monitor
+from tests.kernel.datapath_world import PORT, Namespace, endpoint, sh
+from tests.kernel.packets_each_ms import Pings
+from tests.kernel.policy_world import (
+    FAR,
+    NOBODY,
+    ONE,
+    PORTS,
+    PROTOCOLS,
+    TCP,
+    THREE,
+    TWO,
+    UDP,
+    Call,
+    PolicyWorld,
+    at_once,
+    is_answered,
+    rule,
+    six,
+)
+from tests.kernel.services_world import GATE
 
 BIG = 5_000
 """Bytes of a datagram that is sent in fragments."""

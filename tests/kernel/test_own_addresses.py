@@ -6,10 +6,10 @@ import os
 from collections.abc import Iterator
 
 import pytest
-from datapath_world import Host, Namespace, devices, endpoint, sh
 
 from core.kernel.objects import Done, EndpointAddress, KernelObject, Op, Verb
 from core.kernel.plan import plan
+from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 

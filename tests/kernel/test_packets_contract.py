@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from twin_world import HOSTS, Edges, Twins, mac_of
 
 from core.kernel.objects import (
     FASTDP,
@@ -25,6 +24,7 @@ from core.kernel.objects import (
 )
 from core.types import ShortId
 from sim.world.packets import EVERYBODY, Arp
+from tests.kernel.twin_world import HOSTS, Edges, Twins, mac_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 

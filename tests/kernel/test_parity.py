@@ -12,22 +12,24 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnp{os.getpid()}"
-ONE = f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=1", "--no-discovery=true", "--no-fastdp=false", "--metrics-addr=127.0.0.1:6799"]
-[[host]]
-name = "A"
-[[container]]
-host = "A"
-name = "a1"
-"""
-TIMEOUT_S = 60.0
+ONE = lab_file(
+    NAME,
+    "A",
+    launch=(
+        "--ipalloc-init",
+        "consensus=1",
+        "--no-discovery=true",
+        "--no-fastdp=false",
+        "--metrics-addr=127.0.0.1:6799",
+    ),
+    containers=("A.a1",),
+)
 PARITY = Path(__file__).parents[2] / "docs" / "reference" / "parity.md"
 ASK = """
 import http.client, json, socket, sys
@@ -50,7 +52,7 @@ HTTP, STATUS, METRICS = "127.0.0.1:6784", "127.0.0.1:6782", "127.0.0.1:6799"
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(ONE), text=ONE, say=lambda _: None) as made:
+    with quiet_lab(ONE) as made:
         yield made
 
 

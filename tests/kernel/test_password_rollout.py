@@ -5,35 +5,20 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
-from packets_each_ms import Pings
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.kernel.packets_each_ms import Pings
+from tests.support import waiting
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import SLOW_TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
-TWO = f"""
-[lab]
-name = "wnpr{os.getpid()}"
-launch = ["--no-dns"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "a"
-[[container]]
-host = "B"
-name = "b"
-"""
-TIMEOUT_S = 120.0
+TWO = lab_file(f"wnpr{os.getpid()}", "AB", launch=("--no-dns",), containers=("A.a", "B.b"))
 CHANGES = (("none", "first"), ("first", "second"), ("second", "none"))
 """`make test` makes the first one, `make test-passwords` all."""
 OWN_CLOCK = """
@@ -46,23 +31,19 @@ time.time_ns = lambda: real() + 3_600_000_000_000 * os.path.exists(__file__ + ".
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    with Lab(parse(TWO), text=TWO, say=lambda _: None) as made:
+    with quiet_lab(TWO) as made:
         for host in "AB":
             made.attach(host, host.lower())
         yield made
 
 
 def said(lab: Lab, place: str, *words: str) -> str:
-    done = lab.run(place, *words, timeout_s=TIMEOUT_S)
+    done = lab.run(place, *words, timeout_s=SLOW_TIMEOUT_S)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
 
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.2)
+eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 
 
 def await_connections(lab: Lab, how: str) -> None:

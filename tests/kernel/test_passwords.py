@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import os
 import re
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnp{os.getpid()}"
 PASSWORD = f"correct-horse-{os.getpid()}"
 OTHER = f"battery-staple-{os.getpid()}"
-TIMEOUT_S = 60.0
 
 
 def text_of(directory: Path) -> str:
@@ -61,7 +61,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def lab(directory: Path) -> Iterator[Lab]:
     text = text_of(directory)
-    with Lab(parse(text), text=text, say=lambda _: None) as made:
+    with quiet_lab(text) as made:
         launch = f"WEAVE_PASSWORD={PASSWORD} exec weave launch --name ::b --nickname B {made.address('A', 'B')}"
         done = made.run("B", "sh", "-c", launch, timeout_s=TIMEOUT_S)
         assert done.returncode == 0, done.stderr
@@ -72,13 +72,6 @@ def weave(lab: Lab, host: str, *words: str) -> str:
     done = lab.run(host, "weave", *words, timeout_s=TIMEOUT_S)
     assert done.returncode == 0, done.stderr
     return done.stdout
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.1)
 
 
 def test_those_with_the_password_come_together_and_say_so(lab: Lab) -> None:

@@ -5,23 +5,23 @@ from __future__ import annotations
 import io
 import os
 import signal
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from core.effects import Execute
 from core.events import AttachAsked, Commanded, KernelDumped, OpsDone, Persisted, Received
 from sim.recording import Replay, Step, replay_recording
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnr{os.getpid()}"
-TIMEOUT_S = 60.0
 
 
 def text_of(directory: Path) -> str:
@@ -53,7 +53,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="module")
 def lab(directory: Path) -> Iterator[Lab]:
     text = text_of(directory)
-    with Lab(parse(text), text=text, say=lambda _: None) as made:
+    with quiet_lab(text) as made:
         yield made
 
 
@@ -61,13 +61,6 @@ def weave(lab: Lab, *words: str) -> str:
     done = lab.run("A", "weave", *words, timeout_s=TIMEOUT_S)
     assert done.returncode == 0, done.stderr
     return done.stdout
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.1)
 
 
 def replayed(file: Path) -> tuple[list[Step], Replay]:

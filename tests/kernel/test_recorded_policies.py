@@ -13,14 +13,14 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from datapath_world import INSIDE, MTU, PORT, Host, Namespace, cable, devices
-from test_recorded_cases import RECORDED, follow
 
 from core.kernel.objects import AlreadySo, Done, Endpoint, EndpointUp, Hop, KernelObject, Tree, Verb
 from core.kernel.policy_objects import PolicyPort
 from core.policy.model import PROTOCOLS
 from core.policy.tables import Tables
 from datapath.netns import run_in
+from tests.kernel.datapath_world import INSIDE, MTU, PORT, Host, Namespace, cable, devices
+from tests.unit.core.policy.test_recorded_cases import RECORDED, follow
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 CASES = (*RECORDED["cases"][::15], *RECORDED["cases"][171:178:3])

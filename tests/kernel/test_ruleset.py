@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from datapath_world import Namespace
 
 from datapath import nftables
 from datapath.nftables_cache import NftablesCache
+from tests.kernel.datapath_world import Namespace
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 SET = "{ type ipv4_addr; }"

@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Iterator
 
 import pytest
-from foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
-from services_world import GATE, GATE_SIX, World, half_open, said
 
 from core.kernel.nat_objects import Listener
 from core.kernel.objects import Done, Verb
+from tests.kernel.foreign_rules import DOCKER, DOCKER_NAT, KUBE, KUBE_NAT
+from tests.kernel.services_world import GATE, GATE_SIX, World, half_open, said
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 ONE, TWO, THREE = "10.32.0.1", "10.32.0.2", "10.32.0.3"

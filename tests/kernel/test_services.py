@@ -8,12 +8,13 @@ import time
 from collections.abc import Iterator
 
 import pytest
-from services_lab import Asking, World, said, text
 
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from tests.kernel.services_lab import Asking, World, said, text
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnv{os.getpid()}"
@@ -32,7 +33,7 @@ def made() -> Iterator[World]:
     with Lab(parse(text(NAME)), text=text(NAME), say=lambda _: None) as lab:
         world = World(lab)
         for host in ("A", "B", "C"):
-            world.eventually(lambda host=host: world.weave(host, "status", "peers").count("established"), 4)  # type: ignore[misc]
+            eventually_equal(lambda host=host: world.weave(host, "status", "peers").count("established"), 4)  # type: ignore[misc]
         world.run("far", "ip", "addr", "add", f"{DATABASE}/32", "dev", "lo")
         for host in ("B", "C"):
             world.run(host, "ip", "route", "add", DATABASE, "via", lab.address("far", host))
@@ -48,7 +49,7 @@ def world(made: World) -> Iterator[World]:
         if names:
             made.weave(host, "service", "rm", *names)
     for host in ("A", "B", "C", "D"):
-        made.eventually(lambda host=host: tables(made, host) - {"weave-agent-ports", "weave-names"}, set())  # type: ignore[misc]
+        eventually_equal(lambda host=host: tables(made, host) - {"weave-agent-ports", "weave-names"}, set())  # type: ignore[misc]
         assert made.weave(host, "ps").splitlines()[0].split()[2:] == [], "it has an address only while it needs one"
 
 
@@ -88,16 +89,16 @@ def test_a_port_of_one_host_or_all_leads_to_containers_everywhere_that_answer(wo
 def test_what_some_hosts_can_reach_is_reached_through_those_that_still_can(world: World) -> None:
     with world.serve("far", 5432):
         world.weave("A", "service", "import", "db", f"{DATABASE}:5432", "--on", "B", "--on", "C")
-        world.eventually(lambda: len(world.weave("A", "dns-lookup", "db").split()), 2)
+        eventually_equal(lambda: len(world.weave("A", "dns-lookup", "db").split()), 2)
         gates = world.weave("A", "dns-lookup", "db").split()
         for gate in gates:
-            world.eventually(lambda gate=gate: world.ask("A.a1", gate, 5432), "far")  # type: ignore[misc]
+            eventually_equal(lambda gate=gate: world.ask("A.a1", gate, 5432), "far")  # type: ignore[misc]
         world.lab.cut("B", "far")
-        world.eventually(lambda: len(world.weave("A", "dns-lookup", "db").split()), 1)
+        eventually_equal(lambda: len(world.weave("A", "dns-lookup", "db").split()), 1)
         assert world.ask("A.a1", world.weave("A", "dns-lookup", "db"), 5432) == "far"
         world.lab.heal("B", "far")
         world.run("B", "ip", "route", "replace", DATABASE, "via", world.lab.address("far", "B"))
-        world.eventually(lambda: world.weave("A", "dns-lookup", "db").split(), gates)
+        eventually_equal(lambda: world.weave("A", "dns-lookup", "db").split(), gates)
 
 
 def test_bound_anew_new_connections_go_elsewhere_and_old_ones_live_on(world: World) -> None:
@@ -124,7 +125,7 @@ def test_two_networks_with_the_same_addresses_meet(world: World) -> None:
     with world.serve("D.d1", 8000), world.serve("A.a1", 8000):
         world.weave("D", "service", "export", "shop", "80", "--to", f"{world.address('D.d1')}:8000")
         world.weave("C", "service", "import", "shop", f"{world.lab.address('D', 'C')}:80")
-        world.eventually(lambda: len(world.weave("A", "dns-lookup", "shop").split()), 1)
+        eventually_equal(lambda: len(world.weave("A", "dns-lookup", "shop").split()), 1)
         world.seconds_until(("D.d1",), "A.a1", world.weave("A", "dns-lookup", "shop"), 80)
 
 
@@ -138,9 +139,9 @@ def test_a_killed_agent_leaves_services_as_they_are_and_its_successor_too(world:
         assert pid is not None
         with Asking(world, "out", door, 80) as asking:
             os.kill(pid, signal.SIGKILL)
-            world.eventually(lambda: agent_process.is_alive(pid), False)
+            eventually_equal(lambda: agent_process.is_alive(pid), False)
             world.lab.launch("A")
-            world.eventually(lambda: "answers" in world.weave("A", "service", "ls"), True)
+            eventually_equal(lambda: "answers" in world.weave("A", "service", "ls"), True)
             # Long enough for a successor to look at everything anew.
             time.sleep(2)
         assert asking.answers.keys() == {"A.a1", "B.b1"}, asking.answers
@@ -173,5 +174,5 @@ def test_a_reset_takes_the_ports_of_a_host_away_and_leaves_those_of_others(world
         assert "weave" not in world.run("A", "nft", "list", "ruleset")
         assert world.ask("out", doors[1], 80) == "C.c1"
         world.weave("B", "service", "rm", "web")
-        world.eventually(lambda: world.ask("out", doors[1], 80), "")
+        eventually_equal(lambda: world.ask("out", doors[1], 80), "")
         world.lab.launch("A")

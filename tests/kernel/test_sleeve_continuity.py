@@ -12,44 +12,25 @@ import time
 from collections.abc import Callable, Iterator
 
 import pytest
-from packets_each_ms import Pings
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from tests.kernel.packets_each_ms import Pings
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnsc{os.getpid()}"
 PASSWORD = f"correct-horse-{os.getpid()}"
-THREE = f"""
-[lab]
-name = "{NAME}"
-launch = ["--password", "{PASSWORD}", "--no-fastdp", "--no-discovery", "--no-dns"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[host]]
-name = "C"
-[[link]]
-a = "A"
-b = "B"
-[[link]]
-a = "B"
-b = "C"
-[[container]]
-host = "A"
-name = "a"
-[[container]]
-host = "B"
-name = "b"
-[[container]]
-host = "C"
-name = "c"
-"""
+THREE = lab_file(
+    NAME,
+    "ABC",
+    launch=("--password", PASSWORD, "--no-fastdp", "--no-discovery", "--no-dns"),
+    containers=("A.a", "B.b", "C.c"),
+)
 """Frames between A and C pass through B, where everything happens."""
-TIMEOUT_S = 60.0
 SENT_MIN = 1_000
 """Packets that flow meanwhile, at the very least."""
 AFTER_S = 12.0
@@ -58,7 +39,7 @@ AFTER_S = 12.0
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(THREE), text=THREE, say=lambda _: None) as made:
+    with quiet_lab(THREE) as made:
         for host in "ABC":
             made.attach(host, host.lower())
         eventually(lambda: all(reaches(made, "A.a", target) for target in ("B.b", "C.c")))
@@ -73,13 +54,6 @@ def address(lab: Lab, place: str) -> str:
 
 def reaches(lab: Lab, source: str, target: str) -> bool:
     return lab.run(source, "ping", "-c1", "-W1", "-q", address(lab, target)).returncode == 0
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.05)
 
 
 def connections(lab: Lab) -> str:

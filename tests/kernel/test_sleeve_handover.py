@@ -13,13 +13,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from worker_world import SECRET, SleeveHost, pair, tunnel
 
 from adapters.agent.children.handover import end_processes
 from adapters.shared.agent_process import is_alive
 from datapath.sleeve import handover
 from datapath.sleeve.neighbour import RECONNECT_MS
 from datapath.sleeve.tunnels import LINGER_MS
+from tests.kernel.worker_world import SECRET, SleeveHost, pair, tunnel
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 NEXT_SESSION, NEXT_SECRET = "fedcba9876543210", bytes(range(32, 64))

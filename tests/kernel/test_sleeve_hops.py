@@ -16,8 +16,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from datapath_world import MTU, PORT, Host, Namespace
-from sleeve_world import (
+
+from core.kernel.objects import FASTDP, SLEEVE, Hop, Tree, Verb
+from core.types import ShortId
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace
+from tests.kernel.sleeve_world import (
     B_C,
     C_B,
     ETHERTYPE,
@@ -32,9 +35,6 @@ from sleeve_world import (
     too_big,
     write,
 )
-
-from core.kernel.objects import FASTDP, SLEEVE, Hop, Tree, Verb
-from core.types import ShortId
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 PROBE = str(Path(__file__).parents[2] / "bench" / "probe.py")

@@ -14,14 +14,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from datapath_world import sh
-from worker_world import SECRET, TAP, UDP_PORT, SleeveHost, pair, tunnel
 
 from core.events import PathDown, PathUp
 from core.mesh.transport_selection import PROBER
 from datapath.sleeve.__main__ import AUTOGROUP, NICENESS
 from datapath.sleeve.rights import USER
 from datapath.sleeve.spare_sockets import STOCK
+from tests.kernel.datapath_world import sh
+from tests.kernel.worker_world import SECRET, TAP, UDP_PORT, SleeveHost, pair, tunnel
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 MTU_ON_1500 = 1472 - 16 - 32 - 2 - 36

@@ -10,14 +10,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from datapath_world import sh
-from test_sleeve_handover import Pings
-from test_sleeve_process import ping, transfer
-from worker_world import SECRET, SESSION, TAP, SleeveHost, tunnel, wire
 
 from core.kernel.objects import SLEEVE, STREAM
 from core.key_derivation import ASKS_FOR_STREAM
 from datapath.sleeve import keys
+from tests.kernel.datapath_world import sh
+from tests.kernel.test_sleeve_handover import Pings
+from tests.kernel.test_sleeve_process import ping, transfer
+from tests.kernel.worker_world import SECRET, SESSION, TAP, SleeveHost, tunnel, wire
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 TCP_PORT = 16_783

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.support.labs import quiet_lab
+from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 RANGE = "10.32.0.0/24,fd00:10:32::/64"
-TIMEOUT_S = 60.0
 CONTAINERS = ("first", "second", "third", "claimer", "stranger")
 
 
@@ -28,7 +28,7 @@ def lab() -> Iterator[Lab]:
         for host in "AB"
     )
     text = f'[lab]\nname = "wns{os.getpid()}"\nlaunch = {launch}\n{hosts}[[link]]\na = "A"\nb = "B"\n'
-    with Lab(parse(text), text=text, say=lambda _: None) as found:
+    with quiet_lab(text) as found:
         yield found
 
 

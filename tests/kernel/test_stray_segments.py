@@ -8,10 +8,10 @@ import struct
 from collections.abc import Iterator
 
 import pytest
-from datapath_world import Namespace, sh
-from services_world import GATE, World, said
 
 from datapath.gratuitous_arp import checksum
+from tests.kernel.datapath_world import Namespace, sh
+from tests.kernel.services_world import GATE, World, said
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 ONE, PORT = "10.32.0.1", 8000

@@ -9,17 +9,17 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import forged
 import pytest
-from edge_world import World
-from forged import ARP, EVERYBODY, IPV4, IPV6, STRANGE, TAG, claim, ethernet, heard, packet, question
-from packets_each_ms import Pings
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import parse
-from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from datapath.netns import run_in
+from tests.kernel import forged
+from tests.kernel.edge_world import World
+from tests.kernel.forged import ARP, EVERYBODY, IPV4, IPV6, STRANGE, TAG, claim, ethernet, heard, packet, question
+from tests.kernel.packets_each_ms import Pings
+from tests.support.labs import quiet_lab
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wni{os.getpid()}"
@@ -56,10 +56,10 @@ ELSEWHERE, DOCKERS = "172.31.0.9", "172.17.0.2"
 
 @pytest.fixture(scope="module")
 def world() -> Iterator[World]:
-    with Lab(parse(TEXT), text=TEXT, say=lambda _: None) as lab:
+    with quiet_lab(TEXT) as lab:
         made = World(lab)
         for place, other in (("A.red1", "10.2.1.2"), ("A.green1", "10.2.2.2"), ("A.plain1", "10.32.0.2")):
-            made.eventually(lambda place=place, other=other: pings(made, place, other), True)  # type: ignore[misc]
+            eventually_equal(lambda place=place, other=other: pings(made, place, other), True)  # type: ignore[misc]
         yield made
 
 
@@ -247,7 +247,7 @@ def test_it_joins_and_leaves_while_the_agent_elsewhere_is_dead(world: World) -> 
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "B") / "run")
     assert pid is not None
     os.kill(pid, signal.SIGKILL)
-    world.eventually(lambda: agent_process.is_alive(pid), False)
+    eventually_equal(lambda: agent_process.is_alive(pid), False)
     place = world.path("A.plain1")
     world.weave("A", "attach", "10.2.1.7/24", "10.4.4.7/24", place)
     assert pings(world, "A.plain1", "10.2.1.2")

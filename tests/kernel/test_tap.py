@@ -9,12 +9,12 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint
-from sleeve_world import PROBE_ETHERTYPE, PUMP_TAP, await_carrier, ear, frame, open_tap, read, write
 
 from core.kernel.objects import AlreadySo, Done, Refused, Tap, Verb
 from datapath import tap
 from datapath.sleeve import tap as sleeve_tap
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint
+from tests.kernel.sleeve_world import PROBE_ETHERTYPE, PUMP_TAP, await_carrier, ear, frame, open_tap, read, write
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 OUTER_SIZE = 14 + 20 + 8 + 8

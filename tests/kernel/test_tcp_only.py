@@ -9,14 +9,14 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from test_frame_paths import (
+
+from adapters.command.lab.hosts import Lab
+from tests.kernel.test_frame_paths import (
     CONTAINER,
     HOST,
     LINK,
-    TIMEOUT_S,
     Capture,
     address,
-    eventually,
     lab_text,
     line_about,
     packets,
@@ -26,8 +26,8 @@ from test_frame_paths import (
     transport,
     up,
 )
-
-from adapters.command.lab.hosts import Lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 BULK_PORT = 7000

@@ -14,12 +14,6 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from datapath_world import MTU, PORT, Namespace, devices, sh
-from kube_proxy_rules import PORT as SERVICE_PORT
-from kube_proxy_rules import Service, by_iptables, by_nftables
-from services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, said
-from sleeve_world import await_carrier
-from tap_relay import TapRelay
 
 from core.diagnostic import OK
 from core.kernel.nat_objects import Edge
@@ -27,6 +21,12 @@ from core.kernel.objects import SLEEVE, Hop, Tap, Verb
 from core.mesh.overlay import TAP_NAME
 from datapath.diagnostics import Case, kernel_findings
 from datapath.netns import run_in
+from tests.kernel.datapath_world import MTU, PORT, Namespace, devices, sh
+from tests.kernel.kube_proxy_rules import PORT as SERVICE_PORT
+from tests.kernel.kube_proxy_rules import Service, by_iptables, by_nftables
+from tests.kernel.services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, said
+from tests.kernel.sleeve_world import await_carrier
+from tests.kernel.tap_relay import TapRelay
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 RANGE_SIX = "fd00:32::/64"

@@ -8,41 +8,22 @@ import re
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from adapters.command.lab import kernel as lab_kernel
-from adapters.command.lab.file import LabError, parse
+from adapters.command.lab.file import LabError
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnw{os.getpid()}"
-TWO = f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=2"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "a1"
-[[container]]
-host = "A"
-name = "a2"
-[[container]]
-host = "B"
-name = "b1"
-"""
-TIMEOUT_S = 60.0
+TWO = lab_file(NAME, "AB", launch=("--ipalloc-init", "consensus=2"), containers=("A.a1", "A.a2", "B.b1"))
 GREEDY = """
 import os, socket
 os.setgid(65534); os.setuid(65534)
@@ -65,7 +46,7 @@ for port in (6782, 6784):
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(TWO), text=TWO, say=lambda _: None) as made:
+    with quiet_lab(TWO) as made:
         yield made
 
 
@@ -84,13 +65,6 @@ def bad(lab: Lab, *words: str, host: str = "A") -> str:
     assert done.returncode == 1, f"{words}: {done.stdout}"
     assert done.stdout == ""
     return done.stderr
-
-
-def eventually(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.1)
 
 
 def path_of(lab: Lab, host: str, container: str) -> str:
@@ -263,9 +237,7 @@ def test_a_port_in_use_is_an_error_before_anything_is_changed(lab: Lab) -> None:
     lab.launch("A")
 
 
-def test_a_range_that_overlaps_a_route_is_refused_at_the_first_launch_only(
-    lab: Lab, tmp_path: Path
-) -> None:
+def test_a_range_that_overlaps_a_route_is_refused_at_the_first_launch_only(lab: Lab, tmp_path: Path) -> None:
     good(lab, "stop")
     lab_kernel.ip("route", "add", "10.33.0.0/16", "via", lab.address("B", "A"), namespace=lab.namespace("A"))
     try:

@@ -10,36 +10,20 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared.agent_client import ask
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnb{os.getpid()}"
-TIMEOUT_S = 60.0
 SEEDS = ",".join(peer_name(NAME, host) for host in ("A", "B"))
-TEXT = f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-range", "10.32.0.0/28", "--ipalloc-init", "seed={SEEDS}"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[host]]
-name = "C"
-[[link]]
-a = "A"
-b = "B"
-[[link]]
-a = "B"
-b = "C"
-"""
+TEXT = lab_file(NAME, "ABC", launch=("--ipalloc-range", "10.32.0.0/28", "--ipalloc-init", f"seed={SEEDS}"))
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with Lab(parse(TEXT), text=TEXT, say=lambda _: None) as made:
+    with quiet_lab(TEXT) as made:
         yield made
 
 

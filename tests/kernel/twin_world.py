@@ -14,9 +14,6 @@ import struct
 import time
 from dataclasses import dataclass
 
-from datapath_world import MTU, PORT, Host, Namespace, cable, sh
-from tap_relay import TapRelay
-
 from core.config import Config
 from core.facts.types import AttachmentRecord
 from core.kernel.desired import endpoint_objects, in_order
@@ -28,6 +25,8 @@ from core.types import HostPort, PeerName, ShortId
 from datapath.programs import DROP_REASONS
 from sim.world.kernel import FakeKernel
 from sim.world.packets import EVERYBODY, Arp, Frame, Journey, Place, Tables, send
+from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, sh
+from tests.kernel.tap_relay import TapRelay
 
 HOSTS = 4
 CONTAINERS = (2, 1, 1, 1)

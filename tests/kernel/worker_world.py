@@ -12,13 +12,12 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from datapath_world import Namespace, sh
-
 from adapters.agent.children.handover import ChildProcess, command_of, end_processes
 from core.events import PathDown, PathUp
 from core.kernel.objects import Tunnel
 from core.types import PeerName, ShortId
 from datapath.sleeve.process import Sleeve
+from tests.kernel.datapath_world import Namespace, sh
 
 SLEEVE = command_of("datapath.sleeve")
 TAP = "weave-sleeve"

@@ -13,9 +13,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from cluster_world import DEBIAN_PLUGINS, HEAD, NODES, PODS, Cluster, has_condition
-from machine import eventually
-from pods import Pod, namespace_of
+from tests.kubernetes.cluster_world import DEBIAN_PLUGINS, HEAD, NODES, PODS, Cluster, has_condition
+from tests.kubernetes.pods import Pod, namespace_of
+from tests.support.namespace_machine import eventually
 
 MANIFEST = Path(__file__).parents[2] / "packaging" / "kubernetes" / "weavenet.yaml"
 SYSTEM = ("--namespace=kube-system",)

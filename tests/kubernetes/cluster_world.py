@@ -14,9 +14,16 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from images import PAUSE, make_images
-from machine import Machine, eventually, make_control_group, new_folder, remove, remove_leftovers
-from releases import Programs
+from tests.kubernetes.images import PAUSE, make_images
+from tests.kubernetes.releases import Programs
+from tests.support.namespace_machine import (
+    Machine,
+    eventually,
+    make_control_group,
+    new_folder,
+    remove,
+    remove_leftovers,
+)
 
 NODES = ("node1", "node2", "node3")
 NETWORK = "10.98.0"

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
-from add_on import NetworkedCluster
-from cluster_world import NODES
-from pods import pod, ready_pods
+
+from tests.kubernetes.add_on import NetworkedCluster
+from tests.kubernetes.cluster_world import NODES
+from tests.kubernetes.pods import pod, ready_pods
 
 BRIDGE = {
     "cniVersion": "0.4.0",
@@ -27,9 +26,6 @@ BRIDGE = {
 _ran: list[str] = []
 """What has run, for the end of the report."""
 
-# The cache is there, the image of the agent, and the pings.
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("surroundings", "docker", "kernel")]
-
 
 @pytest.fixture(scope="session")
 def network() -> Iterator[NetworkedCluster]:
@@ -40,9 +36,9 @@ def network() -> Iterator[NetworkedCluster]:
     """
     if os.geteuid() != 0:
         pytest.skip("nodes need root: nothing of Kubernetes is tested")
-    from download_cache import UnavailableError
-    from image_world import made_image
-    from programs import programs
+    from tests.docker.image_world import made_image
+    from tests.kubernetes.programs import programs
+    from tests.support.download_cache import UnavailableError
 
     try:
         found = programs()

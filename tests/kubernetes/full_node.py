@@ -11,12 +11,13 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from add_on import SYSTEM, NetworkedCluster
-from cluster_world import NODES
-from images import BOX
-from machine import eventually
-from packets_each_ms import Pings
-from pods import Pod, ask, pod, ready_pods
+
+from tests.kernel.packets_each_ms import Pings
+from tests.kubernetes.add_on import SYSTEM, NetworkedCluster
+from tests.kubernetes.cluster_world import NODES
+from tests.kubernetes.images import BOX
+from tests.kubernetes.pods import Pod, ask, pod, ready_pods
+from tests.support.namespace_machine import eventually
 
 ONE, TWO, _ = NODES
 PODS_MAX, BATCH = 110, 10

@@ -10,11 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cluster_world import Cluster, has_condition
-from images import BOX, PORT
-from machine import Machine, eventually
-
 from datapath.netns import run_in
+from tests.kubernetes.cluster_world import Cluster, has_condition
+from tests.kubernetes.images import BOX, PORT
+from tests.support.namespace_machine import Machine, eventually
 
 PAUSE_S = 0.05
 DENIED_S = 2.0

@@ -18,9 +18,9 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-import debian_root
-import download_cache as cache
-from releases import NEWEST, OLDEST, Programs, Release, release_of
+from tests.kubernetes.releases import NEWEST, OLDEST, Programs, Release, release_of
+from tests.support import debian_root
+from tests.support import download_cache as cache
 
 CHOICE = "WEAVE_KUBERNETES"
 """The variable that names a release."""

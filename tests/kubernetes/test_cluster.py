@@ -12,12 +12,13 @@ from ipaddress import ip_address, ip_network
 from typing import Any
 
 import pytest
-from add_on import SYSTEM, NetworkedCluster
-from cluster_world import DEBIAN_PLUGINS, NODES, PODS, address6_of, address_of
-from images import PORT
-from machine import eventually
-from packets_each_ms import Pings
-from pods import Pod, Questions, ask, datagram_socket, is_open, pod, pod_spec, ready_pods, service
+
+from tests.kernel.packets_each_ms import Pings
+from tests.kubernetes.add_on import SYSTEM, NetworkedCluster
+from tests.kubernetes.cluster_world import DEBIAN_PLUGINS, NODES, PODS, address6_of, address_of
+from tests.kubernetes.images import PORT
+from tests.kubernetes.pods import Pod, Questions, ask, datagram_socket, is_open, pod, pod_spec, ready_pods, service
+from tests.support.namespace_machine import eventually
 
 ONE, TWO, THREE = NODES
 MANY_LABELS = {f"zone.example.com/label-{number:04}": "x" for number in range(1_000)}

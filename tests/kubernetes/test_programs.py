@@ -10,12 +10,13 @@ import tempfile
 from pathlib import Path
 
 import pytest
-from machine import PREFIX, eventually, remove_leftovers
-from programs import ARCHIVES, BUILT, named_archive
+
+from tests.kubernetes.programs import ARCHIVES, BUILT, named_archive
+from tests.support.namespace_machine import PREFIX, eventually, remove_leftovers
 
 MAKE = """
 import sys
-from machine import Machine, new_folder
+from tests.support.namespace_machine import Machine, new_folder
 folder, lock = new_folder()
 machine = Machine(folder / "one", "one", "")
 machine.start("sleep", "sleep", "1000")
@@ -43,7 +44,7 @@ def test_an_archive_for_this_machine_is_taken_from_the_named_folder(
 @pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 def test_what_a_killed_run_leaves_is_removed_by_the_next(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parent), "TMPDIR": str(tmp_path)}
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2]), "TMPDIR": str(tmp_path)}
     run = subprocess.Popen(
         (sys.executable, "-c", MAKE), stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, text=True
     )

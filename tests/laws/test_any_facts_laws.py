@@ -12,10 +12,8 @@ from dataclasses import fields
 
 import msgpack
 import pytest
-from busy_host import DOMAIN, BusyHost
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from playbook import HIGH, LOW, ME
 
 from core.facts import keys
 from core.facts.causes import Reason, reason_of
@@ -58,6 +56,8 @@ from core.facts.types import (
 )
 from core.types import address_of
 from crdt.fact import Change, Origin
+from tests.unit.core.busy_host import DOMAIN, BusyHost
+from tests.unit.core.playbook import HIGH, LOW, ME
 
 RANGE = "10.32.0.0/24"
 BASE = address_of("10.32.0.0")

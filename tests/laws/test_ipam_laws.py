@@ -7,7 +7,6 @@ import weakref
 from collections.abc import Callable
 
 import pytest
-from ipam_cluster import Cluster, Host
 
 from core.config import SeedMode
 from core.events import RemovePeers
@@ -18,6 +17,7 @@ from core.ipam.leases import RemoteLeases
 from core.ipam.space import Space
 from core.ipam.space_grants import SpaceGrants
 from core.types import Address, Cidr, PeerName
+from tests.laws.ipam_cluster import Cluster, Host
 
 SEEDS = range(40)
 STEPS = 400

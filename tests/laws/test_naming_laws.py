@@ -6,7 +6,6 @@ import random
 
 from hypothesis import given
 from hypothesis import strategies as st
-from playbook import reads
 
 from core.config import Config
 from core.context import Context
@@ -22,6 +21,7 @@ from core.naming.zone import Zone
 from core.types import Address, Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import reads
 
 PEERS = tuple(PeerName(f"02:00:00:00:00:0{number}") for number in range(1, 5))
 ME = PEERS[0]

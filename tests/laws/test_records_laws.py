@@ -14,7 +14,6 @@ import msgpack
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from test_wire_laws import DELTAS, MESSAGES, VALUES
 
 from core import events
 from core.config import Config
@@ -39,6 +38,7 @@ from core.recording import (
 from core.serialization import PlainError, codec_of
 from core.types import PeerName
 from crdt.fact import Delta, Origin
+from tests.laws.test_wire_laws import DELTAS, MESSAGES, VALUES
 
 INTEGERS = st.integers(-(1 << 63), (1 << 64) - 1) | st.integers(-(1 << 130), 1 << 130)
 # File names that are no UTF-8 come from the operating system with surrogates in them.

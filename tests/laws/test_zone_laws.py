@@ -6,7 +6,6 @@ import random
 
 from hypothesis import given
 from hypothesis import strategies as st
-from playbook import reads
 
 from core.config import Config
 from core.context import Context
@@ -19,6 +18,7 @@ from core.naming.zone import Zone
 from core.types import Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import reads
 
 ME, ONE, TWO = (PeerName(f"02:00:00:00:00:0{digit}") for digit in (5, 7, 9))
 A, B = address_of("10.32.0.1"), address_of("10.32.0.2")

@@ -6,27 +6,19 @@ import json
 import os
 import platform
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from adapters.agent.runtimes.cni import plugin
-from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.timeouts import TIMEOUT_S
 
-TIMEOUT_S = 60.0
 BINARY = Path(plugin.__file__).parent / "messenger" / f"weave-net-{platform.machine()}"
 CONFIG = {"cniVersion": "1.0.0", "name": "weave", "type": "weave-net", "hairpinMode": True}
 """As Weave Net wrote it, one plugin of a list as runtimes pass it on."""
 NAME = f"cni{os.getpid() % 100_000}"
-TEXT = f"""
-[lab]
-name = "{NAME}"
-[[host]]
-name = "A"
-launch = ["--ipalloc-init", "consensus=1"]
-"""
+TEXT = lab_file(NAME, "A", launch=("--ipalloc-init", "consensus=1"))
 
 
 class CniHost:
@@ -76,14 +68,7 @@ class CniHost:
         assert status == 0, printed
         return printed
 
-    def eventually(self, is_so: Callable[[], object]) -> None:
-        """Wait until something is so."""
-        until_s = time.monotonic() + TIMEOUT_S
-        while not is_so():
-            assert time.monotonic() < until_s, "it never was"
-            time.sleep(0.05)
-
 
 def lab() -> Lab:
     """Return the lab of the host."""
-    return Lab(parse(TEXT), text=TEXT, say=lambda _: None)
+    return quiet_lab(TEXT)

@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
-from cni_world import CniHost, lab
-from runtime_world import Runtimes, need
+
+from tests.runtimes.cni_world import CniHost, lab
+from tests.runtimes.runtime_world import Runtimes, need
 
 if TYPE_CHECKING:
-    from podman_world import Podman
-
-# Images of busybox are made there, and the cache is there.
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("kubernetes", "surroundings")]
+    from tests.runtimes.podman_world import Podman
 
 
 @pytest.fixture(scope="session")
@@ -41,7 +38,7 @@ def runtimes(host: CniHost) -> Iterator[Runtimes]:
 @pytest.fixture(scope="session")
 def image(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """An archive with an image."""
-    from images import make_images
+    from tests.kubernetes.images import make_images
 
     need("busybox")
     file = tmp_path_factory.mktemp("image") / "box.tar"
@@ -52,8 +49,8 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.fixture(scope="session")
 def podman(host: CniHost, image: Path) -> Iterator[Podman]:
     """Podman 5 on that host."""
-    from download_cache import UnavailableError
-    from podman_world import Podman
+    from tests.runtimes.podman_world import Podman
+    from tests.support.download_cache import UnavailableError
 
     need("runc", "nft")
     # Podman takes no path of more than 50 characters.
@@ -72,7 +69,7 @@ def podman(host: CniHost, image: Path) -> Iterator[Podman]:
 @pytest.fixture(scope="session")
 def web(podman: Podman) -> str:
     """The identity of a container of Podman 5 that runs all the time: `web`, alias `www`, published at port 8098."""
-    from images import BOX, PORT
+    from tests.kubernetes.images import BOX, PORT
 
     words = ("--name", "web", "--network", "weave", "--network-alias", "www", "--publish", f"8098:{PORT}")
     return podman.podman("run", "--detach", *words, BOX)

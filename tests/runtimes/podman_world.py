@@ -8,8 +8,9 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-import download_cache as cache
-from cni_world import TIMEOUT_S, CniHost
+from tests.runtimes.cni_world import CniHost
+from tests.support import download_cache as cache
+from tests.support.timeouts import TIMEOUT_S
 
 PACKAGES = ("podman=5.8", "netavark=1.17", "aardvark-dns")
 BINDS = """

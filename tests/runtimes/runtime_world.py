@@ -7,7 +7,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from cni_world import TIMEOUT_S, CniHost
+
+from tests.runtimes.cni_world import CniHost
+from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 BINDS = """
 mount --make-private /
@@ -87,7 +90,7 @@ class Runtimes:
         command = self.host.lab.command("A", "containerd", "--config", f"{self._folder}/containerd.toml")
         with (self._folder / "containerd.log").open("w") as log:
             self._daemon = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        self.host.eventually((self._folder / "containerd.sock").exists)
+        eventually((self._folder / "containerd.sock").exists)
 
 
 def need(*programs: str) -> None:

@@ -9,9 +9,11 @@ import re
 from pathlib import Path
 
 import pytest
-from cni_world import CONFIG, CniHost
-from images import BOX, PORT
-from runtime_world import Runtimes, need
+
+from tests.kubernetes.images import BOX, PORT
+from tests.runtimes.cni_world import CONFIG, CniHost
+from tests.runtimes.runtime_world import Runtimes, need
+from tests.support.waiting import eventually
 
 SHOW = "ip -o -4 addr show eth0; ip route; ping -c1 -w5 10.32.0.1"
 
@@ -151,7 +153,7 @@ def test_a_lost_interface_comes_back_with_its_routes(host: CniHost) -> None:
     container, netns = host.sandbox()
     result = host.good("ADD", container, netns)
     host.inside(netns, "ip", "link", "del", "eth0")
-    host.eventually(lambda: "default via" in host.inside(netns, "ip", "route"))
+    eventually(lambda: "default via" in host.inside(netns, "ip", "route"))
     assert result["ips"][0]["address"] in host.inside(netns, "ip", "addr")
 
 
@@ -179,4 +181,4 @@ def test_podman_publishes_ports_and_chooses_addresses(runtimes: Runtimes, image:
         assert "200 OK" in said
     finally:
         runtimes.podman("stop", "-t0", name)
-    runtimes.host.eventually(lambda: "10.32.77.7" not in runtimes.run("weave", "ps"))
+    eventually(lambda: "10.32.77.7" not in runtimes.run("weave", "ps"))

@@ -9,9 +9,11 @@ import json
 import re
 
 import pytest
-from cni_world import CONFIG, CniHost
-from images import BOX, PORT
-from podman_world import Podman
+
+from tests.kubernetes.images import BOX, PORT
+from tests.runtimes.cni_world import CONFIG, CniHost
+from tests.runtimes.podman_world import Podman
+from tests.support.waiting import eventually
 
 WHO = "cgi-bin/who"
 SHOW = f"ip -o -4 addr show eth0; ip route; cat /etc/resolv.conf; wget -qO- http://www:{PORT}/{WHO}"
@@ -74,8 +76,8 @@ def test_errors_reach_the_user_as_sentences(podman: Podman) -> None:
 
 
 def test_a_container_that_vanishes_leaves_nothing_behind(podman: Podman, host: CniHost, lost: str) -> None:
-    host.eventually(lambda: lost[:12] not in podman.run("weave", "ps"))
-    host.eventually(lambda: "8097" not in podman.run("nft", "list", "ruleset"))
+    eventually(lambda: lost[:12] not in podman.run("weave", "ps"))
+    eventually(lambda: "8097" not in podman.run("nft", "list", "ruleset"))
     assert not re.search(r"^lost ", podman.run("weave", "status", "dns"), re.MULTILINE)
 
 

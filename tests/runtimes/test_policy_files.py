@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from cni_world import TIMEOUT_S, CniHost
+from tests.runtimes.cni_world import CniHost
+from tests.support.timeouts import TIMEOUT_S
 
 COUNT = 300
 

@@ -13,13 +13,13 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from shards_for_tests import DEADLY, deadly
 
 from sim import cli
 from sim.explore import dask_cluster
 from sim.explore.dask_cluster import Cluster, run_shard
 from sim.explore.local_workers import EngineError
 from sim.explore.results import Finding, Lost, find
+from tests.sim.shards_for_tests import DEADLY, deadly
 
 ROOT = Path(__file__).parents[2]
 
@@ -47,7 +47,7 @@ class Machines:
         command = [sys.executable, "-m", f"distributed.cli.{program}", *words]
         environment = {
             **os.environ,
-            "PYTHONPATH": os.pathsep.join((str(ROOT), str(Path(__file__).parent))),
+            "PYTHONPATH": str(ROOT),
             # One death is enough to say whose fault it was.
             "DASK_DISTRIBUTED__SCHEDULER__ALLOWED_FAILURES": "0",
         }

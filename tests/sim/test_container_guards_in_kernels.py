@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from rare import A, B, C, hosts
-
 from core.kernel.container_guards import AgentPorts, TakenMacs
 from sim.actions import Attach, EndContainer, Heal, Kill, Split, Start
 from sim.run import Run
 from sim.scenario import Scenario, Step
 from sim.world.names import address_of
+from tests.sim.rare import A, B, C, hosts
 
 
 def test_kernels_follow_containers_through_a_split_and_a_restart() -> None:

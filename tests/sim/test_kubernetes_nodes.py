@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from rare import A, B, C, D, story
 
 from core.facts.keys import read_retired_key
 from core.facts.types import RetiredRecord
@@ -26,6 +25,7 @@ from sim.actions import (
 from sim.run import Run, play
 from sim.scenario import Scenario
 from sim.world.names import peer_name
+from tests.sim.rare import A, B, C, D, story
 
 
 def cluster(count: int, until_s: int, *steps: tuple[int, Action]) -> Scenario:

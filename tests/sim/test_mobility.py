@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from rare import A, B, story
 
 from core.attach.gratuitous_arp import GratuitousArp
 from core.types import address_of
@@ -17,6 +16,7 @@ from sim.run import Run, play
 from sim.scenario import HostSpec, Scenario, Step
 from sim.scenario_file import load
 from sim.world.names import peer_name
+from tests.sim.rare import A, B, story
 
 HOSTS = 4
 ADDRESSES = ("10.2.1.7/24", "10.2.1.8/24")

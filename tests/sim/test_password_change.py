@@ -6,12 +6,12 @@ import os
 from dataclasses import replace
 
 import pytest
-from lossless import Lossless
-from watched import THREE, TWO, A, B
 
 from core.kernel.objects import SLEEVE, STREAM, Trust
 from sim.actions import Block, EndSleeve, HostIndex, SetPassword
 from sim.scenario import HostSpec, Scenario
+from tests.unit.sim.lossless import Lossless
+from tests.unit.sim.watched import THREE, TWO, A, B
 
 IS_LONG = bool(os.environ.get("WEAVE_TEST_LONG"))
 """As in `make test-passwords`."""

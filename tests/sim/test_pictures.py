@@ -6,13 +6,12 @@ from itertools import count
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
-import planted
-
 from sim.generate import draw
 from sim.report.picture.page import html_page
 from sim.report.recorder import tell
 from sim.report.run_log import RunLog
 from sim.report.transcript import transcript
+from tests.sim import planted
 
 
 def first_failure() -> RunLog:

@@ -6,10 +6,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from rare import RARE, SEEDS, UNIT
 
 from sim.explore.coverage import UNHEARD_OF
 from sim.run import play
+from tests.sim.rare import RARE, SEEDS, UNIT
 
 TESTS = Path(__file__).parents[1] / "unit"
 

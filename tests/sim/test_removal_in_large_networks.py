@@ -11,7 +11,6 @@ from dataclasses import replace
 from unittest.mock import patch
 
 import pytest
-from rare import A, B, C, D, story
 
 from core.config import Config, Recovered
 from core.effects import Effect
@@ -25,6 +24,7 @@ from sim.actions import Action, CutPower, DeleteNode, Heal, HostIndex, RemovePee
 from sim.run import Run, play, run_seed
 from sim.scenario import Scenario
 from sim.world.names import peer_name
+from tests.sim.rare import A, B, C, D, story
 
 E, F = HostIndex(4), HostIndex(5)
 SEEDS = range(*map(int, os.environ.get("SEEDS", "0:1").split(":")))

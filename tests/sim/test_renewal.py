@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from lossless import Lossless
-from watched import THREE, TWO, A, B, C
 
 from core.events import DialFailed
 from core.kernel.objects import Association, Tunnel
 from sim.actions import HostIndex, Kill, Start, StepClock
 from sim.scenario import HostSpec
+from tests.unit.sim.lossless import Lossless
+from tests.unit.sim.watched import THREE, TWO, A, B, C
 
 HOUR_MS = 3_600_000
 MIXED = tuple(replace(host, esp=host.nickname != "c") for host in THREE)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from rare import RARE, UNIT
 
 from core.coverage_marks import MARKS
 from sim.explore.campaign import Campaign, explore
 from sim.explore.coverage import Tally
+from tests.sim.rare import RARE, UNIT
 
 SEEDS = (*range(90), 246)
 """The last one has what is drawn seldom: NATs that forget who is behind them."""

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import planted
-
 from sim.run import play, run_seed
 from sim.scenario import Scenario
 from sim.scenario_file import dump, load
 from sim.shrink import kind_of, shrink
+from tests.sim import planted
 
 SEEDS_MAX = 60
 STEPS_MAX = 6

@@ -7,7 +7,6 @@ from dataclasses import replace
 from itertools import permutations, product
 
 import pytest
-from rare import hosts
 
 from bench.large_network import OLDER
 from bench.released_agent import Release
@@ -22,6 +21,7 @@ from sim.large_network import LargeNetwork
 from sim.run import Run, play
 from sim.scenario import Scenario, Step
 from sim.world.packets import EVERYBODY, Arp
+from tests.sim.rare import hosts
 
 COUNT = 7
 

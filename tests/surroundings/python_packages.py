@@ -10,7 +10,7 @@ import sys
 import tomllib
 from pathlib import Path
 
-import download_cache as cache
+from tests.support import download_cache as cache
 
 CHECKOUT = Path(__file__).parents[2]
 TEST_TOOLS = ("hypothesis", "pytest")

@@ -6,13 +6,14 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-import debian_root
-import download_cache as cache
 import pytest
-import python_packages
-from docker_host import IMAGE, PROXY, DockerHost, eventually
-from test_newest_docker import pytestmark as pytestmark
-from test_newest_docker import python_version
+
+from tests.support import debian_root
+from tests.support import download_cache as cache
+from tests.support.docker_host import IMAGE, PROXY, DockerHost, eventually
+from tests.surroundings import python_packages
+from tests.surroundings.test_newest_docker import pytestmark as pytestmark
+from tests.surroundings.test_newest_docker import python_version
 
 SLEEPING = (IMAGE, "sleep", "1000")
 CREATE = """

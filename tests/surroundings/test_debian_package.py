@@ -5,19 +5,17 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-import debian_root
-import download_cache as cache
-import pytest
-from docker_host import IMAGE, DockerHost, eventually
-from root_host import CHECKOUT, PRODUCT, RootHost
-
-sys.path.append(str(CHECKOUT / "packaging"))
 import debian_package
 import image
+import pytest
+
+from tests.support import debian_root
+from tests.support import download_cache as cache
+from tests.support.docker_host import IMAGE, DockerHost, eventually
+from tests.support.root_host import PRODUCT, RootHost
 
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"THE DEBIAN PACKAGE IS NOT TESTED: {WHY_NOT}")

@@ -6,13 +6,14 @@ import subprocess
 import sys
 from pathlib import Path
 
-import download_cache as cache
 import pytest
+
+from tests.support import download_cache as cache
 
 MAKE = """
 import sys, time
 from pathlib import Path
-import download_cache as cache
+from tests.support import download_cache as cache
 
 def make(path):
     with Path(sys.argv[1]).open("a") as file:
@@ -28,7 +29,7 @@ sys.stdin.read()
 @pytest.fixture(autouse=True)
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    monkeypatch.setenv("PYTHONPATH", str(Path(cache.__file__).parent))
+    monkeypatch.setenv("PYTHONPATH", str(Path(cache.__file__).parents[2]))
     return tmp_path / "weavenet"
 
 

@@ -10,12 +10,12 @@ import os
 from pathlib import Path
 from typing import Any
 
-import debian_root
-import guest
 import pytest
-from download_cache import UnavailableError
 
 from datapath import elf
+from tests.support import debian_root
+from tests.support.download_cache import UnavailableError
+from tests.vm import guest
 
 SCRIPT = Path(__file__).with_name("two_hosts.py")
 UNTESTED = "NOTHING IS TESTED WITH KERNEL 5.10"

@@ -11,9 +11,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
-import python_packages
-from download_cache import UnavailableError
-from python_packages import CHECKOUT
+
+from tests.support.download_cache import UnavailableError
+from tests.surroundings import python_packages
+from tests.surroundings.python_packages import CHECKOUT
 
 UNTESTED = "NOTHING IS TESTED WITH THE OLDEST LIBRARIES"
 TIMEOUT_S = 900

@@ -12,13 +12,15 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-import debian_root
 import pytest
 import yaml
-from download_cache import UnavailableError
 
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
+from tests.support import debian_root
+from tests.support.download_cache import UnavailableError
+from tests.support.labs import lab_file
+from tests.support.timeouts import TIMEOUT_S
 
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"ALERTS AND DASHBOARD ARE NOT TESTED: {WHY_NOT}")
@@ -26,14 +28,7 @@ FOLDER = Path(__file__).parents[2] / "packaging" / "monitoring"
 RULES = FOLDER / "weavenet.rules.yaml"
 ALERTS = yaml.safe_load(RULES.read_text())["groups"][0]["rules"]
 DASHBOARD = json.loads((FOLDER / "grafana-dashboard.json").read_text())
-LAB = f"""
-[lab]
-name = "wnm{os.getpid()}"
-launch = ["--ipalloc-init", "consensus=1"]
-[[host]]
-name = "A"
-"""
-PATIENCE_S = 60.0
+LAB = lab_file(f"wnm{os.getpid()}", "A", launch=("--ipalloc-init", "consensus=1"))
 TWO_HOURS = "x120"
 WELL = {
     'up{job="weave", instance="a"}': "1",
@@ -93,7 +88,7 @@ def lab(programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[La
     with Lab(parse(LAB)) as made:
         process = made.start("A", str(programs / "prometheus"), *options, "--web.listen-address=127.0.0.1:9090")
         try:
-            deadline = time.monotonic() + PATIENCE_S
+            deadline = time.monotonic() + TIMEOUT_S
             while not result(made, "weave_facts") or any(alert["health"] != "ok" for alert in alerts(made)):
                 assert time.monotonic() < deadline, alerts(made)
                 time.sleep(0.2)

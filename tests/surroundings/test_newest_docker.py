@@ -7,12 +7,13 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-import debian_root
 import pytest
-import python_packages
-from docker_host import IMAGE, PROXY, eventually, image
-from download_cache import UnavailableError
-from root_host import PRODUCT, RootHost
+
+from tests.support import debian_root
+from tests.support.docker_host import IMAGE, PROXY, eventually, image
+from tests.support.download_cache import UnavailableError
+from tests.support.root_host import PRODUCT, RootHost
+from tests.surroundings import python_packages
 
 WHY_NOT = debian_root.why_none()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {WHY_NOT}")

@@ -7,11 +7,13 @@ import subprocess
 import sys
 from collections.abc import Iterator
 
-import debian_root
 import pytest
-from download_cache import UnavailableError
-from root_host import CHECKOUT, PRODUCT, RootHost
-from test_newest_docker import ADDRESSES, IMAGE, eventually, image, plug_together
+
+from tests.support import debian_root
+from tests.support.download_cache import UnavailableError
+from tests.support.root_host import CHECKOUT, PRODUCT, RootHost
+from tests.support.waiting import eventually
+from tests.surroundings.test_newest_docker import ADDRESSES, IMAGE, image, plug_together
 
 UNTESTED = "THE SCRIPT FOR OLDER SYSTEMS IS NOT TESTED"
 WHY_NOT = debian_root.why_none()

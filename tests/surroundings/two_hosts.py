@@ -16,25 +16,9 @@ from adapters.command.lab import hosts as lab_hosts
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from datapath.programs import Programs
+from tests.support.labs import lab_file
 
-LAB = """
-[lab]
-name = "wns{pid}"
-launch = ["--ipalloc-init", "consensus=2"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "a1"
-[[container]]
-host = "B"
-name = "b1"
-"""
+LAB = lab_file(f"wns{os.getpid()}", "AB", launch=("--ipalloc-init", "consensus=2"), containers=("A.a1", "B.b1"))
 PATIENCE_S = 240.0
 """A guest beside busy processes is some twenty times slower than this machine."""
 
@@ -62,10 +46,9 @@ def programs() -> list[str]:
 
 def see(*, password: str = "") -> dict[str, object]:
     """Make two hosts, and return what was seen there."""
-    text = LAB.format(pid=os.getpid())
     if password:
         os.environ["WEAVE_PASSWORD"] = password
-    with Lab(parse(text), say=say) as lab:
+    with Lab(parse(LAB), say=say) as lab:
         lab.attach("A", "a1")
         address = lab.attach("B", "b1").partition("/")[0]
         seen: dict[str, object] = {"reaches": reaches(lab, address)}

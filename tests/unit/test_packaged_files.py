@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import sys
-from pathlib import Path
-
-sys.path.append(str(Path(__file__).parents[2] / "packaging"))
 import rootfs
 
 FOR_PEOPLE = (".h", ".md", ".sh")

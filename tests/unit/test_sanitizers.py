@@ -82,8 +82,8 @@ def run_again(file: str, which: str, sanitized: Path, env: dict[str, str]) -> No
     """Run some tests of a file with a sanitized build."""
     here = Path(__file__)
     # The sanitizer of GCC 12 fails at random where the kernel has many bits for random addresses.
-    command = ("setarch", "-R", sys.executable, "-m", "pytest", "-s", "-p", here.stem, "-p", "no:cacheprovider")
-    env = {**os.environ, **env, "SANITIZED": str(sanitized), "PYTHONPATH": str(here.parent)}
+    command = ("setarch", "-R", sys.executable, "-m", "pytest", "-s", "-p", __name__, "-p", "no:cacheprovider")
+    env = {**os.environ, **env, "SANITIZED": str(sanitized), "PYTHONPATH": str(here.parents[2])}
     subprocess.run((*command, "-k", which, here.parent / file), env=env, check=True)
 
 

@@ -15,13 +15,12 @@ import time
 from pathlib import Path
 from typing import Any
 
-from datapath_world import PORT, Host, joined_by_ipv6, pair
-from wire import SO_RCVBUFFORCE, Frame, Sniffer, inject
-
 from core.kernel.objects import Association, Guard, KernelObject, Seal, Trust, Verb
 from core.kernel.plan import plan
 from datapath import kernel_features, overlay_firewall
 from datapath.nftables_cache import NftablesCache
+from tests.kernel.datapath_world import PORT, Host, joined_by_ipv6, pair
+from tests.vm.wire import SO_RCVBUFFORCE, Frame, Sniffer, inject
 
 SESSION, SECRET = "0123456789abcdef", bytes(range(32))
 MARKER = b"nobody but the other end may read this"

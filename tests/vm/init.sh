@@ -15,7 +15,7 @@ ip link set lo up
     python3 -S -E "$weave_here/modules.py" "$weave_modules" drbg hmac sha512_generic 'jitterentropy_rng?' esp4 esp6 xfrm_user gcm seqiv \
         ghash-generic ctr veth bridge vxlan tun cls_bpf sch_ingress nf_tables nft_xfrm nft_fib_inet act_mirred &&
         touch "$weave_out/began" &&
-        PYTHONPATH="$weave_here:$weave_here/../kernel:$weave_here/../.." "$weave_python" "$weave_script" "$weave_out"
+        PYTHONPATH="$weave_here/../.." "$weave_python" "$weave_script" "$weave_out"
 } </dev/null >"$weave_out/log" 2>&1
 echo $? >"$weave_out/status"
 sync

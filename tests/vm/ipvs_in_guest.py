@@ -12,11 +12,10 @@ import struct
 import sys
 from pathlib import Path
 
-import modules
-from kube_proxy_rules import ENDPOINT_PORT, PORT
-from policy_world import FAR, ONE, SERVICES, TCP, TWO, PolicyWorld, rule
-
 from core.kernel.policy_objects import OutsideRule
+from tests.kernel.kube_proxy_rules import ENDPOINT_PORT, PORT
+from tests.kernel.policy_world import FAR, ONE, SERVICES, TCP, TWO, PolicyWorld, rule
+from tests.vm import modules
 
 NEEDED = ("ip_vs", "ip_vs_rr", "dummy")
 ADD_SERVICE, ADD_DESTINATION = 1154, 1159

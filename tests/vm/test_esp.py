@@ -9,8 +9,9 @@ import json
 from pathlib import Path
 from typing import Any
 
-import guest
 import pytest
+
+from tests.vm import guest
 
 WHY_NOT = guest.why_no_guest()
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from types import SimpleNamespace
 
-import guest
-import modules
 import pytest
+
+from tests.vm import guest, modules
 
 LINUX = """#!/bin/sh
 for word; do case $word in weave_out=*) out=${word#weave_out=} ;; esac; done

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import guest
 import pytest
+
+from tests.vm import guest
 
 WHY_NOT = guest.why_no_guest() or ("" if guest.KERNEL else "WEAVE_VM_KERNEL (guest.py) is not set: NO IPVS IS TESTED")
 pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)

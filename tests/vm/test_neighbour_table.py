@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-import guest
 import pytest
+
+from tests.vm import guest
 
 pytestmark = pytest.mark.skipif(bool(guest.why_no_guest()), reason=guest.why_no_guest())
 

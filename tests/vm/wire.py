@@ -7,7 +7,7 @@ import struct
 import threading
 from dataclasses import dataclass
 
-from datapath_world import PORT, Namespace
+from tests.kernel.datapath_world import PORT, Namespace
 
 ETH_P_ALL, ETH_P_IP, ETH_P_IPV6 = 3, 0x0800, 0x86DD
 SO_RCVBUFFORCE = 33

@@ -32,7 +32,7 @@ from pathlib import Path
 
 from adapters.shared.agent_process import running_pid
 from adapters.shared.children.control_socket import END, LEAVE, LEAVING, SERVE, SERVING, SOCKETS_MAX, STARTING, Setup
-from core.config import Config
+from core.version import VERSION
 
 ROOT = Path(__file__).parents[3]
 """The directory that contains the packages."""
@@ -390,8 +390,7 @@ def _identity(command: Iterable[str], files: Iterable[str]) -> str:
 @functools.cache
 def _code_version() -> str:
     """Return a text that changes with the code: when another version is installed, and when a file is edited."""
-    version = Config.__dataclass_fields__["version"].default
-    return "\0".join((str(version), sys.version, *_file_states(sorted((ROOT / "adapters").rglob("*.py")))))
+    return "\0".join((VERSION, sys.version, *_file_states(sorted((ROOT / "adapters").rglob("*.py")))))
 
 
 def _file_states(files: Iterable[Path]) -> Iterator[str]:

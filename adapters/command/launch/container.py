@@ -31,8 +31,8 @@ from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import KEY_FILE_OPTION, VARIABLE
-from core.config import Config
 from core.defaults import DOCKER_ADDRESS
+from core.version import VERSION
 
 OPTION = "--container"
 NAME = "weave"
@@ -88,8 +88,7 @@ class Found(NamedTuple):
 
 def image(env: Mapping[str, str]) -> str:
     """Return the name of the image. Source: Weave Net."""
-    version = Config.__dataclass_fields__["version"].default
-    return f"{env.get('DOCKERHUB_USER') or 'weavenet'}/weave:{env.get('WEAVE_VERSION') or version}"
+    return f"{env.get('DOCKERHUB_USER') or 'weavenet'}/weave:{env.get('WEAVE_VERSION') or VERSION}"
 
 
 def find(runtime: Path) -> Found | None:

@@ -25,6 +25,7 @@ from adapters.shared.options.settings import Settings
 from adapters.shared.password import from_pipe, stretched
 from core.config import Config
 from core.types import PeerName
+from core.version import VERSION
 
 BACK_TIMEOUT_S = 60.0
 """Neighbours call again within some ten seconds; some may be gone for good."""
@@ -72,10 +73,9 @@ def upgrade(runtime: Path, words: Sequence[str], password: int | None, check: Ca
     # Systemd would lose sight of a new agent that it has not started.
     is_units = daemon.is_started_by_systemd(pid)
     before = ask_running()
-    installed = str(Config.__dataclass_fields__["version"].default)
-    if before.version == installed and "--force" not in words:
-        print(f"this host runs {installed} already, the version that is installed")
-        print(_next(before.others, installed), end="")
+    if before.version == VERSION and "--force" not in words:
+        print(f"this host runs {VERSION} already, the version that is installed")
+        print(_next(before.others, VERSION), end="")
         return 0
     if before.has_password and password is None and not is_units:
         raise Failure(
@@ -84,7 +84,7 @@ def upgrade(runtime: Path, words: Sequence[str], password: int | None, check: Ca
         )
     options = agent_process.last_options(runtime)
     settings = check(options)
-    _say(f"starting {installed}, which takes the place of {before.version}; the kernel goes on forwarding ...")
+    _say(f"starting {VERSION}, which takes the place of {before.version}; the kernel goes on forwarding ...")
     try:
         if is_units:
             systemd.restart(pid)
@@ -94,16 +94,16 @@ def upgrade(runtime: Path, words: Sequence[str], password: int | None, check: Ca
             daemon.launch(runtime, options, password, replaces=pid)
     except (agent_process.LaunchError, OSError) as error:
         if agent_process.running_pid(runtime) == pid:
-            raise Failure(f"{installed} did not start: {error}\n{before.version} goes on running.") from error
+            raise Failure(f"{VERSION} did not start: {error}\n{before.version} goes on running.") from error
         again = "systemctl restart weave" if is_units else " ".join(["weave launch", *options])
-        text = f"{installed} did not start: {error}\nContainers go on talking as they did."
+        text = f"{VERSION} did not start: {error}\nContainers go on talking as they did."
         raise Failure(f"{text} Put {before.version} back, then: {again}") from error
     after = until_back(before)
     back = f"{after.established} of {before.established} connections are back"
     print(f"this host: {before.version} -> {after.version}; {back}")
     if not after.is_back(before):
         raise Failure(f"some hosts have not reconnected within {BACK_TIMEOUT_S:.0f} s; see 'weave status connections'")
-    print(_next(after.others, installed), end="")
+    print(_next(after.others, VERSION), end="")
     return 0
 
 

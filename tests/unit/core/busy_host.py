@@ -6,9 +6,6 @@ import json
 import random
 from collections.abc import Sequence
 
-from driven import Driven
-from playbook import LOW, config
-
 from core.config import Config
 from core.effects import CheckEndpoints, Effect
 from core.events import (
@@ -29,6 +26,8 @@ from core.views.picture.draw import draw
 from core.views.why.explain import explain
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import LOW, config
 
 LIFE = 1_000
 """There is room for as many made up before it."""

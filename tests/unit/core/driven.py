@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from playbook import Playbook, of
-
 from core.config import Config
 from core.effects import Answer, DumpKernel, Effect, Execute, LookAtKernel, Ok
 from core.events import Event, KernelDumped, OpsDone
 from core.types import RequestId
 from crdt.fact import Delta
 from sim.world.kernel import FakeKernel
+from tests.unit.core.playbook import Playbook, of
 
 
 class Driven:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from playbook import HIGH, ME, Playbook, config, hello
-
 from core.config import Config
 from core.effects import Effect
 from core.events import LinkUp, PathDown, PathUp
@@ -15,6 +13,7 @@ from core.messages import Deltas, Digest
 from core.types import HostPort, LinkId
 from crdt.fact import Delta, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import HIGH, ME, Playbook, config, hello
 
 SESSION = "0011223344556677"
 NEXT = "8899aabbccddeeff"

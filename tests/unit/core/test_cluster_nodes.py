@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import HIGH, LOW, ME, Playbook, config, of
 
 from core.cluster_nodes import CHECK_MS, CUT_OFF_MS, GATHER_MS, GONE_MS, OLD_MS, TIMER, TURN_MS
 from core.config import SeedMode
@@ -17,6 +16,7 @@ from core.messages import Deltas, Digest
 from core.types import PeerName, RequestId
 from crdt.fact import Origin
 from crdt.stream import Stream
+from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, of
 
 MINE = ClusterNode("me", "u-me", ("10.0.0.5",))
 LEFT = ClusterNode("left", "u-left", ("fd00::1", "10.0.0.1"))

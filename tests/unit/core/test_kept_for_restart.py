@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import ME, Playbook, config, of
 
 from core.effects import Answer, Ok
 from core.events import (
@@ -25,6 +24,7 @@ from core.events import (
 from core.facts.types import KeptRecord
 from core.kept_for_restart import ENDED_MAX
 from core.types import Instant, RequestId
+from tests.unit.core.playbook import ME, Playbook, config, of
 
 WEB, OTHER = "ab" * 32, "cd" * 32
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from playbook import Playbook, config, of
 
 from core.attach.exposure import HOST_NETNS
 from core.effects import Answer, Ok, Persist, Refusal
@@ -24,6 +23,7 @@ from core.facts.types import NameRecord, TargetRecord
 from core.kernel.plan import EXPOSED
 from core.types import RequestId
 from crdt.fact import STREAM_SIZE_MAX
+from tests.unit.core.playbook import Playbook, config, of
 
 LONG = "x" * 250
 

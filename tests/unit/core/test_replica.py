@@ -5,7 +5,6 @@ from __future__ import annotations
 import zlib
 
 import pytest
-from playbook import HIGH, ME, Playbook, config, of, sent
 
 from core.effects import Answer, Dial, Ok, Persist, Refusal
 from core.events import (
@@ -30,6 +29,7 @@ from core.messages import Buckets, Deltas, Have, Need
 from core.types import Instant, RequestId
 from crdt.fact import Delta, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import HIGH, ME, Playbook, config, of, sent
 
 
 def ask(book: Playbook, number: int, command: object) -> list[Answer]:

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from busy_host import DOMAIN, BusyHost
-from playbook import HIGH, LOW, ME, config
-
 from core.facts.causes import reason_of
 from core.facts.keys import name_key, service_key
 from core.facts.types import NameRecord, RingClaim, ServiceRecord, put
 from core.ipam.universe import universe_of
 from core.types import address_of
 from crdt.fact import STREAM_SIZE_MAX, Change, Origin
+from tests.unit.core.busy_host import DOMAIN, BusyHost
+from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 
 def size_of_stream(host: BusyHost) -> int:

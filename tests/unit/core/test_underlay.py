@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from busy_host import LIFE, BusyHost
-from playbook import LOW, ME, Playbook, config
-
 from core.events import AttachAsked, UnderlaySeen
 from core.facts.keys import link_key, peer_key, underlay_key
 from core.facts.types import LinkRecord, PeerRecord, UnderlayRecord, put
 from core.kernel.objects import Op, Verb
 from core.underlay import RISE_TIMER
 from crdt.fact import Origin
+from tests.unit.core.busy_host import LIFE, BusyHost
+from tests.unit.core.playbook import LOW, ME, Playbook, config
 
 LEARNS = config(datapath=True, learns_mtu=True)
 

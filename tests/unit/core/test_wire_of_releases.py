@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from golden.record import plain
 
 from core.facts.types import KINDS
 from core.messages import Message
 from core.wire import decode, encode
+from tests.unit.core.golden.record import plain
 
 GOLDEN = Path(__file__).parent / "golden"
 SAMPLES = [

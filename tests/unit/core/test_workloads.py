@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import LOW, ME, Playbook, config, of
 
 from core.config import Config
 from core.effects import Answer, Ok, Persist, Refusal
@@ -18,6 +17,7 @@ from core.types import RequestId
 from core.workloads import TEXT_SIZE_MAX, workload_names, workload_of
 from crdt.fact import Origin
 from crdt.stream import Stream
+from tests.unit.core.playbook import LOW, ME, Playbook, config, of
 
 POD = WorkloadIs("c1", "default", "web-0", "u1", ("tier=front", "app=web"), ("http=80/tcp", "dns=53/udp"))
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from watched import Watched
-
 from core.kernel.objects import Op, OpResult
 from core.replica import Replica
 from sim.actions import Attach, HostIndex
 from sim.scenario import HostSpec
 from sim.world.host import Host
+from tests.unit.sim.watched import Watched
 
 
 class Lossless(Watched):

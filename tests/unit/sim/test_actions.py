@@ -6,13 +6,13 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import pytest
-from stories import PARTED, A, B, C
 
 from sim import actions
 from sim.action import Action, Tone, hints_of
 from sim.actions import ACTIONS, Cut, Heal, HostIndex, Kill, Relaunch, RemovePeers, Split, StepClock, Take
 from sim.report.result_text import summary
 from sim.scenario import HostSpec, Scenario, Step
+from tests.unit.sim.stories import PARTED, A, B, C
 
 NAMES = ("ash", "birch", "cedar")
 

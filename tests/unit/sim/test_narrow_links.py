@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from watched import THREE, A, B, C, Watched
-
 from core.events import UnderlaySeen
 from core.kernel.objects import Endpoint
 from core.underlay import RISE_MS
 from sim.actions import Attach, Kill, Start
+from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 
 def test_all_hosts_follow_the_narrowest_link() -> None:

@@ -8,7 +8,6 @@ import zlib
 from pathlib import Path
 
 import pytest
-from playbook import LOW, ME, config, hello
 
 from core.config import Recovered
 from core.effects import DumpKernel, Effect, Execute, Note, SetTimer
@@ -30,9 +29,11 @@ from core.kernel.reconciler import RUN_TIMER
 from core.recording import MAGIC, Begun, Ended, Failed, Found, Told, _bodies, decisions_of, encode
 from core.replica import Replica
 from core.types import HostPort, Instant, LinkId, RequestId, Ticket
+from core.version import VERSION
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
 from sim.recording import Replay, TimedReplica, main, replay_recording
+from tests.unit.core.playbook import LOW, ME, config, hello
 
 WALL_MS = 1_700_000_000_123
 STREAM = Stream.empty(Origin(LOW, 4)).append([Change("k", "k", b"1")]).delta(0)
@@ -221,7 +222,7 @@ def test_the_story_is_told(tmp_path: Path) -> None:
     out = io.StringIO()
     assert replay_recording(file_of(tmp_path, lived() + encode(Ended("the agent was stopped"))), None, out) == 0
     first, second, third, *lines = out.getvalue().splitlines()
-    assert first == f"{ME}(me), life 1, 1 streams found in the journal; weave 0.6.0 on Python 3.0"
+    assert first == f"{ME}(me), life 1, 1 streams found in the journal; weave {VERSION} on Python 3.0"
     assert second == "time counts from 2023/11/14 22:13:20.123000 UTC"
     assert third.startswith("     0.000 s  Started() -> ")
     assert any(line.startswith("     0.200 s  Commanded(") and "Dial(target='10.0.0.9')" in line for line in lines)
@@ -242,7 +243,7 @@ def test_a_difference_is_told_and_is_a_failure(tmp_path: Path) -> None:
     story = out.getvalue()
     assert "DIFFERENT: 5 events in 0.400 s, then, at record 11, LinkUp(" in story
     assert "recorded is DumpKernel; now it is nothing more" in story
-    assert "recorded by weave 0.6.0 on Python 3.0; replayed by weave " in story.splitlines()[-1]
+    assert f"recorded by weave {VERSION} on Python 3.0; replayed by weave " in story.splitlines()[-1]
 
 
 def test_what_cannot_be_read_is_explained(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-from watched import THREE, TWO, A, B, C, Watched
 
 from sim.actions import ForgetTarget, HostIndex, Kill, Start
 from sim.scenario import HostSpec
+from tests.unit.sim.watched import THREE, TWO, A, B, C, Watched
 
 
 def reached(watched: Watched, host: int) -> int:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from watched import ONE, THREE, A, B, C, Watched
-
 from sim.actions import Attach, Detach, Kill, ResetHost, Start, Wipe
 from sim.faults.injection import end_faults
+from tests.unit.sim.watched import ONE, THREE, A, B, C, Watched
 
 
 def test_two_hosts_do_not_forget_at_once() -> None:

@@ -16,11 +16,11 @@ from core.effects import Persist
 from core.types import Instant, PeerName, Ticket
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 ME = PeerName("7e:21:4a:70:2f:45")
 BORN_S = 1_700_000_000
 """The wall clock's seconds in these tests."""
-PATIENCE_S = 20.0
 HISTORY_SIZE = 1 << 20
 
 
@@ -67,7 +67,7 @@ class Desk:
     def report(self) -> tuple[Ticket, str | None]:
         """Wait for the next report."""
         while not self.reports:
-            self._posted.get(timeout=PATIENCE_S)()
+            self._posted.get(timeout=UNIT_TIMEOUT_S)()
         return self.reports.pop(0)
 
     def commit(self, *deltas: Delta, dropped: Sequence[Origin] = (), sync: bool = True) -> str | None:

@@ -9,7 +9,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from journals import ME
 
 from adapters.agent import history as history_module
 from adapters.agent.history import History
@@ -20,6 +19,7 @@ from core.effects import Persist
 from core.types import Instant, Ticket
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store
+from tests.unit.adapters.agent.journals import ME
 
 OTHER = Origin("7e:00:00:00:00:02", 5)
 MIB = 1024 * 1024

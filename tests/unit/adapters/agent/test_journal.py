@@ -12,7 +12,6 @@ import threading
 from pathlib import Path
 
 import pytest
-from journals import BORN_S, HISTORY_SIZE, ME, Desk, clock, held
 
 from adapters.agent import journal as module
 from adapters.agent.history_reader import past
@@ -23,6 +22,7 @@ from core.types import Instant, Ticket
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store
 from crdt.stream import DELETIONS_KEPT_MAX
+from tests.unit.adapters.agent.journals import BORN_S, HISTORY_SIZE, ME, Desk, clock, held
 
 OTHER = Origin("7e:00:00:00:00:02", 5)
 THIRD = Origin("7e:00:00:00:00:03", 1)
@@ -332,9 +332,8 @@ def test_whatever_goes_wrong_leaves_nothing_behind_and_nothing_in_the_way(path: 
 
 FULL_DISK = """
 import sys
-sys.path[:0] = sys.argv[2:]
 from pathlib import Path
-from journals import HISTORY_SIZE, Desk
+from tests.unit.adapters.agent.journals import HISTORY_SIZE, Desk
 path = Path(sys.argv[1]) / "journal.db"
 desk = Desk(path)
 assert desk.commit(desk.say("a", bytes(1000))) is None
@@ -364,9 +363,9 @@ def can_mount() -> bool:
 @pytest.mark.skipif(not can_mount(), reason="neither root nor user namespaces: cannot make a small disk")
 def test_a_full_disk_is_said_with_what_to_do_and_works_again_when_there_is_room(tmp_path: Path) -> None:
     command = f'mount -t tmpfs -o size=256k none {tmp_path} && exec "$@"'
-    roots = (str(Path(__file__).parent), str(Path(__file__).parents[4]))
     run = subprocess.run(
-        ["unshare", "-rm", "sh", "-c", command, "-", sys.executable, "-c", FULL_DISK, str(tmp_path), *roots],
+        ["unshare", "-rm", "sh", "-c", command, "-", sys.executable, "-c", FULL_DISK, str(tmp_path)],
+        cwd=Path(__file__).parents[4],
         capture_output=True,
         text=True,
         timeout=60,
@@ -387,7 +386,7 @@ def test_a_killed_process_loses_nothing_that_was_confirmed(path: Path, lines: in
         [sys.executable, str(script), str(path)],
         stdout=subprocess.PIPE,
         text=True,
-        env={"PYTHONPATH": str(script.parents[3])},
+        env={"PYTHONPATH": str(script.parents[4])},
     ) as child:
         assert child.stdout is not None
         incarnation = int(child.stdout.readline().split()[1])

@@ -7,12 +7,12 @@ import sqlite3
 from pathlib import Path
 
 import pytest
-from journals import BORN_S, ME, Desk
 
 from adapters.agent.journal_file import JournalError
 from core.types import Instant, PeerName
 from crdt.fact import Origin
 from crdt.store import Store
+from tests.unit.adapters.agent.journals import BORN_S, ME, Desk
 
 OTHER = Origin("7e:00:00:00:00:02", 5)
 THIRD = Origin("7e:00:00:00:00:03", 1)

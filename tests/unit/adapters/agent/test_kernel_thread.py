@@ -7,7 +7,6 @@ import errno
 from collections.abc import Callable
 
 import pytest
-from watching import PATIENCE_S
 
 from adapters.agent import kernel_thread
 from adapters.agent.kernel_thread import KernelThread
@@ -15,6 +14,7 @@ from core.events import Event, KernelDumped
 from core.kernel.objects import Done, Identity, KernelObject, Op, OpResult
 from core.kernel.part import THE_HOST, Part
 from core.types import ShortId
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 HELD = (Identity(ShortId(7)),)
 
@@ -62,7 +62,7 @@ def outcome_of(kernel: Kernel, act: Callable[[KernelThread], None]) -> tuple[Eve
         )
         try:
             act(thread)
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(UNIT_TIMEOUT_S):
                 return await told
         finally:
             thread.close()

@@ -11,8 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from greeting import greeted
-from watching import PATIENCE_S, Watcher
 
 from adapters.agent.journal import Journal
 from adapters.agent.journal_file import JournalFile
@@ -64,6 +62,9 @@ from core.replica import Replica
 from core.types import Instant, PeerName, RequestId, ShortId, Ticket
 from crdt.fact import Change, Origin
 from crdt.store import Store
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.agent.mesh.greeting import greeted
+from tests.unit.adapters.agent.watching import Watcher
 
 LOOPBACK = "127.0.0.1"
 ME = PeerName("7e:00:00:00:00:01")
@@ -151,7 +152,7 @@ class Stage(AgentPart):
         request = RequestId(len(self.answers) + 1)
         self.answers[request] = asyncio.get_running_loop().create_future()
         self.loop.report(Commanded(request, command))
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             return await self.answers[request]
 
     async def close(self) -> None:
@@ -180,7 +181,7 @@ async def staged(path: Path, script: Script) -> AsyncIterator[tuple[Stage, Scrip
 
 
 def run(test: Callable[[], Awaitable[None]]) -> None:
-    asyncio.run(asyncio.wait_for(test(), 3 * PATIENCE_S))
+    asyncio.run(asyncio.wait_for(test(), 3 * UNIT_TIMEOUT_S))
 
 
 def test_effects_are_carried_out_from_left_to_right(tmp_path: Path) -> None:

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from watching import PATIENCE_S
 
 from adapters.agent import recorder as module
 from adapters.agent.recorder import END_SIZE, RecordedReplica, Recorder
@@ -19,6 +18,7 @@ from core.recording import PREFIX, Decided, Failed, Recording, decisions_of
 from core.types import Instant, LinkId, PeerName
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 ME = PeerName("02:00:00:00:00:01")
 CONFIG = Config(ME, "n")
@@ -70,7 +70,7 @@ def assert_all_let_go() -> None:
     """Wait for the ends of threads that write; one that has ended has closed its file."""
     for thread in threading.enumerate():
         if thread.name == "recorder":
-            thread.join(PATIENCE_S)
+            thread.join(UNIT_TIMEOUT_S)
             assert not thread.is_alive()
 
 

@@ -6,11 +6,11 @@ import sqlite3
 from pathlib import Path
 
 import pytest
-from journals import Desk
 
 from adapters.agent import sqlite_tables as tables
 from adapters.agent.journal_file import _SCHEMA
 from adapters.agent.sqlite_tables import STRICT_SINCE, overlook_strict, with_strict, without_strict
+from tests.unit.adapters.agent.journals import Desk
 
 OF_0_1_0 = (
     "CREATE TABLE self (peer TEXT NOT NULL, incarnation INTEGER NOT NULL, checksum BLOB NOT NULL) STRICT",

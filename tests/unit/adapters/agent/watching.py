@@ -7,9 +7,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from core.events import Event
-
-PATIENCE_S = 20.0
-"""Only a failing test waits this long; nothing is asserted about time."""
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 Kind = TypeVar("Kind")
 
@@ -37,7 +35,7 @@ class Watcher:
 
     async def until(self, is_so: Callable[[], bool]) -> None:
         """Wait until something is so; looked at after every report."""
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             while not is_so():
                 self._changed.clear()
                 await self._changed.wait()

@@ -6,13 +6,13 @@ import json
 from dataclasses import replace
 
 import pytest
-from playbook import HIGH, Playbook
 
 from adapters.agent.http import status_text
 from adapters.command import inspect, ls
 from core.mesh.status import ConnectionStatus
 from core.types import Instant
 from core.views.hosts import hosts
+from tests.unit.core.playbook import HIGH, Playbook
 
 COUNT = 1000
 

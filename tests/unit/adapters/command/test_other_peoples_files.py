@@ -13,10 +13,10 @@ from adapters.command.launch.daemon import launch
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.options.name_server import ServerOptions
 from datapath.sleeve.process import Sleeve
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[4]
 NO_DEVICE = "longer-than-any-interface-name"
-LIMIT_S = 20.0
 
 
 @pytest.fixture
@@ -41,7 +41,7 @@ def test_a_name_server_is_our_own(tmp_path: Path, marker: Path, monkeypatch: pyt
     command = command_of("adapters.name_server", ServerOptions(host="127.0.0.1", port=0).to_text())
     process = LastingProcess(NAMES, command, tmp_path, alone_s=1.0)
     with process.connect({}) as connection:
-        assert select.select([connection], [], [], LIMIT_S)[0]
+        assert select.select([connection], [], [], UNIT_TIMEOUT_S)[0]
         assert connection.recv(1), "it reports its status"
     process.end()
     assert not marker.exists()

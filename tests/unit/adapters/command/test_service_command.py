@@ -8,8 +8,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from playbook import ME, Playbook, config
-from served import Get, Surroundings, with_server
 
 from adapters.command import services
 from adapters.command.common import Container, Misuse
@@ -18,6 +16,8 @@ from adapters.shared.command_line import Failure
 from core.events import Command, Commanded, EndpointsChecked, NameAdd, ServiceBind, ServiceSet
 from core.naming.records import EXPORTED
 from core.types import RequestId
+from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
+from tests.unit.core.playbook import ME, Playbook, config
 
 IDENTITY = "3f" * 32
 

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playback import Door
 
 from adapters.docker_plugin.ipam_driver import OFFERS_MAX
+from tests.unit.adapters.docker_plugin.playback import Door
 
 POOL = "weave-10.44.0.0/24-10.44.0.128/25"
 

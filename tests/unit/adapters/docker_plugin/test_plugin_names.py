@@ -8,9 +8,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from playback import Door
-
 from adapters.docker_plugin.watch import names_at_start
+from tests.unit.adapters.docker_plugin.playback import Door
 
 DOMAIN = "weave.local."
 CONTAINER = "0123456789ab" + "c" * 52

@@ -8,9 +8,9 @@ import random
 from pathlib import Path
 
 import pytest
-from playback import Door, docker_request
 
 from adapters.docker_plugin import server
+from tests.unit.adapters.docker_plugin.playback import Door, docker_request
 
 BODIES = [
     b"",

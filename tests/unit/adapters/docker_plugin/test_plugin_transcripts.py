@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playback import Door, transcript
+
+from tests.unit.adapters.docker_plugin.playback import Door, transcript
 
 MODES = [
     ("legacy-local", "local", "10.44.0.0/24"),

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playback import FakeAgent
 
 from adapters.docker_plugin.networks import DefaultNetwork, Networks
 from adapters.docker_plugin.watch import YOUNG_S, Watch, in_use_on, names_of
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
+from tests.unit.adapters.docker_plugin.playback import FakeAgent
 
 
 class FakeDaemon:

@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from test_attacher import OPTIONS
 
 from adapters.docker_proxy.create import names_of
+from tests.unit.adapters.docker_proxy.test_attacher import OPTIONS
 
 NAMING = replace(OPTIONS, dns_domain="weave.local.", without_dns=False)
 COMPOSE = {"com.docker.compose.service": "web", "com.docker.compose.oneoff": "False"}

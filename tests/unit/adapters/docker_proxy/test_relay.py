@@ -13,8 +13,8 @@ import pytest
 from adapters.docker_proxy.relay import MESSAGE_SIZE_MAX, Exchange, Rejected, Relay
 from adapters.docker_proxy.stream import Stream
 from adapters.shared.http_message import Request
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
-LIMIT_S = 20.0
 PING = b"HEAD /_ping HTTP/1.1\r\nHost: d\r\n\r\n"
 PONG = b"HTTP/1.1 200 OK\r\nApi-Version: 1.41\r\nContent-Length: 0\r\n\r\n"
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
@@ -64,7 +64,7 @@ class Ends:
 def run(test: Callable[[Ends], Awaitable[None]], intercept: Callable[[Request], Exchange | None] | None = None) -> None:
     async def main() -> None:
         ends = Ends(intercept or (lambda _: None))
-        async with asyncio.timeout(LIMIT_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             await test(ends)
             ends.client.close()
             ends.daemon.close()

@@ -11,14 +11,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from test_attacher import OPTIONS
 
 from adapters.docker_proxy.__main__ import Proxy
 from adapters.docker_proxy.stream import SecureStream, connect
 from adapters.shared.docker.proxy import ProxyError
 from adapters.shared.docker.tls import Tls
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.docker_proxy.test_attacher import OPTIONS
 
-LIMIT_S = 20.0
 DATA = bytes(range(256)) * 4096
 
 
@@ -46,7 +46,7 @@ def run(
         context.maximum_version = version
         server = SecureStream(there, context)
         client = SecureStream(here, tls.client_context(), "127.0.0.1")
-        async with asyncio.timeout(LIMIT_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             await asyncio.gather(server.shake_hands(), client.shake_hands())
             await test(client, server)
         server.close()
@@ -122,7 +122,7 @@ def test_a_server_with_a_certificate_of_strangers_is_refused(files: tuple[str, s
             with pytest.raises(ssl.SSLCertVerificationError):
                 await connecting
 
-    asyncio.run(asyncio.wait_for(main(), LIMIT_S))
+    asyncio.run(asyncio.wait_for(main(), UNIT_TIMEOUT_S))
 
 
 def test_files_that_do_not_fit_are_named(files: tuple[str, str, str], tmp_path: Path) -> None:

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from test_create import MOUNT, created
 
 from adapters.docker_proxy.create import HostSettings
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import own_resolver, take_back
 from adapters.shared.docker.resolv_conf import pointed, restored
 from adapters.shared.docker.workload import CHANGES
+from tests.unit.adapters.docker_proxy.test_create import MOUNT, created
 
 DOMAIN = "weave.local."
 

@@ -22,9 +22,9 @@ from adapters.shared.options.name_server import ServerOptions
 from core.effects import ServeNames
 from core.naming.answer_types import HostAnswer, NameAnswers
 from core.types import address_of
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[4]
-TIMEOUT_S = 20.0
 
 
 @dataclass(slots=True)
@@ -41,7 +41,7 @@ class Server:
         for message in messages_of(ServeNames(tuple(names), is_whole)):
             self.control.sendall(message)
 
-    def ask(self, query: bytes, *, timeout_s: float = TIMEOUT_S) -> bytes:
+    def ask(self, query: bytes, *, timeout_s: float = UNIT_TIMEOUT_S) -> bytes:
         """Send a datagram from a new socket, and return the answer."""
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
             asker.settimeout(timeout_s)
@@ -51,12 +51,12 @@ class Server:
 
     def connect(self) -> socket.socket:
         """Return a TCP connection."""
-        return socket.create_connection((self.host, self.port), TIMEOUT_S)
+        return socket.create_connection((self.host, self.port), UNIT_TIMEOUT_S)
 
     def wait_for(self, name: str) -> None:
         """Return once a name is known."""
         query = DNSRecord.question(name, "ANY").pack()
-        deadline = time.monotonic() + TIMEOUT_S
+        deadline = time.monotonic() + UNIT_TIMEOUT_S
         while self.ask(query)[3] & 0x0F:
             assert time.monotonic() < deadline, f"{name} is not answered"
 
@@ -95,7 +95,7 @@ def running(resolv_conf: str = os.devnull, *, host: str = "127.0.0.1", timeout_m
         assert process.poll() is None, "it has died"
     finally:
         ours.close()
-        assert process.wait(TIMEOUT_S) == 0
+        assert process.wait(UNIT_TIMEOUT_S) == 0
 
 
 def free_port(host: str) -> int:

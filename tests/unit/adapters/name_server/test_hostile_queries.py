@@ -10,10 +10,10 @@ from contextlib import ExitStack
 
 import pytest
 from dnslib import DNSRecord
-from server import Server, ask_tcp, host_answers, running
 
 from adapters.name_server.tcp_server import CLIENTS_MAX, QUERY_SIZE_MAX
 from adapters.name_server.wire import FORMERR, NOTIMP, NXDOMAIN, REFUSED
+from tests.unit.adapters.name_server.server import Server, ask_tcp, host_answers, running
 
 GOOD = DNSRecord.question("web.weave.local").pack()
 WITH_OPT = GOOD[:11] + b"\1" + GOOD[12:] + b"\0\0\x29\x04\xd0\0\0\0\0\0\x0c\0\x0a\0\x08abcdefgh"

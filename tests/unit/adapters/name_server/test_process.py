@@ -12,7 +12,6 @@ from pathlib import Path
 
 import pytest
 from dnslib import DNSRecord
-from server import free_port, host_answers
 
 from adapters.agent.children.handover import end_processes
 from adapters.agent.name_server.listeners import Listeners
@@ -22,8 +21,9 @@ from adapters.shared.options.name_server import ServerOptions
 from core.effects import ServeNames
 from core.events import NamesAsked
 from datapath.name_server_port import Namespace
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.name_server.server import free_port, host_answers
 
-TIMEOUT_S = 20.0
 QUERIES = 20
 """If two servers read them, it is certain that each gets some."""
 QUERY = DNSRecord.question("web.weave.local").pack()
@@ -35,7 +35,7 @@ def free_options() -> ServerOptions:
 
 
 async def until(is_so: Callable[[], bool]) -> None:
-    async with asyncio.timeout(TIMEOUT_S):
+    async with asyncio.timeout(UNIT_TIMEOUT_S):
         while not is_so():
             await asyncio.sleep(0.02)
 
@@ -43,7 +43,7 @@ async def until(is_so: Callable[[], bool]) -> None:
 async def answers(options: ServerOptions) -> list[str]:
     def ask() -> list[str]:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
-            asker.settimeout(TIMEOUT_S)
+            asker.settimeout(UNIT_TIMEOUT_S)
             asker.connect((options.host, options.port))
             asker.send(QUERY)
             return [str(record.rdata) for record in DNSRecord.parse(asker.recv(512)).rr]
@@ -142,7 +142,7 @@ async def hand_over(folder: Path, second_options: Callable[[ServerOptions], Serv
         assert await answers(options) == ["10.32.0.1"], "who does not know all names yet answers nothing"
     second.tell()
     seen = [await answers(options)]
-    async with asyncio.timeout(TIMEOUT_S):
+    async with asyncio.timeout(UNIT_TIMEOUT_S):
         while seen[-1] != ["10.32.0.2"]:
             seen.append(await answers(options))
     assert all(answer in (["10.32.0.1"], ["10.32.0.2"]) for answer in seen), "no moment without names"
@@ -176,7 +176,7 @@ async def tell_a_stuck_one(folder: Path) -> None:
     os.kill(stuck, signal.SIGSTOP)
     many = tuple(host_answers(f"{'x' * 60}.n{number}.weave.local.", ["10.32.0.1"]) for number in range(20_000))
     agent.server.serve(ServeNames(many, is_whole=True))
-    assert await asyncio.wait_for(asyncio.sleep(0, "the agent goes on"), TIMEOUT_S)
+    assert await asyncio.wait_for(asyncio.sleep(0, "the agent goes on"), UNIT_TIMEOUT_S)
     os.kill(stuck, signal.SIGCONT)
     agent.server.serve(NAMES)
     while await answers(options) != ["10.32.0.1"]:
@@ -218,7 +218,7 @@ async def look_at_a_worker(folder: Path) -> tuple[tuple[str, ...], str]:
     options = replace(free_options(), resolv_conf=str(folder / "resolv.conf"))
     Path(options.resolv_conf).write_text(f"nameserver [{options.host}]:{options.port}\nnameserver 127.0.0.9\n")
     agent = Agent(folder, options)
-    await asyncio.wait_for(agent.server.ready(), TIMEOUT_S)
+    await asyncio.wait_for(agent.server.ready(), UNIT_TIMEOUT_S)
     found = agent.server.status.upstreams, Path(f"/proc/{agent.server.pid}/status").read_text()
     await agent.end(is_over=True)
     return found

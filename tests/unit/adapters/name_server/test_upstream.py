@@ -11,11 +11,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from dnslib import RR, A, DNSRecord
-from server import Server, ask_tcp, host_answers, running
 
 from adapters.name_server.tcp_server import WAITING_MAX
 from adapters.name_server.upstream import IN_FLIGHT_MAX, SAME_MAX
 from adapters.name_server.wire import REFUSED, SERVFAIL, UDP_SIZE_MIN, failure
+from tests.unit.adapters.name_server.server import Server, ask_tcp, host_answers, running
 
 QUERY = DNSRecord.question("example.com").pack()
 OURS = DNSRecord.question("web.weave.local").pack()

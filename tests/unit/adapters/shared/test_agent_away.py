@@ -10,8 +10,7 @@ import pytest
 from aiohttp import web
 
 from adapters.shared.agent_client import Agent, NotRunning, Patience, Refused
-
-LIMIT_S = 20.0
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
 async def serve(path: Path, answer: Callable[[web.Request], Awaitable[web.StreamResponse]]) -> web.AppRunner:
@@ -23,12 +22,12 @@ async def serve(path: Path, answer: Callable[[web.Request], Awaitable[web.Stream
     return runner
 
 
-def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, away_s: float = LIMIT_S) -> str:
+def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, away_s: float = UNIT_TIMEOUT_S) -> str:
     """Return the agent's answer; something happens once it is asked for."""
 
     async def main() -> str:
-        async with asyncio.timeout(LIMIT_S):
-            asking = asyncio.ensure_future(Agent(str(path), Patience(away_s, LIMIT_S, None)).name_server())
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
+            asking = asyncio.ensure_future(Agent(str(path), Patience(away_s, UNIT_TIMEOUT_S, None)).name_server())
             await while_asking()
             return await asking
 

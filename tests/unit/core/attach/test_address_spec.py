@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
-from playbook import config
 
 from core.attach.requests import check_limits, parse_addresses
+from tests.unit.core.playbook import config
 
 PLACE = ("c1", "ethwe")
 

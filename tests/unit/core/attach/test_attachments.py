@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import ME, Playbook, config, of
 
 from core.effects import Answer, DumpKernel, Effect, Execute, Ok, Persist, Refusal
 from core.events import (
@@ -29,6 +28,7 @@ from core.kernel.objects import Again, Endpoint, EndpointAddress, EndpointUp, Ke
 from core.kernel.plan import attachment_of
 from core.types import Instant, RequestId, address_of
 from sim.world.kernel import FakeKernel
+from tests.unit.core.playbook import ME, Playbook, config, of
 
 NETNS = "/run/netns/c1"
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from driven import Driven
-from playbook import LOW, ME, Playbook, config, of
 
 from core.attach.exposure import HOST_NETNS
 from core.effects import Answer
@@ -18,6 +16,8 @@ from core.messages import Buckets, Deltas, Have
 from core.types import RequestId
 from crdt.fact import Delta
 from sim.world.kernel import FakeKernel
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import LOW, ME, Playbook, config, of
 
 
 class Bench(Driven):

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import random
 
-from driven import Driven
-from playbook import HIGH, LOW, ME, config
-
 from core.attach.gratuitous_arp import AGAIN_MS, ATTACHMENTS_MAX, BURST_MAX, BURST_MS, CACHED_MS, TIMER, GratuitousArp
 from core.context import Context, FixedNetwork
 from core.effects import Announce, Effect, SetTimer
@@ -20,6 +17,8 @@ from core.types import Instant, PeerName
 from crdt.fact import Fact, Origin
 from crdt.store import Store
 from sim.world.kernel import FakeKernel
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 BOTH = ("10.2.1.9/24", "fd00:2::9/64")
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from test_attachments import Bench, replies
 
 from core.events import AttachAsked, Commanded, ContainerGone, DetachAsked, KernelDumped, Leave
 from core.kernel.objects import HandedPair
 from core.types import RequestId
+from tests.unit.core.attach.test_attachments import Bench, replies
 
 MAC = "02:57:0a:20:00:05"
 

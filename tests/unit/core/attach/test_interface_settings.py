@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import ME
-from test_attachments import NETNS, Bench
 
 from core.attach.interface_settings import ROUTES_MAX
 from core.effects import Ok, Refusal
@@ -16,6 +14,8 @@ from core.facts.types import InterfaceRecord
 from core.ipam.delayed_release import RELEASE_DELAY_MS, TIMER
 from core.kernel.objects import Endpoint, EndpointRoute
 from core.types import RequestId
+from tests.unit.core.attach.test_attachments import NETNS, Bench
+from tests.unit.core.playbook import ME
 
 ROUTE = "0.0.0.0/0 10.32.0.1"
 SETTINGS = InterfaceRecord("pods", (ROUTE,), 1300, (8_000_000, 64_000, 0, 0))

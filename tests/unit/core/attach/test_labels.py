@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import ME, of
-from test_attachments import NETNS, Bench, replies
 
 from core.effects import Persist
 from core.events import AttachAsked, Commanded, Event, RequestCancelled, WorkloadIs
@@ -14,6 +12,8 @@ from core.facts.keys import attachment_key, workload_key
 from core.facts.types import WorkloadRecord
 from core.kernel.objects import EndpointAddress, EndpointUp, Op, OpResult, Refused, Verb
 from core.types import RequestId
+from tests.unit.core.attach.test_attachments import NETNS, Bench, replies
+from tests.unit.core.playbook import ME, of
 
 POD = WorkloadIs("", "default", "web-0", "u1", ("app=web",))
 ASKED = AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True, workload=POD)

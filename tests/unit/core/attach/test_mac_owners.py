@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from driven import Driven
-from playbook import HIGH, config, of
-
 from core.attach.mac_owners import GATHER_FROM_PEERS, TIMER
 from core.effects import SetTimer
 from core.facts.keys import peer_key
@@ -13,6 +10,8 @@ from core.messages import Deltas
 from crdt.fact import Origin
 from crdt.store import Store
 from sim.world.kernel import FakeKernel
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import HIGH, config, of
 
 
 def test_changes_in_a_large_network_are_gathered() -> None:

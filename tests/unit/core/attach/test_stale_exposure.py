@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from driven import Driven
-from playbook import LOW, ME, config
 
 from core.attach.exposure import HOST_NETNS
 from core.events import AttachAsked
@@ -15,6 +13,8 @@ from core.kernel.plan import EXPOSED
 from crdt.fact import Origin
 from crdt.stream import Stream
 from sim.world.kernel import FakeKernel
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import LOW, ME, config
 
 
 @pytest.mark.parametrize("has_rebooted", [True, False])

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import random
 
-from busy_host import BusyHost
-from playbook import LOW
-
 from core.attach.subnet_isolation import SubnetIsolation
 from core.config import Config
 from core.context import Context
@@ -20,6 +17,8 @@ from core.kernel.subnets import Membership, Territory, membership
 from core.types import PeerName, subnet_of
 from crdt.fact import Change, Fact, Origin
 from crdt.store import Store
+from tests.unit.core.busy_host import BusyHost
+from tests.unit.core.playbook import LOW
 
 ME, OTHER = Origin("02:00:00:00:00:01", 1), Origin("02:00:00:00:00:02", 1)
 RED, GREEN = "10.2.1.0/24", "10.2.2.0/24"

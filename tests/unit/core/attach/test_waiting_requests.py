@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from playbook import Playbook, config, of
-from test_attachments import NETNS, Bench, replies
-
 from core.attach.exposure import HOST_NETNS
 from core.attach.waiting_requests import WAITING_MAX
 from core.effects import Answer, Refusal
@@ -20,6 +17,8 @@ from core.events import (
 )
 from core.kernel.plan import EXPOSED
 from core.types import RequestId
+from tests.unit.core.attach.test_attachments import NETNS, Bench, replies
+from tests.unit.core.playbook import Playbook, config, of
 
 
 def attach(number: int, *addresses: str, container: str = "c1") -> AttachAsked:

@@ -1,6 +1,6 @@
 """What a host of this release stores about its addresses.
 
-`PYTHONPATH=.:tests/laws python tests/unit/core/ipam/address_lives.py > tests/unit/core/ipam/address_lives-VERSION.json`
+`python -m tests.unit.core.ipam.address_lives > tests/unit/core/ipam/address_lives-VERSION.json`
 
 The recording of 0.1.0 was made with this file in a checkout of that version. One host gives addresses for every reason
 there is; some of their containers end, it loses its disk, hears from its neighbour what it had said, and says it again.
@@ -10,12 +10,11 @@ from __future__ import annotations
 
 import json
 
-from ipam_cluster import Cluster, Host
-
 from core.events import ContainerGone
 from core.facts.keys import attachment_key, peer_key
 from core.facts.types import NAMES, AddressRecord, AttachmentRecord, PeerRecord, put
 from core.types import Cidr
+from tests.laws.ipam_cluster import Cluster, Host
 
 
 def attach(host: Host, ident: str, *, is_recorded: bool) -> None:

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import pytest
-from driven import Driven
-from playbook import HIGH, LOW, ME, config, hello, of
 
 from core.config import SeedMode
 from core.effects import Answer, Note, Refusal
 from core.events import AttachAsked, Commanded, DetachAsked, Prime
 from core.messages import NameTaken
 from core.types import RequestId
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import HIGH, LOW, ME, config, hello, of
 
 TWIN = "another host has our name"
 GIVEN, ANY = ("10.2.1.9/24",), ()

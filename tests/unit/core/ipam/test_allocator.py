@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from ipam_cluster import Cluster, Host, cidr_texts
 
 from core.config import Config, SeedMode
 from core.events import ContainerGone, Lookup
@@ -17,6 +16,7 @@ from core.ipam.pending_allocations import PENDING_MAX
 from core.ipam.space_requests import AGAIN_MS, REST_MS, SILENCE_MS
 from core.messages import SpaceAsk, SpaceRefused
 from core.types import Cidr, address_of, cidr_of, subnet_of
+from tests.laws.ipam_cluster import Cluster, Host, cidr_texts
 
 SINGLE = 1
 UPPER = (address_of("10.32.0.1"), address_of("10.32.0.63"))

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ipam_cluster import Cluster, Host
-from playbook import HIGH, ME, Playbook, config, of
-
 from core.config import SeedMode
 from core.effects import Note
 from core.events import Allocate
@@ -18,6 +15,8 @@ from core.types import Address, Instant, PeerName
 from crdt.fact import Origin
 from crdt.store import Store
 from crdt.stream import Stream
+from tests.laws.ipam_cluster import Cluster, Host
+from tests.unit.core.playbook import HIGH, ME, Playbook, config, of
 
 
 def reseed(host: Host, seed: SeedMode) -> None:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from ipam_cluster import Cluster, Host
-
 from core.events import Lookup
+from tests.laws.ipam_cluster import Cluster, Host
 
 
 def did(host: Host, request: int) -> str | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from ipam_cluster import Cluster, Host
 
 from core.config import SeedMode
 from core.events import ContainerGone, DockerSeen, FreeIdle, Lookup
@@ -14,6 +13,7 @@ from core.facts.types import AddressRecord, AttachmentRecord, gone, put
 from core.ipam.delayed_release import RELEASE_DELAY_MS
 from core.ipam.universe import universe_of
 from core.types import Cidr
+from tests.laws.ipam_cluster import Cluster, Host
 
 
 def one_host() -> Host:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from ipam_cluster import Cluster, Host
-
 from core.events import AddressesProbed
 from core.facts.types import AttachmentRecord, put
 from core.ipam import duplicate_address_detection
 from core.ipam.duplicate_address_detection import FOREIGN_ADDRESSES_MAX, REMEMBERED_MS
 from core.types import Address, address_of
 from crdt.fact import Fact, Origin
+from tests.laws.ipam_cluster import Cluster, Host
 
 STRANGER = "02:de:ad:00:00:01"
 FIRST = address_of("10.32.0.1")

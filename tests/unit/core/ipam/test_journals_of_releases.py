@@ -6,12 +6,12 @@ import json
 from pathlib import Path
 
 import pytest
-from address_lives import live, stored
 
 from core.facts.keys import attachment_key, read_address_key
 from core.facts.types import NAMES, AddressRecord, AttachmentRecord, put
 from crdt.fact import Change
 from crdt.store import Store
+from tests.unit.core.ipam.address_lives import live, stored
 
 LIVES: list[list[list[str]]] = json.loads((Path(__file__).parent / "address_lives-0.1.0.json").read_text())
 ATTACHED = AttachmentRecord("02:00:00:00:00:01", ("10.32.0.1/26",), "/n/attached", False, "attach", 0)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 
-from playbook import ME, config
-
 from core.context import Context
 from core.facts.causes import reason_of
 from core.facts.index import FactIndex
@@ -15,6 +13,7 @@ from core.ipam.leases import Leases
 from core.types import Address, Cidr, Instant, PeerName
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import ME, config
 
 IDENTS = ("c1", "c2", "c3")
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from ipam_cluster import Cluster
-
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
 from core.ipam.peer_names import SHOWN_MAX, TYPED_MAX, PeerLabels
+from tests.laws.ipam_cluster import Cluster
 
 
 def test_nicknames_are_used_while_they_are_unique() -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from ipam_cluster import Cluster, Host
-
 from core.facts.causes import reason_of
 from core.facts.keys import ring_key, takeover_key
 from core.facts.types import RingClaim, TakeoverRecord, put
@@ -14,6 +12,7 @@ from core.ipam.space import Space
 from core.ipam.space_requests import SpaceRequests
 from core.types import Address, address_of, cidr_of
 from crdt.fact import Change
+from tests.laws.ipam_cluster import Cluster, Host
 
 
 def hear(host: Host, other: Host, change: Change) -> None:

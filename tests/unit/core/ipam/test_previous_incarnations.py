@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from ipam_cluster import Cluster
-
 from core.facts import keys
 from core.facts.types import (
     AttachmentRecord,
@@ -28,6 +26,7 @@ from core.naming.registry import ATTACH
 from core.previous_incarnations import ADOPTED, previous_facts
 from core.types import address_of
 from crdt.store import Store
+from tests.laws.ipam_cluster import Cluster
 
 WEB, NAME, PEER = address_of("10.32.0.7"), "web.weave.local.", "7e:00:00:00:00:02"
 SAID: dict[str, Body] = {

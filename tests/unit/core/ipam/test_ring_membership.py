@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ipam_cluster import Cluster, Host
-
 from core.config import SeedMode
 from core.events import ContainerGone, Leave, RemovePeers
 from core.facts.keys import decided_key, home_key, peer_key
@@ -14,6 +12,7 @@ from core.ipam.universe import hosts_of, universe_of
 from core.messages import SpaceAsk
 from core.types import PeerName, address_of, subnet_of
 from crdt.store import Store
+from tests.laws.ipam_cluster import Cluster, Host
 
 OTHER = "10.40.0.0/26"
 EVERYTHING = hosts_of(subnet_of("10.32.0.0/26"))

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from ipam_cluster import Cluster
-
 from core.facts.keys import ring_key
 from core.facts.types import NOBODY, RingClaim, put
 from core.ipam.allocator import RingParts
 from core.types import Address, Instant
 from crdt.fact import Fact, Origin
+from tests.laws.ipam_cluster import Cluster
 
 
 def test_our_own_grant_counts_though_others_say_the_range_is_ours() -> None:

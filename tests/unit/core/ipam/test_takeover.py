@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from ipam_cluster import Cluster, Host
-
 from core.events import ContainerGone, RemovePeers
 from core.facts.keys import node_key
 from core.facts.types import FenceRecord, NodeRecord, RetiredRecord, TakeoverRecord, put
 from core.ipam.universe import hosts_of
 from core.messages import SpaceAsk
 from core.types import address_of, subnet_of
+from tests.laws.ipam_cluster import Cluster, Host
 
 
 def ask_to_remove(host: Host, *names: str, force: bool = False) -> int:

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ipam_cluster import Cluster
-from test_takeover import ask_to_remove, remove
-
 from core.facts.types import FenceRecord, TakeoverRecord, put
 from core.ipam.removed_peers import removed_peers
+from tests.laws.ipam_cluster import Cluster
+from tests.unit.core.ipam.test_takeover import ask_to_remove, remove
 
 
 def waiting() -> Cluster:

@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from driven import Driven
-from playbook import config, of
 
 from core.effects import Effect, Execute, LookAtKernel
 from core.events import AttachAsked, DetachAsked, KernelChanged, KernelDumped, OpsDone
@@ -15,6 +13,8 @@ from core.kernel.objects import Bridge, Endpoint, KernelObject, Op, Refused
 from core.kernel.part import EVERYTHING, NOTHING, THE_HOST, Part
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.reconciler import DUMP_TIMER, SWEEP_TIMER, KnownObjects, owner_of
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import config, of
 
 MANY = 20
 

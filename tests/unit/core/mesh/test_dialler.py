@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
-
 from core.effects import Dial
 from core.events import Commanded, Connect, DialFailed, Forget, LinkUp
 from core.facts.keys import forgotten_key, link_key, peer_key
@@ -23,6 +21,7 @@ from core.messages import Deltas, Have, Need
 from core.types import HostPort, LinkId, PeerName, RequestId
 from crdt.fact import Change, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
 
 PLACE = "10.0.0.9"
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from playbook import HIGH, LOW, ME, Playbook, of, sent
-
 from core.effects import Effect, Send, SetTimer
 from core.events import Allocate, Commanded
 from core.mesh.gossip import ANNOUNCE, ANNOUNCE_MS, ASK, FIRST_MS, ROUND
@@ -15,6 +13,7 @@ from core.types import RequestId
 from core.wire import decode, encode
 from crdt.fact import SEQ_MAX, Change, Delta, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, of, sent
 
 FAR = Origin("02:00:00:00:00:0f", 1)
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import HIGH, of, sent
-from test_mesh_paths import NEXT, SESSION, Frames, config
 
 from core.effects import DumpKernel, Effect, Execute, SetTimer
 from core.events import KernelDumped, OpsDone
@@ -15,6 +13,8 @@ from core.kernel.reconciler import RUN_TIMER
 from core.mesh.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
 from core.messages import EspOffer, EspTaken, Hello
 from sim.world.kernel import FakeKernel
+from tests.unit.core.mesh.test_mesh_paths import NEXT, SESSION, Frames, config
+from tests.unit.core.playbook import HIGH, of, sent
 
 SPI = 0xABCDEF01
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from frames import FAR_ID, NEXT, SESSION, Frames
-from playbook import HIGH, ME, config, hello, of, sent
 
 from core.effects import Persist, SetTimer
 from core.events import LinkUp
@@ -27,6 +25,8 @@ from core.mesh.sessions import HOLD
 from core.mesh.transport_selection import ASSUMED_MS, TIMER
 from core.messages import Hello
 from core.types import HostPort, LinkId
+from tests.unit.core.frames import FAR_ID, NEXT, SESSION, Frames
+from tests.unit.core.playbook import HIGH, ME, config, hello, of, sent
 
 WITH_IPV6 = transports_of(config(fastdp_ipv6=True, esp_ipv6=True))
 

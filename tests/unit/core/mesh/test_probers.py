@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from frames import NEXT, SESSION, Frames
-from playbook import HIGH, of, sent
-
 from core.effects import SetTimer
 from core.events import KernelDumped
 from core.kernel.objects import FASTDP, SLEEVE, Tunnel
 from core.mesh.transport_selection import ASSUMED_MS, AWAY_MS, AWAY_TELL_MS, AWAY_TIMER, HANDOVER_MS, PROBER, TIMER
 from core.messages import Heartbeat
+from tests.unit.core.frames import NEXT, SESSION, Frames
+from tests.unit.core.playbook import HIGH, of, sent
 
 
 def test_frames_continue_while_a_new_prober_has_heard_nothing_yet() -> None:

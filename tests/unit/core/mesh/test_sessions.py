@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
 
 from core.effects import Dial, Effect, Hangup, Send, SetTimer
 from core.events import DialFailed, LinkDown, Misbehaved
@@ -13,6 +12,7 @@ from core.mesh.duplicate_peers import DISPUTE_MS, RESERVED_MS
 from core.mesh.sessions import CLOSED_SHOWN_MS, HEARTBEAT, QUEUED_MAX
 from core.messages import Buckets, Digest, Heartbeat, Hello, NameTaken
 from core.types import LinkId, PeerName
+from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
 
 
 def link_fact(book: Playbook, peer: PeerName) -> LinkRecord | None:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 
-from playbook import HIGH, LOW, ME, config
-
 from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import short_id_key
@@ -14,6 +12,7 @@ from core.mesh.short_ids import ShortIds
 from core.types import PeerName
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 
 class Stage:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from playbook import HIGH, LOW, ME, config
 
 from core.context import Context
 from core.effects import SetTimer
@@ -16,6 +15,7 @@ from core.mesh.topology import QUIET_MS_MIN, TIMER, Topology
 from core.types import Instant, PeerName
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import HIGH, LOW, ME, config
 
 
 class Stage:

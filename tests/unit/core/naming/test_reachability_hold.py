@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from playbook import reads
 
 from core.config import Config
 from core.context import Context
@@ -19,6 +18,7 @@ from core.naming.zone import Zone
 from core.types import Address, Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import reads
 
 ME, OTHER = PeerName("02:00:00:00:00:05"), PeerName("02:00:00:00:00:09")
 A, B = address_of("10.32.0.1"), address_of("10.32.0.2")

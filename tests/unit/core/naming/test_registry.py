@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from playbook import Playbook, config, of
 
 from core.effects import Answer, Effect, Ok, Persist, Refusal, ServeNames
 from core.events import (
@@ -25,6 +24,7 @@ from core.facts.types import NameRecord
 from core.naming.answer_types import HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
 from core.naming.registry import NAMES_MAX, NOTHING_REMOVED
 from core.types import Instant, RequestId, address_of
+from tests.unit.core.playbook import Playbook, config, of
 
 A, B = address_of("10.32.0.1"), address_of("fd00::1")
 WEB = "web.weave.local."

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from playbook import HIGH, ME, Playbook, config, hello, of
-
 from core.effects import Answer, Effect, Ok
 from core.events import Commanded, ContainerGone, NameAdd, NameRemove, Received, RequestCancelled
 from core.facts.causes import reason_of
@@ -15,6 +13,7 @@ from core.naming.withdrawn import SELECTIONS_MAX, Withdrawn
 from core.types import Instant, LinkId, RequestId, address_of
 from crdt.fact import Origin
 from crdt.stream import Stream
+from tests.unit.core.playbook import HIGH, ME, Playbook, config, hello, of
 
 A = address_of("10.32.0.1")
 NAMES = (("c1", "web.weave.local."), ("c2", "web.weave.local."), ("c1", "api.weave.local."))

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 
-from playbook import reads
-
 from core.config import Config
 from core.context import Context
 from core.facts.causes import reason_of
@@ -17,6 +15,7 @@ from core.naming.zone import Zone
 from core.types import Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store
+from tests.unit.core.playbook import reads
 
 ME, ONE, TWO = (PeerName(f"02:00:00:00:00:0{digit}") for digit in (5, 7, 9))
 A, B = address_of("10.32.0.1"), address_of("10.32.0.2")

@@ -6,9 +6,6 @@ import json
 from dataclasses import replace
 
 import pytest
-from busy_host import BusyHost
-from driven import Driven
-from playbook import LOW, ME
 
 from core.effects import Effect, Execute
 from core.events import (
@@ -40,6 +37,9 @@ from core.kernel.policy_objects import (
 from core.kernel.reconciler import SWEEP_TIMER
 from core.policy import registry
 from crdt.fact import Delta, Origin
+from tests.unit.core.busy_host import BusyHost
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import LOW, ME
 
 OTHER = Origin(LOW, 1)
 TCP = 6

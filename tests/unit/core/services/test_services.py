@@ -5,9 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from busy_host import BusyHost
-from driven import Driven
-from playbook import LOW, ME, config
 
 from core.effects import CheckEndpoints, Effect
 from core.events import (
@@ -35,6 +32,9 @@ from core.types import Address, PeerName, address_of, address_text, cidr_of
 from crdt.fact import Change, Delta, Origin
 from crdt.stream import Stream
 from sim.world.kernel import FakeKernel
+from tests.unit.core.busy_host import BusyHost
+from tests.unit.core.driven import Driven
+from tests.unit.core.playbook import LOW, ME, config
 
 
 class Bench(Driven):

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from playbook import HIGH, Playbook
 
 from core.diagnostic import LOOK, WRONG
 from core.mesh.status import OURSELF, ConnectionStatus
@@ -13,6 +12,7 @@ from core.naming.status import ServerStatus
 from core.types import Instant
 from core.views.status import Status
 from core.views.troubles import alarms, troubles
+from tests.unit.core.playbook import HIGH, Playbook
 
 
 def status_with(*lines: ConnectionStatus) -> Status:

@@ -6,8 +6,6 @@ import select
 import socket
 import time
 
-from sleeve_pair import SECRET, SESSION, VIA
-
 from datapath.sleeve import aead, ordinary_frames
 from datapath.sleeve.control import SetTunnel
 from datapath.sleeve.decoder import Decoder
@@ -16,6 +14,7 @@ from datapath.sleeve.neighbour import Neighbour
 from datapath.sleeve.ordinary_frames import OrdinaryFrames
 from datapath.sleeve.streams import Streams
 from datapath.sleeve.tunnels import Tunnels
+from tests.unit.datapath.sleeve.sleeve_pair import SECRET, SESSION, VIA
 
 NUMBER = VIA & 0xFFF
 LATER_MS = 3_000

@@ -5,9 +5,8 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 
-from sleeve_pair import ethernet_header, ip_header, pseudo
-
 from datapath.sleeve import frame
+from tests.unit.datapath.sleeve.sleeve_pair import ethernet_header, ip_header, pseudo
 
 FIN, PSH, ACK, ECE, CWR = 0x01, 0x08, 0x10, 0x40, 0x80
 

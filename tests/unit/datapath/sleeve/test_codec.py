@@ -5,12 +5,12 @@ from __future__ import annotations
 import random
 
 import pytest
-from sleeve_pair import NUMBER, Pair, as_received, payloads, small_frame, super_frame
 
 from datapath.sleeve import aead, frame
 from datapath.sleeve.datagram import Run, runs
 from datapath.sleeve.decoder import Drop
 from datapath.sleeve.encoder import SEGMENTS_MAX
+from tests.unit.datapath.sleeve.sleeve_pair import NUMBER, Pair, as_received, payloads, small_frame, super_frame
 
 CIPHERS = (aead.PLAIN, aead.AEGIS, aead.CHACHA)
 SHAPES = [(4, frame.TCP), (6, frame.TCP), (4, frame.UDP), (6, frame.UDP)]

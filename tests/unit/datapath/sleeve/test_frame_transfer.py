@@ -7,8 +7,6 @@ import socket
 from collections.abc import Iterator
 
 import pytest
-from loopback_end import End, joined
-from sleeve_pair import small_frame, super_frame
 
 from datapath.sleeve import aead
 from datapath.sleeve.decoder import ReceiveState
@@ -16,6 +14,8 @@ from datapath.sleeve.frame_receiver import FrameReceiver
 from datapath.sleeve.frame_sender import FrameSender
 from datapath.sleeve.neighbour import Neighbour
 from datapath.sleeve.sockets import Address
+from tests.unit.datapath.sleeve.loopback_end import End, joined
+from tests.unit.datapath.sleeve.sleeve_pair import small_frame, super_frame
 
 
 class Host:

@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from sleeve_pair import Pair, small_frame, super_frame
 
 from datapath.sleeve import aead
 from datapath.sleeve.control import ControlError, SetTunnel, decode, encode
 from datapath.sleeve.decoder import Drop
+from tests.unit.datapath.sleeve.sleeve_pair import Pair, small_frame, super_frame
 
 COUNT = 40_000
 TRAIN = 25

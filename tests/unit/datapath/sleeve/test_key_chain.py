@@ -5,10 +5,10 @@ from __future__ import annotations
 import random
 
 import pytest
-from sleeve_pair import SECRET, SESSION, Pair, small_frame
 
 from datapath.sleeve import aead, keys
 from datapath.sleeve.decoder import Drop
+from tests.unit.datapath.sleeve.sleeve_pair import SECRET, SESSION, Pair, small_frame
 
 
 def key_of(chain: keys.Chain) -> bytes:

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from ipaddress import ip_address
 
 import pytest
-from sleeve_pair import SECRET, SESSION
 
 from datapath.sleeve import aead, frame, keys, probe
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
@@ -25,6 +24,7 @@ from datapath.sleeve.neighbour import (
 )
 from datapath.sleeve.sockets import text_of
 from datapath.sleeve.stream import Stream
+from tests.unit.datapath.sleeve.sleeve_pair import SECRET, SESSION
 
 ADDRESSES = ("198.18.0.1", "198.18.0.2")
 PORTS = (6783, 7783)

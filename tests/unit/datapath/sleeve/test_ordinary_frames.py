@@ -12,15 +12,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from loopback_end import NUMBER, End, joined
-from sleeve_pair import as_received, small_frame, super_frame
-from tcp_packets import ACK, CWR, ECE, FIN, PSH, Packet, packets
 
 from datapath.sleeve import aead, frame, ordinary_frames
 from datapath.sleeve.datagram import PACK, SEG
 from datapath.sleeve.decoder import Drop
 from datapath.sleeve.frame_receiver import EMPTY, NOT_TAKEN, REFUSED
 from datapath.sleeve.sockets import receive
+from tests.unit.datapath.sleeve.loopback_end import NUMBER, End, joined
+from tests.unit.datapath.sleeve.sleeve_pair import as_received, small_frame, super_frame
+from tests.unit.datapath.sleeve.tcp_packets import ACK, CWR, ECE, FIN, PSH, Packet, packets
 
 FOLDER = Path(ordinary_frames.__file__).parent
 UDP_GRO = 104

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from sleeve_pair import Pair, as_received, small_frame, super_frame
 
 from datapath.sleeve import aead
 from datapath.sleeve.encoder import CAPACITY_MAX
@@ -22,6 +21,7 @@ from datapath.sleeve.stream import (
     Stream,
     StreamFault,
 )
+from tests.unit.datapath.sleeve.sleeve_pair import Pair, as_received, small_frame, super_frame
 
 JUNK = 20_000
 

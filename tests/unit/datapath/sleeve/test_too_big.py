@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import struct
 
-from sleeve_pair import ethernet_header, ip_header
-
 from datapath.sleeve import frame, icmp
+from tests.unit.datapath.sleeve.sleeve_pair import ethernet_header, ip_header
 
 
 def packet(version: int, size: int, protocol: int = 17, payload: bytes = b"") -> bytearray:

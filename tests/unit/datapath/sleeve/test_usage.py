@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import pytest
-from sleeve_pair import SECRET
 
 from datapath.sleeve.control import SetTunnel
 from datapath.sleeve.neighbour import Neighbour
 from datapath.sleeve.usage import FIND_MS, LOOK_MS, STEADY_LOOKS, STEADY_MS, Usage
+from tests.unit.datapath.sleeve.sleeve_pair import SECRET
 
 FAR = 30
 """A destination that a neighbour relays to."""

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from watched import THREE, A, C, Watched
-
 from sim.actions import CutPower, Heal, RemovePeers, SlowDisk, Split, Start, Take
+from tests.unit.sim.watched import THREE, A, C, Watched
 
 SLOW_MS = 60_000
 

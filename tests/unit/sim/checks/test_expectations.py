@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from watched import A, B, Watched
 
 from sim.actions import Kill, Take
 from sim.checks.expectations import check_expectation, lines_of
 from sim.expected.state import Violation
 from sim.run import play
 from sim.scenario import PARTS, Expectation, HostSpec, Scenario, Step
+from tests.unit.sim.watched import A, B, Watched
 
 STORY = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 9_000, (Step(2_000, Take(A, ("web",))),))
 

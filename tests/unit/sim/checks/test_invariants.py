@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from watched import THREE, TWO, A, B, C, Watched
 
 from core.replica import Replica
 from core.types import LinkId
 from sim.actions import CutPower, Pause, Take
 from sim.checks.replicas import LINKS_PER_PEER_MAX
 from sim.expected.state import Violation
+from tests.unit.sim.watched import THREE, TWO, A, B, C, Watched
 
 NAMES = tuple(f"c{number}" for number in range(80))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from watched import TWO, A, B, Watched
 
 from core.naming.reachability_hold import HOLD_DOWN_MS
 from core.replica import Replica
@@ -11,6 +10,7 @@ from sim.actions import AddName, Attach, Pause, RemoveName, RestartNames, Split
 from sim.checks.names import SLACK_MS
 from sim.expected.state import Violation
 from sim.world.host import Host
+from tests.unit.sim.watched import TWO, A, B, Watched
 
 
 def named() -> tuple[Watched, Host]:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from watched import TWO, A, B, Watched
-
 from core.kernel.objects import FASTDP, SLEEVE, Hop
 from sim.actions import Attach, Block, EndSleeve, KernelTrouble, Kill, Start
+from tests.unit.sim.watched import TWO, A, B, Watched
 
 LOOKS, LOOK_MS = 40, 500
 

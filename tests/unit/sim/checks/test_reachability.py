@@ -5,13 +5,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from watched import THREE, A, B, C, Watched
 
 from core.kernel.objects import Endpoint, EndpointAddress, EndpointUp, Hop, Op, Tree, Verb
 from sim.actions import Attach, HostIndex, LoseObject, Squat
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
 from sim.world.host import Host
+from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 LINE = ((A, C), (C, A))
 """The walls that leave A–B–C."""

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from watched import A, B, Watched
-
 from core.replica import Replica
 from crdt.fact import Change, Delta
 from crdt.stream import Stream
@@ -11,6 +9,7 @@ from sim.checks.replicas import RelayedFacts
 from sim.scenario import HostSpec
 from sim.world.host import Host
 from sim.world.names import NEXT
+from tests.unit.sim.watched import A, B, Watched
 
 MIXED = (HostSpec("a", release=NEXT), HostSpec("b", (A,)))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from watched import A, B, Watched
 
 from core.facts.keys import ring_key
 from core.facts.types import RingClaim, put
@@ -13,6 +12,7 @@ from sim.actions import Take
 from sim.checks.rings import ring_of
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
+from tests.unit.sim.watched import A, B, Watched
 
 APART = (HostSpec("a", (B,)), HostSpec("b", (A,), ring="seed", among=(B,)))
 

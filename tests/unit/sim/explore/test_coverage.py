@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from results import bad, good
-
 from core.coverage_marks import MARKS
 from sim.actions import ACTIONS
 from sim.explore.coverage import SCRIPTED, UNHEARD_OF, Tally
+from tests.unit.sim.explore.results import bad, good
 
 
 def test_sums_are_over_seeds() -> None:

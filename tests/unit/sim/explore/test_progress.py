@@ -5,10 +5,10 @@ from __future__ import annotations
 from io import StringIO
 
 import pytest
-from results import bad, good
 
 from sim.explore.coverage import Tally
 from sim.explore.progress import PLAIN_EVERY_S, TERMINAL_EVERY_S, Progress
+from tests.unit.sim.explore.results import bad, good
 
 
 class Terminal(StringIO):

@@ -7,10 +7,10 @@ from dataclasses import asdict
 from typing import Any
 
 import pytest
-from results import GOOD, bad
 
 from sim.explore.results import ResultError, find, line_of, result_of
 from sim.scenario_file import load
+from tests.unit.sim.explore.results import GOOD, bad
 
 CRASH = 'crash: Traceback (most recent call last):\n  File "core/x.py", line 3, in f\n    g()\nKeyError: 7\n'
 

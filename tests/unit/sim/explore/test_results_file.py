@@ -6,9 +6,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from results import GOOD, bad, good
 
 from sim.explore.results import Ledger, LedgerError, line_of
+from tests.unit.sim.explore.results import GOOD, bad, good
 
 
 @pytest.fixture

@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from watched import THREE, A, B, Watched, chosen
 
 from sim.actions import (
     Action,
@@ -24,6 +23,7 @@ from sim.actions import (
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.injection import AT_BEGIN, GENERATORS
 from sim.scenario import HostSpec
+from tests.unit.sim.watched import THREE, A, B, Watched, chosen
 
 HIDDEN = (HostSpec("a"), HostSpec("b", (A,)), HostSpec("c", (A, B), behind_nat=True))
 

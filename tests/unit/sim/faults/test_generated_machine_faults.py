@@ -5,7 +5,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from watched import THREE, Watched, chosen
 
 from sim.actions import (
     Action,
@@ -30,6 +29,7 @@ from sim.faults.disks import lying_disks
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.injection import AT_BEGIN, GENERATORS
 from sim.world.names import NEXT, TODAY
+from tests.unit.sim.watched import THREE, Watched, chosen
 
 
 @pytest.mark.parametrize(

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import random
 
-from watched import THREE, A, B, C, Watched
-
 from sim.actions import Action, CutPower, Kill, RemovePeers, Split, Start, Take
 from sim.faults.generator import GeneratorContext, Schedule
 from sim.faults.removals import find_giver, interrupt, removals
+from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 LONELY_MS = 60_000
 NAMES = tuple(f"c{number}" for number in range(80))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from watched import TWO, A, B, Watched
 
 from core.kernel.objects import Bridge, Endpoint
 from sim.actions import (
@@ -24,6 +23,7 @@ from sim.actions import (
     Unplug,
 )
 from sim.world.netlink import FAULTS
+from tests.unit.sim.watched import TWO, A, B, Watched
 
 SOON_MS = 1_000
 SWEEP_MS = 62_000

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from watched import THREE, A, B, C, Watched
 
 from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
 from core.messages import Deltas
@@ -26,6 +25,7 @@ from sim.actions import (
 )
 from sim.faults.links import CLOG_MAX_MS
 from sim.scenario import HostSpec
+from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 HIDDEN = (HostSpec("a"), HostSpec("b", (A,), behind_nat=True))
 

@@ -6,7 +6,6 @@ import re
 from dataclasses import replace
 
 import pytest
-from watched import THREE, A, B, C, Watched
 
 from core.effects import Answer, Ok
 from core.events import LinkDown, Persisted, PersistFailed, Received, TimerFired
@@ -33,6 +32,7 @@ from sim.actions import (
 from sim.faults.machines import PAUSE_MAX_MS, STEP_MAX_MS
 from sim.run import Run
 from sim.scenario import Scenario, Step
+from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 FINGERPRINT = re.compile(r"(?<=\]|=)[0-9a-f]{8,}")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from watched import THREE, A, B, C, Watched
 
 from core.effects import Answer, Ok
 from core.events import Commanded, ContainerGone
@@ -24,6 +23,7 @@ from sim.actions import (
     Take,
 )
 from sim.expected.state import User, Violation
+from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 OTHER = "10.9.0.0/24"
 

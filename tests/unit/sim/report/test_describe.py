@@ -7,7 +7,6 @@ from dataclasses import fields
 from typing import Any
 
 import pytest
-from stories import PARTED, parted, stormy
 
 from core.effects import Ok, Refusal
 from core.events import (
@@ -32,6 +31,7 @@ from crdt.fact import Change, Delta, Fact, Origin, StreamHead
 from sim.report.describe import Describer
 from sim.report.run_log import Asked, Sent, Wrote
 from sim.world.names import peer_name
+from tests.unit.sim.stories import PARTED, parted, stormy
 
 DESCRIBER = Describer(PARTED)
 ASH, BIRCH, CEDAR = (peer_name(index) for index in range(3))

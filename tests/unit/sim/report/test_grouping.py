@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from stories import parted
 
 from core.kernel.objects import Again, Bridge, Done, Op, OpResult, Verb
 from core.messages import Deltas, Have, Message
 from crdt.fact import Delta, Fact, Origin, StreamHead
 from sim.report.grouping import BATCH_US, BURST_US, FEW, WAITING_US, Flight, batches, flights, has_news
 from sim.report.run_log import Fate, Operated, Sent
+from tests.unit.sim.stories import parted
 
 NEWS = Deltas((Delta(Origin("a", 1), 0, StreamHead(1, 0, 0), (Fact(1, "k", "id.1", None),)),))
 CHATTER = Have(())

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from stories import parted
-
 from sim.report.result_text import SENTENCE_SIZE_MAX, promise_of, result_text_of
 from sim.report.run_log import RunLog
 from sim.world.names import peer_name
+from tests.unit.sim.stories import parted
 
 
 def ended(violation: str) -> RunLog:

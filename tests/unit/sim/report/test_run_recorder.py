@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from stories import stormy
 
 from core.effects import Send
 from core.events import Received, TimerFired
@@ -16,6 +15,7 @@ from sim.report.recorder import RunRecorder, tell
 from sim.report.run_log import Asked, Began, Ended, Fate, Operated, PathsCut, Performed, RunLog, Sent, Wrote
 from sim.run import Run, play
 from sim.scenario import HostSpec, Scenario, Step
+from tests.unit.sim.stories import stormy
 
 A, B = HostIndex(0), HostIndex(1)
 HOSTS = (HostSpec("a", ()), HostSpec("b", (A,)))

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from stories import PARTED
 
 from core.replica import Replica
 from sim.report.timeline import show
 from sim.run import play
+from tests.unit.sim.stories import PARTED
 
 
 def test_a_notebook_shows_the_page_in_a_frame() -> None:

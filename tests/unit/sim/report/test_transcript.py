@@ -15,21 +15,20 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-from stories import parted, stormy
-
 from sim.report.recorder import tell
 from sim.report.transcript import TIME_WIDTH, heading, time_text, transcript
 from sim.scenario_file import load
+from tests.unit.sim.stories import parted, stormy
 
 GOLDEN = Path(__file__).parent / "golden"
 REWRITE = "python -m sim timeline tests/unit/sim/report/golden/split.json > tests/unit/sim/report/golden/split.txt"
-PROOF = re.compile("proof [0-9a-f]+")
+VARYING = re.compile("proof [0-9a-f]+|runs version [0-9.]+")
 
 
 def test_a_small_story_reads_as_it_always_did() -> None:
     text = transcript(tell(load((GOLDEN / "split.json").read_text("utf-8"))))
     golden = (GOLDEN / "split.txt").read_text("utf-8")
-    assert PROOF.sub("", text) == PROOF.sub("", golden), f"if the change is meant: {REWRITE}"
+    assert VARYING.sub("", text) == VARYING.sub("", golden), f"if the change is meant: {REWRITE}"
 
 
 def rows(text: str) -> list[str]:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from cables import LATENCY_US, Cables
 
 from core.messages import Digest, Have
 from crdt.fact import Origin
 from sim.world.links import STALL_US, Path
 from sim.world.names import peer_name
 from sim.world.network import TCP_TIMEOUT_US
+from tests.unit.sim.cables import LATENCY_US, Cables
 
 S = 1_000_000
 RESET = "connection reset by peer"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pytest
-from watched import A, B, C, Watched
 
 from core.events import LinkDown, Received
 from core.facts.keys import peer_key
@@ -15,6 +14,7 @@ from sim.actions import Attach, Detach, Kill, Split, Start, Take, Upgrade
 from sim.scenario import HostSpec
 from sim.world.names import NEXT, TODAY
 from sim.world.releases import FIELD, MOOD_KIND, MOODS, RELEASES, VERSION, is_ahead
+from tests.unit.sim.watched import A, B, C, Watched
 
 MIXED = (HostSpec("a", release=NEXT), HostSpec("b", (A,)), HostSpec("c", (B,), release=NEXT))
 LINE = ((A, C), (C, A))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from watched import THREE, TWO, A, B, C, Watched
 
 from core.events import PathDown, PathUp
 from core.kernel.objects import (
@@ -40,6 +39,7 @@ from sim.actions import (
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
 from sim.world.kernel import LOAD_BYTES
+from tests.unit.sim.watched import THREE, TWO, A, B, C, Watched
 
 HIDDEN = (HostSpec("a"), HostSpec("b", (A,), behind_nat=True))
 ESP = tuple(replace(host, esp=True) for host in TWO)

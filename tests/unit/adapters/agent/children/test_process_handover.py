@@ -19,8 +19,8 @@ from adapters.agent.children import handover as takeover
 from adapters.agent.children.handover import PROXY, ROOT, LastingProcess, end_processes, find_processes
 from adapters.shared.agent_process import is_alive
 from adapters.shared.children.control_socket import LEAVING, READY, SERVING, STARTING
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
-LIMIT_S = 20.0
 CODE = f"""
 import select, sys, time
 sys.path.insert(0, {str(ROOT)!r})
@@ -62,7 +62,7 @@ def process_of(folder: Path, *words: str, alone_s: float = 100.0) -> LastingProc
 
 
 def until(is_so: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + LIMIT_S
+    deadline = time.monotonic() + UNIT_TIMEOUT_S
     while not is_so():
         assert time.monotonic() < deadline, "it never came about"
         time.sleep(0.01)
@@ -83,7 +83,7 @@ def folder(tmp_path: Path) -> Iterator[Path]:
 
 def started(process: LastingProcess, sockets: dict[str, socket.socket]) -> socket.socket:
     connection = process.connect(sockets)
-    connection.settimeout(LIMIT_S)
+    connection.settimeout(UNIT_TIMEOUT_S)
     assert connection.recv(64) == READY
     process.retire_predecessors()
     return connection
@@ -194,7 +194,7 @@ def test_no_word_but_those_known_does_anything(folder: Path) -> None:
     for word in ("nonsense", "", "x" * 100_000, "serv"):
         (found,) = find_processes(folder)
         found.send(word)
-        found.connection.settimeout(LIMIT_S)
+        found.connection.settimeout(UNIT_TIMEOUT_S)
         with contextlib.suppress(ConnectionResetError):
             assert found.connection.recv(64) == b"", "it is sent away"
         found.close()

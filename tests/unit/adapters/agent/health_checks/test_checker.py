@@ -16,10 +16,10 @@ from adapters.agent.health_checks.resolving import Resolved
 from core.effects import CheckEndpoints
 from core.events import EndpointsChecked
 from core.services.health_checks import Check, CheckResult
+from tests.support.timeouts import TIMEOUT_S
 
 LOOPBACK = "127.0.0.1"
 PACE = Pace(interval_s=0.05, again_s=0.01, timeout_s=0.2, free_s=0.0)
-PATIENCE_S = 60
 
 
 class Watch:
@@ -36,7 +36,7 @@ class Watch:
         return [result for event in self.told for result in event.results]
 
     async def until(self, is_so: Callable[[], object]) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             while not is_so():
                 await asyncio.sleep(0.005)
 

@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import TypeVar
 
 import aiohttp
-from playbook import Playbook
 
 from adapters.agent.http.server import HttpServer
 from adapters.agent.http.status_routes import StatusRoutes
@@ -21,6 +20,7 @@ from adapters.shared.options.settings import parse
 from core.drop_counters import Counters
 from core.effects import Answer, Ok
 from core.events import ContainerGone, Event
+from tests.unit.core.playbook import Playbook
 
 Get = Callable[[str, str], Awaitable[tuple[int, str]]]
 T = TypeVar("T")

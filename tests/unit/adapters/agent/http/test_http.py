@@ -9,11 +9,11 @@ from urllib.parse import quote
 
 import aiohttp
 import pytest
-from served import Get, Surroundings, with_server
 
 from adapters.agent.http.listener import ControlError
 from core.events import Commanded, Connect
 from core.types import RequestId
+from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 
 
 def test_the_status_is_there_before_all_is_ready_and_says_so(tmp_path: Path) -> None:

@@ -6,8 +6,6 @@ import json
 from dataclasses import replace
 
 import pytest
-from busy_host import BusyHost
-from playbook import HIGH, ME, Playbook, config, of
 
 from adapters.agent.http import status_text
 from adapters.agent.http.metrics import Metrics
@@ -25,11 +23,14 @@ from core.ipam.universe import universe_of
 from core.mesh.status import OURSELF, ConnectionStatus
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Instant, RequestId, address_of
+from core.version import VERSION
 from core.views.status import Status
 from crdt.fact import Origin
+from tests.unit.core.busy_host import BusyHost
+from tests.unit.core.playbook import HIGH, ME, Playbook, config, of
 
-STATUS = """\
-        Version: 0.6.0 (version check update disabled)
+STATUS = f"""\
+        Version: {VERSION} (version check update disabled)
 
         Service: router
        Protocol: weavenet 1..1

@@ -17,9 +17,8 @@ from typing import Any
 from aiohttp import web
 
 from adapters.agent.kubernetes.access import Access
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
-PATIENCE_S = 20.0
-"""Only a failing test waits this long; nothing is asserted about time."""
 Json = dict[str, Any]
 Oddity = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -81,7 +80,7 @@ class SmallApiServer:
 
     async def watched(self, what: str) -> None:
         """Wait until somebody watches that."""
-        async with asyncio.timeout(PATIENCE_S), self._changed:
+        async with asyncio.timeout(UNIT_TIMEOUT_S), self._changed:
             await self._changed.wait_for(lambda: what in self._watching)
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:

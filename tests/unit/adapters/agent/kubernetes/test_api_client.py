@@ -9,11 +9,11 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 from aiohttp import web
-from small_api_server import SmallApiServer, says
 
 from adapters.agent.kubernetes import api_client
 from adapters.agent.kubernetes.access import Access
 from adapters.agent.kubernetes.api_client import GONE, ApiClient, ApiError, version_of
+from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
 
 NODES = "/api/v1/nodes"
 

@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 from aiohttp import web
-from small_api_server import PATIENCE_S, SmallApiServer, says
 
 from adapters.agent.kubernetes import node_agent, range_division, watcher
 from adapters.agent.kubernetes.node_agent import AgentSide, NodeAgent, UnknownPod
@@ -19,6 +18,8 @@ from core.effects import Ok, Refusal
 from core.events import Command, Commanded, Event, NodesListed, PoliciesListed, WorkloadIs
 from core.policy.parse import policy_of
 from core.types import RequestId
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
 
 NODE = "dkk2"
 ALL = [(f"dkk{number}", (f"10.98.0.{number}",)) for number in (1, 2, 3)]
@@ -76,7 +77,7 @@ class Lab:
         return [command for command in commands if isinstance(command, WorkloadIs)]
 
     async def until(self, is_so: Callable[[], Any]) -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             while not is_so():
                 self._changed.clear()
                 try:

@@ -7,13 +7,13 @@ import json
 from collections.abc import AsyncIterator, Callable
 
 import pytest
-from small_api_server import PATIENCE_S
 
 from adapters.agent.kubernetes import policies, watcher
 from adapters.agent.kubernetes.access import Access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
 from adapters.agent.kubernetes.policies import PolicyWatch
 from core.events import PoliciesListed
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 CLUSTER = "clusternetworkpolicies"
 POLICY = {"metadata": {"name": "p"}, "spec": {}}
@@ -60,7 +60,7 @@ def followed(server: Server, is_enough: Callable[[list[PoliciesListed]], bool]) 
         told: list[PoliciesListed] = []
         troubles: dict[str, str] = {}
         following = asyncio.create_task(PolicyWatch(server, told.append, troubles.__setitem__).run())
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             while not is_enough(told):
                 await asyncio.sleep(0.001)
         following.cancel()
@@ -110,7 +110,7 @@ def test_a_new_agent_keeps_the_copies_of_policies_that_it_cannot_read_in_a_newer
         told = asyncio.Queue[PoliciesListed]()
         watch = PolicyWatch(NewerServer(), told.put_nowait, lambda *_: None, lambda key: f"copy of {key}")
         following = asyncio.create_task(watch.run())
-        assert (await asyncio.wait_for(told.get(), PATIENCE_S)).documents == ("copy of policy//p",)
+        assert (await asyncio.wait_for(told.get(), UNIT_TIMEOUT_S)).documents == ("copy of policy//p",)
         assert "ClusterNetworkPolicy as v2" in watch.alarm()
         following.cancel()
 

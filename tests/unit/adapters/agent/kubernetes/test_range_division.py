@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 from aiohttp import web
-from small_api_server import SmallApiServer, says
 
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError
 from adapters.agent.kubernetes.range_division import keep
+from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
 
 RANGE = "10.32.0.0/12,fd00::/64"
 A, B = "0a:00:00:00:00:01", "0a:00:00:00:00:02"

@@ -6,11 +6,11 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from small_api_server import SmallApiServer, says
 
 from adapters.agent.kubernetes import uninstall
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.uninstall import MARK, VARIABLE, Removal, empty, is_end, is_removed
+from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
 
 THERE = {"name": "weave-net", "uid": "1"}
 

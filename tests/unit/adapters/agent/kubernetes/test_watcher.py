@@ -6,11 +6,11 @@ import asyncio
 from collections.abc import AsyncIterator
 
 import pytest
-from small_api_server import PATIENCE_S
 
 from adapters.agent.kubernetes import watcher
 from adapters.agent.kubernetes.access import Access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
 class SlowServer(ApiClient):
@@ -57,7 +57,7 @@ def test_a_watch_that_has_told_something_begins_again_soon(monkeypatch: pytest.M
         following = asyncio.create_task(
             watcher.Watcher(FlakyServer(), "/nodes", "", listed=ignore, changed=ignore, trouble=ignore).run()
         )
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             while len(waits) < 4:
                 await asyncio.sleep(0)
         following.cancel()
@@ -96,7 +96,7 @@ def test_a_watch_that_has_lasted_is_followed_by_the_next_at_once(
         following = asyncio.create_task(
             watcher.Watcher(server, "/nodes", "", listed=ignore, changed=ignore, trouble=ignore).run()
         )
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
             while server.watches < 4:
                 await asyncio.sleep(0)
         following.cancel()
@@ -123,7 +123,7 @@ def test_a_list_that_takes_long_is_not_begun_again() -> None:
                     await asyncio.sleep(0)
             assert server.lists == number
             server.may_answer.set()
-            await asyncio.wait_for(listed.wait(), PATIENCE_S)
+            await asyncio.wait_for(listed.wait(), UNIT_TIMEOUT_S)
             await asyncio.sleep(0)
             server.may_answer.clear()
             listed.clear()

@@ -10,8 +10,6 @@ import struct
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 
 import pytest
-from greeting import greeted
-from watching import PATIENCE_S, Watcher
 
 from adapters.agent.mesh import transport as module
 from adapters.agent.mesh.framing import packed
@@ -23,6 +21,9 @@ from core.types import HostPort, LinkId
 from core.wire import FRAME_SIZE_MAX, encode
 from crdt.fact import FACT_BODY_SIZE_MAX, Change, Origin
 from crdt.store import Store
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.agent.mesh.greeting import greeted
+from tests.unit.adapters.agent.watching import Watcher
 
 LOOPBACK = "127.0.0.1"
 
@@ -64,7 +65,7 @@ async def stranger() -> AsyncIterator[tuple[Transport, Watcher, asyncio.StreamRe
 
 
 def run(test: Callable[[], Awaitable[None]]) -> None:
-    asyncio.run(asyncio.wait_for(test(), 2 * PATIENCE_S))
+    asyncio.run(asyncio.wait_for(test(), 2 * UNIT_TIMEOUT_S))
 
 
 def test_both_ends_report_a_connection_with_the_remote_address() -> None:

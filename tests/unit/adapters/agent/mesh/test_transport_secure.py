@@ -9,8 +9,6 @@ import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
-from greeting import LOOPBACK, greet, greeted
-from watching import PATIENCE_S, Watcher
 
 from adapters.agent.mesh import authenticator, framing
 from adapters.agent.mesh import transport as module
@@ -25,13 +23,16 @@ from core.key_derivation import ASKS_FOR_STREAM, session_of
 from core.messages import Have, Heartbeat
 from core.wire import encode
 from crdt.fact import Origin
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.agent.mesh.greeting import LOOPBACK, greet, greeted
+from tests.unit.adapters.agent.watching import Watcher
 
 KEY = b"k" * 32
 OTHER = b"o" * 32
 
 
 def run(test: Callable[[], Awaitable[None]]) -> None:
-    asyncio.run(asyncio.wait_for(test(), 2 * PATIENCE_S))
+    asyncio.run(asyncio.wait_for(test(), 2 * UNIT_TIMEOUT_S))
 
 
 @contextlib.asynccontextmanager
@@ -377,7 +378,7 @@ def test_closing_does_not_wait_for_handshakes() -> None:
             async with silent_server() as place:
                 transport.dial(place)
                 await asyncio.sleep(0.05)
-                await asyncio.wait_for(transport.close(), PATIENCE_S / 4)
+                await asyncio.wait_for(transport.close(), UNIT_TIMEOUT_S / 4)
                 with contextlib.suppress(ConnectionResetError):
                     assert await reader.read() == b""
                 assert not saw.events

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from playbook import config
 
 from adapters.agent.runtimes import connector
 from adapters.agent.runtimes.cni.plugin import CniPlugin
@@ -18,6 +17,7 @@ from core.events import AttachAsked, ContainerGone, DetachAsked, Event, Workload
 from core.facts.types import AttachmentRecord
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.types import RequestId
+from tests.unit.core.playbook import config
 
 POD = WorkloadIs("", "default", "web-0", "u1", ("app=web",))
 ARGUMENTS = "IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME=web-0;K8S_POD_UID=u1"

@@ -10,7 +10,6 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from playbook import config
 
 from adapters.agent.runtimes.cni.configuration import Wanted
 from adapters.agent.runtimes.cni.request import REFUSED, CniError
@@ -21,6 +20,7 @@ from adapters.agent.runtimes.turns import Turns
 from core.ipam.universe import universe_of
 from core.kernel.nat_objects import Listener
 from core.kernel.plan import AttachmentId
+from tests.unit.core.playbook import config
 
 ID = "e3" * 32
 NETNS = "/run/netns/netns-1"

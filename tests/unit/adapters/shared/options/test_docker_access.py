@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from test_create import options
 
 from adapters.shared.options.docker_access import alarm_of, notice_of
 from adapters.shared.options.docker_proxy import ProxyOptions
+from tests.unit.adapters.docker_proxy.test_create import options
 
 REMOTE = "tcp://h:2376"
 

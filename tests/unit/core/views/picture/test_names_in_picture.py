@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from facts import ANN, BOB, Hosts
 
 from core.facts.causes import reason_of
 from core.facts.keys import attachment_key, name_key, workload_key
 from core.facts.types import AttachmentRecord, NameRecord, WorkloadRecord, put
 from core.types import address_of
 from core.views.picture.picture import Item
+from tests.unit.core.views.picture.facts import ANN, BOB, Hosts
 
 HASH = "6af0" * 16
 ADDRESS = address_of("10.32.0.7")

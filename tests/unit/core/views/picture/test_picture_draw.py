@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 
 import pytest
-from facts import ANN, BOB, BORN, CAT, Hosts
 
 from core.facts.keys import attachment_key, link_key
 from core.facts.types import AttachmentRecord, LinkRecord, gone, put
 from core.views.picture import draw as drawing
 from core.views.picture.draw import link_id
 from crdt.fact import Change
+from tests.unit.core.views.picture.facts import ANN, BOB, BORN, CAT, Hosts
 
 AB, BC = link_id(ANN, BOB), link_id(CAT, BOB)
 

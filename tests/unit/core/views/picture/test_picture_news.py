@@ -5,13 +5,13 @@ from __future__ import annotations
 import itertools
 
 import pytest
-from facts import ANN, BOB, CAT, Hosts
 
 from core.facts.keys import attachment_key, link_key, name_key, service_key
 from core.facts.types import AttachmentRecord, LinkRecord, NameRecord, ServiceRecord, gone, put
 from core.types import address_of
 from core.views.picture import news as told
 from core.views.picture.news import news
+from tests.unit.core.views.picture.facts import ANN, BOB, CAT, Hosts
 
 
 @pytest.fixture

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from facts import ANN, BOB, CAT
-
 from core.types import ShortId
 from core.views.picture.draw import link_id
 from core.views.picture.rates import rates
+from tests.unit.core.views.picture.facts import ANN, BOB, CAT
 
 B, C = ShortId(2), ShortId(3)
 NUMBERS, HOPS = {BOB: B, CAT: C}, {BOB: BOB, CAT: BOB}

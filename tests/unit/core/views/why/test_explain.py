@@ -6,7 +6,6 @@ import random
 from dataclasses import replace
 
 import pytest
-from ipam_cluster import Cluster, Host
 
 from core.events import RemovePeers
 from core.facts.causes import reason_of
@@ -29,6 +28,7 @@ from core.views.past import Past
 from core.views.why.explain import Explanation, explain, needles
 from core.views.why.history import HistoryFact
 from crdt.fact import Fact
+from tests.laws.ipam_cluster import Cluster, Host
 
 MINUTE_MS = 60_000
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from stories import HOSTS, PARTED, A, B, C, parted, stormy
 
 from sim.actions import Cut, CutPower, Doom, Heal, Kill, Split, Start, Take
 from sim.report.picture import drawing_model as model
@@ -13,6 +12,7 @@ from sim.report.picture.drawing_model import NETWORK, DrawingModel, Outage, Stre
 from sim.report.recorder import tell
 from sim.report.run_log import Performed, Sent
 from sim.scenario import Scenario, Step
+from tests.unit.sim.stories import HOSTS, PARTED, A, B, C, parted, stormy
 
 
 def of(*steps: Step, hosts: int = 3) -> DrawingModel:

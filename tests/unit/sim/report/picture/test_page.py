@@ -13,8 +13,6 @@ from pathlib import Path
 from xml.sax.saxutils import escape
 
 import pytest
-from drawings import SVG, area, flags, having, poles, root, strips, titles
-from stories import HOSTS, PARTED, long, parted, stormy
 
 from sim import cli
 from sim.report.picture import page
@@ -23,6 +21,8 @@ from sim.report.picture.page import SIZE_MAX_BYTES, html_page
 from sim.report.recorder import tell
 from sim.report.run_log import Performed, RunLog
 from sim.scenario_file import dump
+from tests.unit.sim.report.picture.drawings import SVG, area, flags, having, poles, root, strips, titles
+from tests.unit.sim.stories import HOSTS, PARTED, long, parted, stormy
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "split.json"
 VIOLATION = "I2: 10.32.0.1 was given to <c2> on host 0; c1 on host 1 has it"

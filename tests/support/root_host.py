@@ -11,6 +11,8 @@ import select
 import subprocess
 from pathlib import Path
 
+from tests.support.timeouts import SLOW_TIMEOUT_S
+
 CHECKOUT = Path(__file__).parents[2]
 PRODUCT = "/opt/weavenet"
 """Where a host has the checkout."""
@@ -56,8 +58,6 @@ umount -l /old
 echo ready
 exec /usr/bin/tini-static -- sleep infinity
 """
-TIMEOUT_S = 120.0
-"""Of a command on a host."""
 
 
 class RootHost:
@@ -81,7 +81,9 @@ class RootHost:
         self._first = children.read_text().split()[0]
         self._ended = os.pidfd_open(int(self._first))
 
-    def run(self, *words: str, data: bytes = b"", timeout_s: float = TIMEOUT_S) -> subprocess.CompletedProcess[str]:
+    def run(
+        self, *words: str, data: bytes = b"", timeout_s: float = SLOW_TIMEOUT_S
+    ) -> subprocess.CompletedProcess[str]:
         """Run a command there, and wait for its end."""
         done = subprocess.run(self._command(words), input=data, capture_output=True, timeout=timeout_s, check=False)
         return subprocess.CompletedProcess(words, done.returncode, done.stdout.decode(), done.stderr.decode())
@@ -101,7 +103,7 @@ class RootHost:
         """End all that runs there."""
         self._outer.kill()
         self._outer.wait()
-        select.select([self._ended], [], [], TIMEOUT_S)
+        select.select([self._ended], [], [], SLOW_TIMEOUT_S)
         os.close(self._ended)
 
     def _command(self, words: tuple[str, ...]) -> tuple[str, ...]:

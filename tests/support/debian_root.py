@@ -9,7 +9,7 @@ import os
 import shutil
 from pathlib import Path
 
-import download_cache as cache
+from tests.support import download_cache as cache
 
 KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 LEFT_OUT = ("doc", "man", "locale", "info", "bash-completion", "lintian")

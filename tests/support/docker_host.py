@@ -7,16 +7,16 @@ import os
 import shutil
 import subprocess
 import tarfile
-import time
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
-from root_host import CHECKOUT, RootHost
+from tests.support import waiting
+from tests.support.root_host import CHECKOUT, RootHost
+from tests.support.timeouts import SLOW_TIMEOUT_S
 
 IMAGE = "weavenet-test/busybox:1"
 PROGRAMS = ("sh", "sleep", "ping", "ip", "nslookup", "hostname", "cat")
 PROXY = "unix:///var/run/weave/weave.sock"
-PATIENCE_S = 120.0
 
 
 class DockerHost(RootHost):
@@ -91,9 +91,4 @@ def image() -> bytes:
         return file.getvalue()
 
 
-def eventually(is_so: Callable[[], bool]) -> None:
-    """Wait for something."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not is_so():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
+eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)

@@ -13,16 +13,16 @@ import shutil
 import signal
 import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
+
+from tests.support import waiting
+from tests.support.timeouts import SLOW_TIMEOUT_S
 
 PREFIX = "weavenet-kubernetes-"
 """Of folders and control groups."""
 CONTROL_GROUPS = Path("/sys/fs/cgroup")
-PATIENCE_S = 120.0
-"""For what must come about; a busy machine is slow."""
-POLL_S = 0.1
 END_S = 20.0
 MACHINE_WIDE = {
     "vm/overcommit_memory": 1,
@@ -99,7 +99,7 @@ class Machine:
     def run(self, *words: str, text: str | None = None, is_sure: bool = True) -> str:
         """Run a command there; return what it prints."""
         done = subprocess.run(
-            self._command(words), input=text or "", capture_output=True, text=True, check=False, timeout=PATIENCE_S
+            self._command(words), input=text or "", capture_output=True, text=True, check=False, timeout=SLOW_TIMEOUT_S
         )
         assert done.returncode == 0 or not is_sure, f"{self.name}: {' '.join(words)}: {done.stderr or done.stdout}"
         return done.stdout
@@ -137,12 +137,7 @@ class Machine:
         return (*enter, "env", f"PATH={path}", f"HOME={self.folder}", *words)
 
 
-def eventually(is_so: Callable[[], object], what: str, patience_s: float = PATIENCE_S) -> None:
-    """Wait until something is so."""
-    until = time.monotonic() + patience_s
-    while not is_so():
-        assert time.monotonic() < until, f"never within {patience_s:.0f} s: {what}"
-        time.sleep(POLL_S)
+eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)
 
 
 def new_folder() -> tuple[Path, int]:
