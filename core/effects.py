@@ -121,6 +121,8 @@ class ServeNames:
     """Each replaces what the server knew of its name."""
     is_whole: bool = False
     """The server forgets all other names."""
+    is_partial: bool = False
+    """Records of other hosts may still be missing, so the server must not answer NXDOMAIN."""
 
 
 @dataclass(frozen=True, slots=True)

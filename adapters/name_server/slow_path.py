@@ -60,7 +60,7 @@ def reply_to(query: bytes, table: Table, *, is_tcp: bool) -> bytes | None:
     answer = table.answer(plain, is_tcp=is_tcp)
     opt = query[HEADER_SIZE + len(question) :][:OPT_HEAD_SIZE]
     if answer is not None and opt[:3] == OPT[:3] and opt[_VERSION_AT:] >= b"\1":
-        return failure(query, NOERROR)[: HEADER_SIZE - 2] + b"\0\1" + question + OPT_BAD_VERSION
+        return failure(query, NOERROR, OPT_BAD_VERSION)
     return answer
 
 

@@ -99,13 +99,17 @@ def records_that_fit(body: bytes, room: int) -> tuple[int, int]:
     return count, at
 
 
-def failure(query: bytes, code: int) -> bytes:
-    """Return an answer without records, with a response code. It repeats the question if the query has exactly one, and
-    that is well-formed. `query` must have a complete header."""
+def failure(query: bytes, code: int, opt: bytes = OPT) -> bytes:
+    """Return a response without records, with a response code. `query` must have a complete header.
+
+    It repeats the question if the query has exactly one that is well-formed. It includes `opt` if the query has an OPT
+    record, because clients otherwise conclude that the server does not support EDNS (RFC 6891 §7).
+    """
     question = question_of(query)
-    count = b"\0\1" if question else b"\0\0"
+    has_opt = query[10:12] != b"\0\0" and query.startswith(OPT[:3], HEADER_SIZE + len(question))
     flags = bytes((0x80 | query[2] & 0x79, 0x80 | code))
-    return query[:2] + flags + count + b"\0\0\0\0\0\0" + question
+    counts = struct.pack("!4H", bool(question), 0, 0, has_opt)
+    return query[:2] + flags + counts + question + (opt if has_opt else b"")
 
 
 def question_of(message: bytes) -> bytes:

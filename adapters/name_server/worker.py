@@ -2,7 +2,8 @@
 
 The agent sends sockets, upstream servers and names (`adapters/shared/name_server/control.py`), so the worker needs no
 rights and no files. It never waits for the agent: while that is busy or restarts, the worker answers with the names it
-has. The next agent sends all names again. They replace the old ones only when they are complete.
+has. The next agent sends all names again. They replace the old ones only when all have arrived. While that agent
+is catching up with its peers, queries for unknown names are held (`held_queries.py`).
 
 A query takes the fast path (`answers.py`) if it is an ordinary one for a name of the network. Otherwise `slow_path.py`
 answers it, or it goes to the upstream servers (`upstream.py`).
@@ -17,6 +18,7 @@ import time
 
 from adapters.name_server.answers import Table
 from adapters.name_server.datagrams import Datagrams, SocketAddress
+from adapters.name_server.held_queries import HeldQueries
 from adapters.name_server.listeners import Listeners
 from adapters.name_server.slow_path import reply_to
 from adapters.name_server.tcp_server import TcpClient, TcpClients
@@ -48,7 +50,7 @@ CONTROL_SIZE = 8_192
 
 
 class UdpClient:
-    """The sender of a UDP query that was forwarded to upstream servers."""
+    """The sender of a UDP query that is held, or was forwarded to upstream servers."""
 
     is_tcp = False
 
@@ -81,6 +83,8 @@ class Worker:
         """Sockets that have arrived before the end of their message."""
         self._servers: tuple[tuple[str, int], ...] = ()
         self._upstream = Upstream(self._poll, options.timeout_ms, _now_ms)
+        self._is_partial = False
+        self._held = HeldQueries(_now_ms)
         self._clients = TcpClients(self._poll, self._answer_client, _now_ms)
         self._sent_status = b""
         self._next_tick_ms = 0
@@ -102,7 +106,7 @@ class Worker:
     def _run(self) -> None:
         control = -1 if self._control is None else self._control.fileno()
         while not self._is_done():
-            rest_ms = 0 if self._clients or self._upstream or self._ends_by_ms else REST_MS
+            rest_ms = 0 if self._has_open_queries() or self._ends_by_ms else REST_MS
             for fd, events in self._poll.poll(max(0, self._next_tick_ms + rest_ms - _now_ms()) / 1000):
                 listener = self._listeners.by_descriptor.get(fd)
                 if listener is not None and listener.type == socket.SOCK_DGRAM:
@@ -120,27 +124,37 @@ class Worker:
                 self._tick()
 
     def _read_datagrams(self, listener: socket.socket) -> None:
-        def answer_on_slow_path(query: bytes, source: SocketAddress) -> bytes | None:
-            return self._answer_or_forward(query, UdpClient(listener, source, query))
+        resolve = self._answer_or_refuse if listener in self._listeners.names_only else self._answer_or_forward
 
-        answer = self._answer_or_refuse if listener in self._listeners.names_only else self._table.answer
+        def answer_on_slow_path(query: bytes, source: SocketAddress) -> bytes | None:
+            return resolve(query, UdpClient(listener, source, query))
+
+        is_plain = not self._is_partial and listener not in self._listeners.names_only
+        answer = self._table.answer if is_plain else self._answer_unless_unknown
         self._datagrams[listener.family].serve(listener, answer, answer_on_slow_path)
 
-    def _answer_client(self, query: bytes, client: TcpClient) -> bytes | None:
-        if client.connection.getsockname()[0] == NAMES_ONLY:
-            return self._answer_or_refuse(query, is_tcp=True)
-        reply = self._table.answer(query, is_tcp=True)
-        return self._answer_or_forward(query, client) if reply is None else reply
+    def _answer_unless_unknown(self, query: bytes) -> bytes | None:
+        """The fast path where NXDOMAIN may be wrong, and is left to the slow path."""
+        reply = self._table.answer(query)
+        return None if _is_nxdomain(reply) else reply
 
-    def _answer_or_refuse(self, query: bytes, *, is_tcp: bool = False) -> bytes:
+    def _answer_client(self, query: bytes, client: TcpClient) -> bytes | None:
+        is_names_only = client.connection.getsockname()[0] == NAMES_ONLY
+        return self._answer_or_refuse(query, client) if is_names_only else self._answer_or_forward(query, client)
+
+    def _answer_or_refuse(self, query: bytes, client: Client) -> bytes | None:
         """Answer a client that has other servers. They get foreign names, and unknown ones without a dot."""
-        reply = self._table.answer(query, is_tcp=is_tcp) or reply_to(query, self._table, is_tcp=is_tcp)
-        is_unknown = reply and reply[3] & 0x0F == NXDOMAIN and len(labels_of(question_of(query)[:-4]) or ()) == 1
+        reply = self._own_answer(query, client)
+        if self._is_partial and _is_nxdomain(reply):
+            return self._held.hold(query, client, self._answer_or_refuse)
+        is_unknown = _is_nxdomain(reply) and len(labels_of(question_of(query)[:-4]) or ()) == 1
         return failure(query, REFUSED) if reply is None or is_unknown else reply
 
     def _answer_or_forward(self, query: bytes, client: Client) -> bytes | None:
-        """Answer an unusual query, or forward a query for a foreign name and return None: its answer comes later."""
-        reply = reply_to(query, self._table, is_tcp=client.is_tcp)
+        """Answer a query; return None if it is held or forwarded, so that its response comes later."""
+        reply = self._own_answer(query, client)
+        if self._is_partial and _is_nxdomain(reply):
+            return self._held.hold(query, client, self._answer_or_forward)
         if reply is not None:
             return reply
         if not self._servers:
@@ -148,11 +162,17 @@ class Worker:
         self._upstream.ask(query, client, self._servers)
         return None
 
+    def _own_answer(self, query: bytes, client: Client) -> bytes | None:
+        """Return the response from our own records; None for a foreign name."""
+        return self._table.answer(query, is_tcp=client.is_tcp) or reply_to(query, self._table, is_tcp=client.is_tcp)
+
     def _is_done(self) -> bool:
         if self._control is None:
             return self._agent is None
-        is_idle = not self._clients and not self._upstream
-        return bool(self._ends_by_ms) and (is_idle or _now_ms() >= self._ends_by_ms)
+        return bool(self._ends_by_ms) and (not self._has_open_queries() or _now_ms() >= self._ends_by_ms)
+
+    def _has_open_queries(self) -> bool:
+        return bool(self._clients or self._upstream or self._held)
 
     def _read_control(self) -> bool:
         """Handle commands on the control socket; return False if the worker must end now."""
@@ -215,6 +235,11 @@ class Worker:
                 assert self._next_table is not None, "the agent has sent 'begin'"
                 self._table, self._next_table = self._next_table, None
                 self._begin_serving()
+            elif kind == "partial":
+                self._is_partial = True
+            elif kind == "complete":
+                self._is_partial = False
+                self._held.release()
             else:
                 raise AssertionError(f"an agent does not send {kind}")
 
@@ -232,6 +257,7 @@ class Worker:
         self._next_tick_ms = _now_ms() + TICK_MS
         self._upstream.expire()
         self._clients.expire()
+        self._held.expire()
         if self._control is not None and self._control.is_abandoned(has_agent=self._agent is not None):
             self._leave()
         if self._agent is None:
@@ -249,6 +275,10 @@ class Worker:
 
     def _new_table(self) -> Table:
         return Table(self._options.domain, self._options.ttl_s, int(time.time()))
+
+
+def _is_nxdomain(reply: bytes | None) -> bool:
+    return reply is not None and len(reply) > 3 and reply[3] & 0x0F == NXDOMAIN
 
 
 def _now_ms() -> int:

@@ -50,6 +50,9 @@ class Zone(Component):
         self.connected: frozenset[PeerName] = frozenset()
         """The peers that messages reached then."""
         self._is_asked = False
+        self._has_caught_up = False
+        """This host has been in sync at least once. Until then, a name without records may exist elsewhere."""
+        self._is_partial_at_server = False
 
     @property
     def is_starting(self) -> bool:
@@ -159,11 +162,13 @@ class Zone(Component):
         self._changed.clear()
         if not self._context.config.dns:
             return
-        if self._is_asked:
-            self._is_asked = False
-            self._context.emit(ServeNames(tuple(self._told[key] for key in sorted(self._told)), is_whole=True))
-        elif news:
-            self._context.emit(ServeNames(tuple(news)))
+        self._has_caught_up = self._has_caught_up or self._context.in_sync
+        is_whole, is_partial = self._is_asked, not self._has_caught_up
+        if is_whole:
+            news = [self._told[key] for key in sorted(self._told)]
+        if is_whole or news or (self._is_partial_at_server and not is_partial):
+            self._is_asked, self._is_partial_at_server = False, is_partial
+            self._context.emit(ServeNames(tuple(news), is_whole, is_partial))
 
     def _answers(self, key: str) -> NameAnswers:
         hosts: dict[tuple[int, str, int], HostAnswer] = {}

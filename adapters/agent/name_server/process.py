@@ -308,12 +308,16 @@ class NameServer(AgentPart):
 
 def messages_of(effect: ServeNames) -> Iterator[bytes]:
     """Yield the encoded messages for one effect."""
+    if effect.is_partial:
+        yield packed(["partial"])
     if effect.is_whole:
         yield packed(["begin"])
     for at in range(0, len(effect.names), NAMES_PER_MESSAGE):
         yield packed(["names", [_row(answers) for answers in effect.names[at : at + NAMES_PER_MESSAGE]]])
     if effect.is_whole:
         yield packed(["end"])
+    if not effect.is_partial:
+        yield packed(["complete"])
 
 
 def _row(answers: NameAnswers) -> tuple[object, ...]:

@@ -2,7 +2,9 @@
 
 The agent sends `sockets` with the names of all sockets, whose descriptors come along, and `upstreams`. It sends `names`
 with the rows of some names. To replace all names, it sends `begin`, then all `names`, then `end`, at which they take
-effect. The name server sends `status`: whether it answers queries, and how many names it has no room for.
+effect. Between `partial` and `complete`, records of other hosts may be missing.
+
+The name server sends `status`: whether it answers queries, and how many names it has no room for.
 
 Both ends belong to the same version, so an invalid message is a bug.
 """

@@ -1,0 +1,17 @@
+"""The DNS server learns whether the records that it gets are complete."""
+
+from __future__ import annotations
+
+from playbook import Playbook, config, of
+
+from core.effects import ServeNames
+from core.events import NamesAsked, TimerFired
+from core.mesh.mesh import ALONE
+
+
+def test_records_are_partial_until_the_host_is_in_sync() -> None:
+    book = Playbook(config(targets=("192.0.2.1",)))
+    book.start()
+    assert of(book.happens(NamesAsked()), ServeNames) == [ServeNames((), is_whole=True, is_partial=True)]
+    assert of(book.happens(TimerFired(ALONE)), ServeNames) == [ServeNames(())]
+    assert of(book.happens(NamesAsked()), ServeNames) == [ServeNames((), is_whole=True)]
