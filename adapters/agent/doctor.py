@@ -106,7 +106,7 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
         if one.host_to_ping in answering:
             result += ", but the host answers pings: a firewall rejects the connection"
             advice = f"open {ports_text(settings.config.port)} there"
-        yield Finding(one.verdict, one.what, result, advice)
+        yield Finding(one.verdict, one.what, result, advice, code=one.code)
     if not any(one.what == "peers" for one in troubles):
         count = sum(item["State"] == "established" for item in report["Router"]["Connections"])
         yield Finding(OK, "peers", f"connections: {count}, peers in all: {len(report['Router']['Peers'])}")

@@ -15,6 +15,7 @@ from typing import get_args
 
 import msgpack
 
+from core.problems import Problem
 from datapath.sleeve.keys import SECRET_SIZE
 
 PACKET_MAX = 8_192
@@ -80,9 +81,19 @@ class Path:
     mtu: int
     """As in `PathUp`; 0 when down."""
     address: str
-    """As in `PathUp`; empty when down."""
+    """As in `PathUp`. When down, it holds `PathDown.code` instead: an agent of 0.6.0 rejects an additional field."""
     why: str
     """As in `PathDown`; empty when up."""
+
+    @classmethod
+    def down(cls, session: str, transport: str, code: Problem, why: str) -> Path:
+        """Return the report that a transport is down."""
+        return cls(session, transport, False, 0, code.value, why)
+
+    @property
+    def code(self) -> Problem:
+        """Why the transport is down. A worker of another release may send no code, or an unknown one."""
+        return next((code for code in Problem if code == self.address), Problem.UNKNOWN)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,6 +15,7 @@ import functools
 from ipaddress import ip_address
 from typing import Protocol
 
+from core.problems import Problem
 from datapath.sleeve import aead, frame, keys, probe
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
 from datapath.sleeve.decoder import ReceiveState
@@ -418,20 +419,20 @@ class Neighbour:
         if self._sleeve.is_up:
             found.append(Path(session, SLEEVE, True, self.mtu, text_of(self.endpoint.remote), ""))
         elif not is_young or SLEEVE in self._reported:
-            found.append(Path(session, SLEEVE, False, 0, "", self._why_no_sleeve()))
+            found.append(Path.down(session, SLEEVE, Problem.SLEEVE_BLOCKED, self._why_no_sleeve()))
         if self._stream.is_up:
             # TCP carries packets of any size, so report the MTU that containers use.
             address = text_of((self.wanted.address, self.wanted.stream_port or self.wanted.port))
             found.append(Path(session, STREAM, True, self.wanted.mtu, address, ""))
         elif self._why_no_stream:
-            found.append(Path(session, STREAM, False, 0, "", self._why_no_stream))
+            found.append(Path.down(session, STREAM, Problem.STREAM_FAILED, self._why_no_stream))
         if not self.wanted.tries_fastdp:
             return found
         if self._fast.is_up:
             address = text_of((str(_ip(self._fast_source)), self.wanted.port + FAST_PORT_STEP))
             found.append(Path(session, FASTDP, True, self.wanted.mtu, address, ""))
         elif not is_young or FASTDP in self._reported:
-            found.append(Path(session, FASTDP, False, 0, "", self._why_no_fastdp(now_ms)))
+            found.append(Path.down(session, FASTDP, *self._why_no_fastdp(now_ms)))
         return found
 
     def _why_no_sleeve(self) -> str:
@@ -442,19 +443,20 @@ class Neighbour:
         # chose.
         return f"nothing arrives from {host} (UDP port {self._port} blocked?)"
 
-    def _why_no_fastdp(self, now_ms: int) -> str:
+    def _why_no_fastdp(self, now_ms: int) -> tuple[Problem, str]:
         host, port, size = self.wanted.address, self.wanted.port + FAST_PORT_STEP, self.wanted.mtu + 14
         hears_small = self._hears_small(now_ms)
         blocked = "ESP, IP protocol 50, blocked?" if self.wanted.is_sealed else f"UDP port {port} blocked?"
+        code = Problem.ESP_BLOCKED if self.wanted.is_sealed else Problem.VXLAN_BLOCKED
         if self._fast_source not in (b"", _ip(host).packed):
-            return f"VXLAN comes from {_ip(self._fast_source)}, not from {host}: a NAT is between"
+            return Problem.BEHIND_NAT, f"VXLAN comes from {_ip(self._fast_source)}, not from {host}: a NAT is between"
         if self._fast.hears and self._is_small_heard:
-            return f"frames of {size} bytes do not get through to {host}, smaller ones do"
+            return Problem.PATH_MTU, f"frames of {size} bytes do not get through to {host}, smaller ones do"
         if self._fast.hears:
-            return f"VXLAN arrives one way only: {host} does not hear ours ({blocked})"
+            return code, f"VXLAN arrives one way only: {host} does not hear ours ({blocked})"
         if hears_small:
-            return f"frames of {size} bytes do not get through from {host}, smaller ones do"
-        return f"no VXLAN arrives from {host} ({blocked})"
+            return Problem.PATH_MTU, f"frames of {size} bytes do not get through from {host}, smaller ones do"
+        return code, f"no VXLAN arrives from {host} ({blocked})"
 
 
 def _flags(transport: Liveness) -> int:

@@ -345,7 +345,7 @@ class Sleeve:
                     yield self._working_paths[key]
                 else:
                     self._working_paths.pop(key, None)
-                    yield PathDown(message.session, message.transport, message.why)
+                    yield PathDown(message.session, message.transport, message.why, message.code)
             case Epochs():
                 self._epochs[message.session] = message
                 self._epochs.move_to_end(message.session)

@@ -36,6 +36,7 @@ from core.effects import Dial, Effect, Hangup, Send
 from core.errors import PeerFault
 from core.events import DialFailed, Event, LinkDown, LinkUp, Misbehaved, Received
 from core.messages import Message
+from core.problems import Problem, socket_problem
 from core.types import HostPort, LinkId, host_port_of
 from core.wire import encode
 
@@ -172,9 +173,8 @@ class Transport(AgentPart):
         connection.writer.write(packed(connection.channel.seal(self._encoded[1])))
         unsent = connection.writer.transport.get_write_buffer_size()
         if unsent > UNSENT_SIZE_MAX:
-            self._disconnect(
-                link, f"peer reads too slowly: {unsent} bytes wait for it, {UNSENT_SIZE_MAX} are the limit"
-            )
+            reason = f"peer reads too slowly: {unsent} bytes wait for it, {UNSENT_SIZE_MAX} are the limit"
+            self._disconnect(link, reason, Problem.CONNECTION_STALLED)
 
     def hangup(self, link: LinkId) -> None:
         """Send what is queued and close a connection, without further events for it."""
@@ -191,7 +191,7 @@ class Transport(AgentPart):
     async def _dial(self, target: str) -> None:
         refused = await self._authenticator.call(target, partial(self._connect, target))
         if refused is not None:
-            self._report(DialFailed(target, refused.reason))
+            self._report(DialFailed(target, refused.reason, refused.code))
 
     async def _connect(self, target: str, attempt: int) -> Refused | None:
         """Make one connection and report it; return why not, if it fails."""
@@ -201,12 +201,12 @@ class Transport(AgentPart):
                 connected = await call(host, port)
             reader, writer = await asyncio.open_connection(sock=connected, limit=READ_SIZE)
         except TimeoutError:
-            return Refused(f"dial tcp {target}: i/o timeout")
+            return Refused(f"dial tcp {target}: i/o timeout", code=Problem.CONNECT_TIMEOUT)
         except (OSError, ValueError) as error:
-            return Refused(f"dial tcp {target}: {_error_text(error)}")
+            return Refused(f"dial tcp {target}: {_error_text(error)}", code=_dial_problem(error))
         peer = writer.get_extra_info("peername")
         if peer is None:
-            return Refused(f"dial tcp {target}: connection reset by peer")
+            return Refused(f"dial tcp {target}: connection reset by peer", code=Problem.CONNECTION_CLOSED)
         refused = await self._authenticate(reader, writer, _address(*peer), target, attempt)
         if refused is not None:
             writer.transport.abort()
@@ -235,7 +235,7 @@ class Transport(AgentPart):
         if refused is not None:
             link = self._new_link_id()
             self._report(LinkUp(link, False, _address(*peer), None))
-            self._report(LinkDown(link, refused.reason))
+            self._report(LinkDown(link, refused.reason, refused.code))
             # The refused connection is closed within this task, so that it still counts towards `STRANGERS_MAX`.
             await _close(reader, writer)
 
@@ -299,10 +299,10 @@ class Transport(AgentPart):
             try:
                 data = await connection.reader.read(READ_SIZE)
             except OSError as error:
-                self._disconnect(link, _error_text(error))
+                self._disconnect(link, _error_text(error), socket_problem(error.errno, is_established=True))
                 return
             if not data:
-                self._disconnect(link, "EOF")
+                self._disconnect(link, "EOF", Problem.CONNECTION_CLOSED)
                 return
             try:
                 for message in frames.feed(data):
@@ -314,13 +314,13 @@ class Transport(AgentPart):
                 self._report(Misbehaved(link, str(fault)))
                 return
 
-    def _disconnect(self, link: LinkId, reason: str) -> None:
+    def _disconnect(self, link: LinkId, reason: str, code: Problem) -> None:
         connection = self._remove(link)
         if connection is not None:
             if connection.reading is not None:
                 connection.reading.cancel()
             connection.writer.transport.abort()
-            self._report(LinkDown(link, reason))
+            self._report(LinkDown(link, reason, code))
 
     def _remove(self, link: LinkId) -> _Connection | None:
         self._strangers.pop(link, None)
@@ -393,6 +393,12 @@ async def _close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
         pass
     finally:
         writer.transport.abort()
+
+
+def _dial_problem(error: OSError | ValueError) -> Problem:
+    if isinstance(error, socket.gaierror | ValueError):
+        return Problem.LOOKUP_FAILED
+    return socket_problem(error.errno, is_established=False)
 
 
 def _error_text(error: BaseException) -> str:
