@@ -1,7 +1,11 @@
-"""Carries out the handshake on a new connection, with limits on its duration and on failed attempts.
+"""Runs the handshake on a new connection, with a timeout and a rate limit on password guesses.
 
 `Transport` calls `authenticate` for each connection, before any message. The messages of the handshake are in
 `handshake.py`.
+
+A guess is counted when the other end's SPAKE2 share is answered. A share is not answered if its sender has already
+closed the connection, as the clients in the accept queue of a slow host have. Such a connection learns nothing and
+costs no computation, so it is not counted.
 
 Attempts on incoming and on outgoing connections are counted separately. Otherwise an attacker could fail from the
 address of a peer, and so prevent this host from dialling that peer.
@@ -11,19 +15,21 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import select
 import time
+from collections import Counter
 from collections.abc import Awaitable, Callable
 
-from adapters.agent.mesh.handshake import Agreed, Handshake, Refused, StreamAsked
+from adapters.agent.mesh.handshake import TOO_MANY, Agreed, Handshake, Refused, StreamAsked
 from adapters.shared.password import has_line_end, keys_of
 from core.mesh.passwords import attempts
+from core.problems import Problem, socket_problem
 
 HANDSHAKE_TIMEOUT_S = 10.0
 """For two round trips. Weave Net has the same limit."""
-TOO_MANY = "too many attempts with another password at this address: it has to wait up to a minute"
 OUR_LINE_END = "this host's password ends with a line end, which counts"
 BURST = 5
-"""Failed or simultaneous attempts that one address may make at once. Several hosts may share the address."""
+"""Guesses that one address may make in a row or simultaneously. Several hosts may share the address."""
 INTERVAL_S = 10.0
 """One more attempt is allowed after this time. That makes 8,640 guesses a day, too few to find a good password."""
 NETWORK_INTERVAL_S = 1.0
@@ -49,7 +55,7 @@ class Authenticator:
         """By target: the attempt at which the last call has ended for another reason than the password."""
 
     async def call(self, target: str, connect: Callable[[int], Awaitable[Refused | None]]) -> Refused | None:
-        """Call a target with one password after the other; return the first refusal if none is accepted.
+        """Dial a target with each password in turn; return the refusal if none is accepted.
 
         `connect` makes a connection, and passes its argument on to `authenticate` as `attempt`.
         """
@@ -58,12 +64,13 @@ class Authenticator:
             refused = await connect(number)
             if refused is None:
                 return None
-            first = first or refused
             if not refused.is_for_password:
                 # Otherwise the first password would use up every guess that a limit allows, and the second get none.
                 if number and all(self._keys) and len(self._interrupted) < ADDRESSES_MAX:
                     self._interrupted[target] = number
-                break
+                # A password that was not tried may be the right one, so an earlier refusal proves nothing.
+                return refused
+            first = first or refused
             if number + 1 >= len(attempts(self._keys, peer_has_two=refused.peer_has_two)):
                 break
         return first
@@ -82,42 +89,51 @@ class Authenticator:
         The caller must flush and close the connection, whatever the outcome is.
         """
         handshake = Handshake(is_dialler=is_dialler, key=self._keys[0], old=self._keys[1:], attempt=attempt)
-        if not any(self._keys):
-            return await _carry_out(handshake, reader, writer)
         admission = self._outgoing if is_dialler else self._incoming
-        if not admission.charge(address):
-            return Refused(TOO_MANY)
+        is_reserved = False
         try:
-            return await _carry_out(handshake, reader, writer)
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
+                # A dialler reserves first, so that it does not spend the acceptor's limit on a handshake it cannot end.
+                if is_dialler and any(self._keys) and not (is_reserved := await admission.reserve(address)):
+                    return Refused(TOO_MANY, Problem.THROTTLED)
+                writer.write(handshake.begin())
+                while handshake.outcome is None:
+                    data = await reader.readexactly(handshake.wants)
+                    if handshake.wants_share and not is_reserved:
+                        is_reserved = await admission.reserve(address)
+                    if handshake.wants_share and _has_closed(writer):
+                        return handshake.ended("EOF")
+                    is_throttled = handshake.wants_share and not is_reserved
+                    writer.write(handshake.throttle() if is_throttled else handshake.receive(data))
+                return handshake.outcome
+        except TimeoutError:
+            return handshake.ended(f"nothing heard for {HANDSHAKE_TIMEOUT_S:g} seconds", Problem.HANDSHAKE_TIMEOUT)
+        except asyncio.IncompleteReadError:
+            return handshake.ended("EOF")
+        except OSError as error:
+            code = socket_problem(error.errno, is_established=True)
+            return handshake.ended(str(error.strerror or error).lower(), code)
         finally:
-            # The charge stays for a wrong password, also when this task is cancelled. It is refunded after a success,
-            # and if the other side has not tried a password.
-            if not handshake.is_guess:
-                admission.refund(address)
+            if is_reserved:
+                # A failed guess stays charged, also when this task is cancelled.
+                admission.settle(address, is_refunded=not handshake.is_guess)
 
 
-async def _carry_out(
-    handshake: Handshake, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-) -> Agreed | Refused | StreamAsked:
-    try:
-        async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
-            writer.write(handshake.begin())
-            while handshake.outcome is None:
-                writer.write(handshake.receive(await reader.readexactly(handshake.wants)))
-            return handshake.outcome
-    except TimeoutError:
-        return handshake.ended(f"nothing heard for {HANDSHAKE_TIMEOUT_S:g} seconds")
-    except asyncio.IncompleteReadError:
-        return handshake.ended("EOF")
-    except OSError as error:
-        return handshake.ended(str(error.strerror or error).lower())
+def _has_closed(writer: asyncio.StreamWriter) -> bool:
+    """Return whether the other end has closed the connection, even if its last bytes have not been read yet."""
+    if writer.is_closing():
+        return True
+    poll = select.poll()
+    poll.register(writer.get_extra_info("socket"), select.POLLRDHUP)
+    return bool(poll.poll(0))
 
 
 class Admission:
     """Limits how often an address may try a wrong password: remembers until when its failed attempts count.
 
     Each attempt is charged before it is made, and refunded if it succeeds or no password was tried. So simultaneous
-    attempts are limited, too. An address without credit is disconnected before anything is computed for it.
+    attempts are limited, too: further ones wait for the outcome of those in progress. An address without credit is
+    disconnected before anything is computed for it.
 
     The table of addresses is bounded. When it is full, the addresses whose penalty ends soonest are removed, so an
     attacker needs thousands of addresses to gain anything. With IPv6 everybody has that many, so there the network of
@@ -128,10 +144,34 @@ class Admission:
         """`now` returns seconds of a monotonic clock."""
         self._now = now
         self._penalty_ends: dict[str, float] = {}
+        self._in_progress: Counter[str] = Counter()
+        """Attempts that may still be refunded, by IPv4 address or IPv6 network."""
+        self._settled = asyncio.Event()
 
     def __len__(self) -> int:
         """Return how many addresses are remembered."""
         return len(self._penalty_ends)
+
+    async def reserve(self, address: str) -> bool:
+        """Charge an address for an attempt that `settle` will end; return False if it has no credit left.
+
+        Waits while the credit is taken by attempts in progress, because they may be refunded.
+        """
+        network, _ = _charges(address)[-1]
+        while not self.charge(address):
+            if not self._in_progress[network]:
+                return False
+            await self._settled.wait()
+        self._in_progress[network] += 1
+        return True
+
+    def settle(self, address: str, *, is_refunded: bool) -> None:
+        """End a reserved attempt, and wake the attempts that wait."""
+        if is_refunded:
+            self.refund(address)
+        self._in_progress -= Counter((_charges(address)[-1][0],))
+        self._settled.set()
+        self._settled = asyncio.Event()
 
     def charge(self, address: str) -> bool:
         """Charge an address for one attempt; return False if it has no credit left."""

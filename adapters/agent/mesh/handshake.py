@@ -27,6 +27,10 @@ If neither end has a password, there is no protection: everybody who reads the t
 then only identifies the session. If only one end has a password, both close the connection, with the messages of Weave
 Net.
 
+A share is itself a guess once it is answered: a share that is built from the right password alone yields no key, and
+is refused, whereas any other is answered. So the caller must apply its rate limit before it passes in a share
+(`wants_share`). An acceptor that is over the limit replies with a preamble that has the flag `THROTTLED`.
+
 An end with two passwords uses one of them in each handshake; two flags help to choose it (`core.mesh.passwords`).
 
 `wants` is the number of bytes that the state machine needs next. It must get exactly as many, so the caller needs no
@@ -54,8 +58,8 @@ from core.problems import Problem
 MAGIC = b"weave"
 VERSION_MIN, VERSION_MAX = 3, 3
 """Versions 1 and 2 are Weave Net's. Its handshake begins in the same way, so each side can say why it refuses."""
-HAS_PASSWORD, WANTS_NEW, HAS_TWO = 0x01, 0x02, 0x04
-"""Flags. Only a dialler sets the second, only an acceptor the third. Versions up to 0.4.0 ignore these two."""
+HAS_PASSWORD, WANTS_NEW, HAS_TWO, THROTTLED = 0x01, 0x02, 0x04, 0x08
+"""Flags. Only a dialler sets the second, only an acceptor the last two. Older versions ignore unknown flags."""
 RANDOM_SIZE = 32
 PREAMBLE_SIZE = len(MAGIC) + 3 + RANDOM_SIZE
 SHARE_SIZE = 32
@@ -69,6 +73,8 @@ ONLY_THEY = "no password specified, but peer requested an encrypted connection"
 """The messages of Weave Net."""
 NOT_ACCEPTED = "the peer has not accepted our proof: its password is another one, if only by a line end"
 WRONG = "the peer's proof is wrong: its password is another one, if only by a line end"
+TOO_MANY = "rate limited: too many failed handshakes with this address"
+PEER_THROTTLES = "rate limited by the peer: too many failed handshakes from this host's address"
 
 assert len(ASKS_FOR_STREAM) == len(MAGIC), "told apart by what is read first"
 
@@ -99,11 +105,14 @@ class Refused:
 
     reason: str
     """For people."""
-    is_for_password: bool = field(default=False, compare=False)
-    """Another password might be accepted."""
+    code: Problem = field(default=Problem.UNKNOWN, compare=False)
     peer_has_two: bool = field(default=False, compare=False)
     """The acceptor has another password than the one that it has used."""
-    code: Problem = field(default=Problem.UNKNOWN, compare=False)
+
+    @property
+    def is_for_password(self) -> bool:
+        """Whether another password might be accepted."""
+        return self.code in (Problem.WRONG_PASSWORD, Problem.PASSWORD_MISSING)
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +157,11 @@ class Handshake:
         """Return whether the other end has tried a password without success, or without success so far."""
         return self._has_tried_password and not isinstance(self.outcome, Agreed)
 
+    @property
+    def wants_share(self) -> bool:
+        """Return whether the next bytes are the other end's share, with which it tries a password."""
+        return self._next == self._on_share
+
     def begin(self) -> bytes:
         """Return the first bytes to send. Call this only once."""
         if not self._is_dialler:
@@ -163,15 +177,17 @@ class Handshake:
         assert len(data) == self.wants, "as many as wanted"
         return self._next(data)
 
-    def ended(self, why: str) -> Refused:
-        """End the handshake because the connection has ended, for the reason `why`; return the outcome."""
-        if self._has_tried_password and self._is_dialler:
-            why = f"{NOT_ACCEPTED} ({why})"
-        elif not self._transcript:
-            why = f"{why} before it has greeted us"
-        else:
-            why = f"{why} in the handshake"
-        return self._refuse(why)
+    def ended(self, why: str, code: Problem = Problem.CONNECTION_CLOSED) -> Refused:
+        """End the handshake because the connection has closed or timed out; return the outcome."""
+        if self._has_tried_password and self._is_dialler and code is Problem.CONNECTION_CLOSED:
+            # An acceptor rejects a proof by closing the connection. Silence says nothing about the password.
+            return self._refuse(Problem.WRONG_PASSWORD, f"{NOT_ACCEPTED} ({why})")
+        return self._refuse(code, f"{why} in the handshake" if self._transcript else f"{why} before it has greeted us")
+
+    def throttle(self) -> bytes:
+        """End the handshake of an acceptor without looking at the share; return the bytes that tell the dialler why."""
+        self._refuse(Problem.THROTTLED, TOO_MANY)
+        return MAGIC + bytes((VERSION_MIN, VERSION_MAX, HAS_PASSWORD | THROTTLED)) + self._preamble[-RANDOM_SIZE:]
 
     def _use(self, key: bytes | None, flags: int) -> None:
         """Settle on one of our keys, and make the preamble."""
@@ -187,7 +203,7 @@ class Handshake:
         elif data == ASKS_FOR_STREAM and not self._is_dialler:
             self.wants, self._next = STREAM_TAG_SIZE, self._on_stream_tag
         else:
-            self._refuse("it does not begin as a peer does")
+            self._refuse(Problem.NOT_A_PEER, "it does not begin as a peer does")
         return b""
 
     def _on_stream_tag(self, data: bytes) -> bytes:
@@ -203,11 +219,14 @@ class Handshake:
         reply = b"" if self._is_dialler else self._preamble
         if max(least, VERSION_MIN) > min(greatest, VERSION_MAX):
             ours = f"{VERSION_MIN}..{VERSION_MAX}"
-            self._refuse(f"it speaks versions {least}..{greatest} of the handshake, we speak {ours}: upgrade one")
+            reason = f"it speaks versions {least}..{greatest} of the handshake, we speak {ours}: upgrade one"
+            self._refuse(Problem.VERSION_MISMATCH, reason)
+        elif self._is_dialler and flags & THROTTLED:
+            self._refuse(Problem.THROTTLED, PEER_THROTTLES)
         elif has_password != (self._spake is not None):
-            self._refuse(ONLY_THEY if has_password else ONLY_WE, is_for_password=True)
+            self._refuse(Problem.PASSWORD_MISSING, ONLY_THEY if has_password else ONLY_WE)
         elif data[-RANDOM_SIZE:] == self._preamble[-RANDOM_SIZE:]:
-            self._refuse("it sends our own words back")
+            self._refuse(Problem.NOT_A_PEER, "it sends our own words back")
         else:
             self._version = min(greatest, VERSION_MAX)
             first, second = (self._preamble, MAGIC + data) if self._is_dialler else (MAGIC + data, self._preamble)
@@ -227,7 +246,7 @@ class Handshake:
             self._share = self._spake.start()[1:]
         key = self._shared_key(data) if is_element(data) else None
         if key is None:
-            self._refuse("its share is not one that the handshake makes")
+            self._refuse(Problem.NOT_A_PEER, "its share is not one that the handshake makes")
             return b""
         first, second = (self._share, data) if self._is_dialler else (data, self._share)
         self._transcript += first + second
@@ -240,7 +259,7 @@ class Handshake:
 
     def _on_proof(self, data: bytes) -> bytes:
         if not hmac.compare_digest(data, self._their_proof):
-            self._refuse(WRONG)
+            self._refuse(Problem.WRONG_PASSWORD, WRONG)
             return b""
         self.outcome, self._agreed = self._agreed, None
         return b"" if self._is_dialler else self._our_proof
@@ -264,8 +283,8 @@ class Handshake:
         """Derive 32 bytes for one purpose (`person`) from the key and all bytes that were exchanged."""
         return blake2b(self._transcript, digest_size=SECRET_SIZE, key=key, person=person).digest()
 
-    def _refuse(self, reason: str, *, is_for_password: bool = False) -> Refused:
-        self.outcome = refused = Refused(reason, is_for_password or self._has_tried_password, self._peer_has_two)
+    def _refuse(self, code: Problem, reason: str) -> Refused:
+        self.outcome = refused = Refused(reason, code, self._peer_has_two)
         self._spake = self._agreed = None
         return refused
 

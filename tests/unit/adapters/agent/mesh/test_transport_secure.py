@@ -12,15 +12,25 @@ import pytest
 
 from adapters.agent.mesh import authenticator, framing
 from adapters.agent.mesh import transport as module
-from adapters.agent.mesh.authenticator import BURST, OUR_LINE_END, TOO_MANY
+from adapters.agent.mesh.authenticator import BURST, OUR_LINE_END
 from adapters.agent.mesh.framing import packed
-from adapters.agent.mesh.handshake import NOT_ACCEPTED, ONLY_THEY, ONLY_WE, PREAMBLE_SIZE, WRONG, Handshake, Refused
+from adapters.agent.mesh.handshake import (
+    NOT_ACCEPTED,
+    ONLY_THEY,
+    ONLY_WE,
+    PREAMBLE_SIZE,
+    TOO_MANY,
+    WRONG,
+    Handshake,
+    Refused,
+)
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
 from adapters.shared.password import LINE_END, NO_KEY, keys_of
 from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
 from core.key_derivation import ASKS_FOR_STREAM, session_of
 from core.messages import Have, Heartbeat
+from core.problems import Problem
 from core.wire import encode
 from crdt.fact import Origin
 from tests.support.timeouts import UNIT_TIMEOUT_S
@@ -429,5 +439,94 @@ def test_a_requested_stream_is_closed_if_nothing_takes_it() -> None:
             assert await reader.read() == b""
             writer.close()
             assert not watcher.all(LinkUp)
+
+    run(test)
+
+
+def test_connections_abandoned_in_the_accept_queue_cost_no_attempt() -> None:
+    async def test() -> None:
+        async with listening(KEY) as (one, one_saw, _), listening(KEY) as (slow, saw, _):
+            # Blocking calls: the event loop accepts nothing before all these clients have given up.
+            for _ in range(3 * BURST):
+                with socket.create_connection((LOOPBACK, slow.port)) as client:
+                    client.sendall(Handshake(is_dialler=True, key=KEY).begin())
+            await saw.next(LinkDown, 3 * BURST)
+            assert {down.code for down in saw.all(LinkDown)} == {Problem.CONNECTION_CLOSED}
+            one.dial(f"{LOOPBACK}:{slow.port}")
+            assert (await one_saw.next(LinkUp)).is_sealed
+
+    run(test)
+
+
+def test_a_client_that_half_closes_after_its_share_gets_no_reply() -> None:
+    async def test() -> None:
+        async with listening(KEY) as (transport, _, _):
+            client = socket.create_connection((LOOPBACK, transport.port))
+            client.sendall(Handshake(is_dialler=True, key=OTHER).begin())
+            client.shutdown(socket.SHUT_WR)
+            reader, writer = await asyncio.open_connection(sock=client)
+            assert await reader.read() == b"", "a reply would be a guess free of charge"
+            writer.close()
+
+    run(test)
+
+
+def test_many_clients_at_one_address_connect_at_once_with_the_right_password() -> None:
+    async def test() -> None:
+        async with listening(KEY) as (transport, saw, _):
+            ends = [await asyncio.open_connection(LOOPBACK, transport.port) for _ in range(4 * BURST)]
+            outcomes = await asyncio.gather(*(greet(reader, writer, KEY) for reader, writer in ends))
+            assert not [outcome for outcome in outcomes if isinstance(outcome, Refused)]
+            assert not saw.all(LinkDown)
+            for _, writer in ends:
+                writer.transport.abort()
+
+    run(test)
+
+
+def test_idle_connections_do_not_use_up_the_attempts_of_their_address() -> None:
+    async def test() -> None:
+        async with listening(KEY) as (transport, _, _):
+            ends = [await asyncio.open_connection(LOOPBACK, transport.port) for _ in range(2 * BURST)]
+            ends.append(await greeted(transport.port, KEY))
+            for _, writer in ends:
+                writer.transport.abort()
+
+    run(test)
+
+
+@pytest.mark.parametrize(("keys", "spent"), [(KEY, BURST), (OTHER + KEY, BURST - 1)])
+def test_throttling_is_not_reported_as_a_wrong_password(keys: bytes, spent: int) -> None:
+    async def test() -> None:
+        async with listening(keys) as (one, one_saw, _), listening(KEY) as (two, two_saw, _):
+            assert all(two._authenticator._incoming.charge(LOOPBACK) for _ in range(spent))
+            one.dial(f"{LOOPBACK}:{two.port}")
+            for event in (await one_saw.next(DialFailed), await two_saw.next(LinkDown, 1 + BURST - spent)):
+                assert event.code is Problem.THROTTLED
+                assert "password" not in event.reason
+
+    run(test)
+
+
+def test_a_peer_that_stalls_after_our_proof_is_not_reported_as_a_wrong_password(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def stall(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        handshake, reply = Handshake(is_dialler=False, key=KEY), b""
+        while not reply:
+            reply = handshake.receive(await reader.readexactly(handshake.wants))
+        writer.write(reply)
+        await reader.read()
+        writer.close()
+
+    async def test() -> None:
+        monkeypatch.setattr(authenticator, "HANDSHAKE_TIMEOUT_S", 1.0)
+        server = await asyncio.start_server(stall, LOOPBACK, 0)
+        async with listening(KEY) as (one, saw, _):
+            one.dial(f"{LOOPBACK}:{server.sockets[0].getsockname()[1]}")
+            failed = await saw.next(DialFailed)
+            assert failed.code is Problem.HANDSHAKE_TIMEOUT
+            assert "password" not in failed.reason
+        server.close()
 
     run(test)
