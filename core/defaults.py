@@ -27,3 +27,6 @@ NAME_SERVER_HOST_PORT = 6753
 """The port of the name server's sockets at the host's own addresses. Clients see port 53."""
 MTU_MIN_IPV6 = 1280
 """Linux disables IPv6 on an interface with a smaller MTU (RFC 8200 §5)."""
+MTU_OVERHEAD = 124
+"""Bytes of an underlay packet that are reserved for headers: enough for VXLAN in ESP (87), and for the encrypted sleeve
+(114) even with eight bytes of PPPoE. With Ethernet's 1500 bytes the MTU is 1376, as in Weave Net."""

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from core.context import Context
+from core.departed_peers import DepartedPeers
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.mesh.dialler import Dialler, DialTarget
@@ -13,7 +16,21 @@ from core.mesh.short_ids import ShortIds
 from core.mesh.status import ConnectionStatus, MeshStatus, PeerLink, PeerStatus
 from core.mesh.topology import Topology
 from core.mesh.transport_selection import TransportSelection
+from core.problems import Problem
 from core.types import PeerName, host_port_of
+
+NO_AGENT = (
+    Problem.UNKNOWN,
+    Problem.LOOKUP_FAILED,
+    Problem.NETWORK_UNREACHABLE,
+    Problem.HOST_UNREACHABLE,
+    Problem.PROHIBITED,
+    Problem.CONNECTION_REFUSED,
+    Problem.CONNECT_TIMEOUT,
+    Problem.CONNECTION_CLOSED,
+    Problem.CONNECTION_STALLED,
+)
+"""Failures that a departed host explains. Any other one, such as a wrong password, shows that an agent runs there."""
 
 
 def describe(
@@ -37,6 +54,7 @@ def describe(
         next_hops=tuple(sorted(topology.next_hops.items())),
         trees=tuple((source, *topology.trees[source]) for source in sorted(topology.trees)),
         terminations=sessions.terminations,
+        name_clashes=sessions.duplicate_peers.clashes(),
     )
 
 
@@ -76,15 +94,18 @@ def _connections(
     # If an address was both named and discovered, the operator's own entry is shown.
     idle_targets.sort(key=lambda entry: not entry.is_named)
     shown: dict[str, ConnectionStatus] = {}
+    departed = DepartedPeers(context)
     for entry in idle_targets:
         if not dialler.is_served(entry) and not dialler.has_session(entry):
-            line = _dial_target(context, entry)
+            line = _dial_target(context, entry, departed)
             shown.setdefault(line.address, line)
     lines += shown.values()
     for closed in sessions.failed_inbound:
         reason, age_s = closed.reason, (context.at.mono_ms - closed.at_ms) // 1000
         info, error = f"{reason} ({age_s} s ago)", (("error", reason),)
-        lines.append(ConnectionStatus(str(closed.remote), False, "failed", None, "", info, error, None))
+        lines.append(
+            ConnectionStatus(str(closed.remote), False, "failed", None, "", info, error, None, code=closed.code)
+        )
     return tuple(sorted(lines, key=lambda line: (line.outbound, line.address)))
 
 
@@ -103,25 +124,35 @@ def _session(context: Context, transports: TransportSelection, session: Session)
     # In columns as Weave Net prints them.
     info = f"{'encrypted' if is_sealed else 'unencrypted':<11} {transport or 'none':<6} {peer}({nickname})"
     state = "established" if transport and not (line is not None and line.is_changing) else "pending"
-    why = transports.reason(peer)
-    return ConnectionStatus(address, session.outbound, state, peer, nickname, info, attributes, None, why)
+    reasons = transports.reasons(peer)
+    why, codes = "; ".join(text for _, text in reasons), tuple(code for code, _ in reasons)
+    return ConnectionStatus(
+        address, session.outbound, state, peer, nickname, info, attributes, None, why, path_codes=codes
+    )
 
 
-def _dial_target(context: Context, entry: DialTarget) -> ConnectionStatus:
+def _dial_target(context: Context, entry: DialTarget, departed: DepartedPeers) -> ConnectionStatus:
     try:
-        address = str(host_port_of(entry.target, context.config.port))
+        target = host_port_of(entry.target, context.config.port)
     except ValueError:
-        address = entry.target
-    if entry.state == "dialling":
-        return ConnectionStatus(address, True, "connecting", None, "", entry.reason, (), None)
+        return _dial_state(context, entry, entry.target)
+    line = _dial_state(context, entry, str(target))
+    departure = departed.describe(target, entry.peer) if entry.reason and entry.code in NO_AGENT else ""
+    return replace(line, state="departed", info=departure, code=Problem.PEER_DEPARTED) if departure else line
+
+
+def _dial_state(context: Context, entry: DialTarget, address: str) -> ConnectionStatus:
     reason = entry.reason or "not tried yet"
-    error = (("error", reason),)
+    named_as = entry.target if entry.is_named else ""
+    line = ConnectionStatus(
+        address, True, "failed", None, "", reason, (("error", reason),), None, code=entry.code, named_as=named_as
+    )
+    if entry.state == "dialling":
+        return replace(line, state="connecting", info=entry.reason, attributes=())
     if entry.state == "final":
-        return ConnectionStatus(address, True, "failed", None, "", f"{reason}, will not retry", error, None)
-    wait_ms = max(0, entry.due_ms - context.at.mono_ms)
-    retry_at_ms = context.at.wall_ms + wait_ms
-    state = "failed" if entry.reason else "retrying"
-    return ConnectionStatus(address, True, state, None, "", reason, error, retry_at_ms)
+        return replace(line, info=f"{reason}, will not retry")
+    retry_at_ms = context.at.wall_ms + max(0, entry.due_ms - context.at.mono_ms)
+    return replace(line, state="failed" if entry.reason else "retrying", retry_at_ms=retry_at_ms)
 
 
 def _peer(context: Context, topology: Topology, short_ids: ShortIds, peer: PeerName) -> PeerStatus:

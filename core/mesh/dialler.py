@@ -43,6 +43,7 @@ from core.mesh.separation import separated_neighbours
 from core.mesh.session import Closed, limit_of
 from core.mesh.sessions import HOLD, Sessions
 from core.mesh.topology import read_graphs, separated_peers
+from core.problems import Problem
 from core.types import LinkId, PeerName, RequestId, host_port_of
 
 RETRY = "mesh/retry"
@@ -113,6 +114,7 @@ class DialTarget:
     """The peer refuses this host, because it knows another one of that name."""
     reason: str = ""
     """Why the last call or connection ended; empty if there was none."""
+    code: Problem = Problem.UNKNOWN
 
 
 class Dialler(Component):
@@ -322,7 +324,7 @@ class Dialler(Component):
         entry.state = "idle"
         entry.is_silent = True
         entry.early_call = "failed" if entry.early_call == "made" else "allowed"
-        entry.reason = event.reason
+        entry.reason, entry.code = event.reason, event.code
         self._schedule_retry(entry)
         self._drop_if_unwanted(entry)
         self.dial_due()
@@ -369,7 +371,7 @@ class Dialler(Component):
                 entry.is_refused = closed.is_refused
                 if entry.is_named:
                     self._stop_forgetting(closed.peer)
-            entry.reason = closed.reason
+            entry.reason, entry.code = closed.reason, closed.code
             if closed.lasted_ms >= STABLE_MS:
                 entry.wait_ms, entry.lost_ms = 0, self._context.at.mono_ms
             if entry.state == "idle" and not closed.is_redundant:
@@ -457,7 +459,8 @@ class Dialler(Component):
         for entry in self._dial_targets.values():
             if entry.state == "dialling" and self._was_lost_recently(entry) and now - entry.called_ms >= REDIAL_MS:
                 self._context.mark("dialler.called-anew")
-                entry.called_ms = now
+                # This attempt is replaced before it can time out, so no `DialFailed` reports it.
+                entry.called_ms, entry.code = now, Problem.CONNECT_TIMEOUT
                 self._context.emit(Dial(entry.target))
             if entry.state == "dialling" and self._was_lost_recently(entry):
                 again_ms = entry.called_ms + REDIAL_MS

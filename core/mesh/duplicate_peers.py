@@ -19,7 +19,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.context import Context
+from core.mesh.status import NameClash
 from core.messages import Hello
+from core.problems import Problem
 from core.types import HostPort, PeerName
 
 RESERVED_MS = 60_000
@@ -28,8 +30,6 @@ DISPUTE_MS = 600_000
 """A dispute ends when nobody was refused for this long. Every host calls more often, even one with many targets."""
 DISPUTES_MAX = 64
 """Disputes remembered at a time. One is an accident; more than a few mean that an installation script is broken."""
-TWO_OTHERS = "two hosts have the name"
-"""The beginning of an alarm that is not about this host's name."""
 REMEDY = "give one of them another name: run 'weave stop' there, then 'weave launch' with another --name"
 
 
@@ -144,20 +144,25 @@ class DuplicatePeers:
         """Whether any peer refuses this host."""
         return bool(self._refused_by)
 
-    def alarms(self) -> tuple[str, ...]:
-        """Return the disputes as text for people, one line each."""
+    def clashes(self) -> tuple[NameClash, ...]:
+        """Return the current disputes, those about this host's own name first."""
         disputes = ((peer, self._dispute(peer)) for peer in tuple(self._disputes))
         duplicate = self._duplicate
         is_there = duplicate is not None and self._context.at.mono_ms < duplicate.until_ms
-        return (
+        own = (
             *((duplicate.why,) if duplicate is not None and is_there else ()),
             *(f"{peer} does not let us in: {why}" for peer, why in self._refused_by.items()),
-            *(
-                f"{TWO_OTHERS} {peer}: the one at {dispute.remote.host} keeps it here, "
-                f"{dispute.refused_host} was refused; {REMEDY}"
-                for peer, dispute in disputes
-                if dispute is not None
-            ),
+        )
+        others = (
+            f"two hosts have the name {peer}: the one at {dispute.remote.host} keeps it here, "
+            f"{dispute.refused_host} was refused; {REMEDY}"
+            for peer, dispute in disputes
+            if dispute is not None
+        )
+        return tuple(
+            NameClash(code, alarm.removesuffix(REMEDY).rstrip(":; "), alarm)
+            for code, alarms in ((Problem.NAME_IN_USE, own), (Problem.NAME_CONFLICT, others))
+            for alarm in alarms
         )
 
     def _dispute(self, peer: PeerName) -> _Dispute | None:

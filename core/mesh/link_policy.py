@@ -14,6 +14,7 @@ from core.events import LinkUp
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
 from core.mesh.session import Session
 from core.messages import Hello
+from core.problems import Problem
 from core.types import HostPort
 
 OFF_HERE = "switched off here"
@@ -25,6 +26,18 @@ FOR_IPV6 = " for IPv6"
 ONLY_IPV4 = "one end sends VXLAN by IPv4 only, and the connection is by IPv6"
 LINK_LOCAL = "VXLAN does not reach link-local addresses"
 UNSEALED = "its connection is not encrypted"
+CODES = {
+    OFF_HERE: Problem.TRANSPORT_DISABLED,
+    OFF_THERE: Problem.TRANSPORT_DISABLED,
+    NO_ESP_HERE: Problem.ESP_UNSUPPORTED,
+    NO_ESP_THERE: Problem.ESP_UNSUPPORTED,
+    NO_ESP_HERE + FOR_IPV6: Problem.ESP_UNSUPPORTED,
+    NO_ESP_THERE + FOR_IPV6: Problem.ESP_UNSUPPORTED,
+    ONLY_IPV4: Problem.ADDRESS_UNSUPPORTED,
+    LINK_LOCAL: Problem.ADDRESS_UNSUPPORTED,
+    UNSEALED: Problem.PASSWORD_MISSING,
+}
+"""Every reason for which a `LinkPolicy` excludes a transport, with its code."""
 FASTDP_IPV6, ESP_IPV6 = "fastdp-ipv6", "esp-ipv6"
 """Further words in a Hello's transports. The sender takes VXLAN by IPv6; its kernel can decrypt it. Version 0.1.0
 ignores them and never sends them."""

@@ -175,7 +175,8 @@ class Mesh(Component):
     def alarms(self) -> tuple[str, ...]:
         """Return problems that people should look at, one line each."""
         of_passwords = password_alarms(self._context.config, self.sessions.all())
-        return self.gossip.alarms + self.sessions.duplicate_peers.alarms() + of_passwords
+        of_names = tuple(clash.alarm for clash in self.sessions.duplicate_peers.clashes())
+        return self.gossip.alarms + of_names + of_passwords
 
     def describe(self) -> MeshStatus:
         """Return the status for people and scripts. O(facts of peers and links)."""

@@ -11,6 +11,7 @@ from typing import Protocol
 
 from core.config import Config
 from core.messages import LINK, Hello, Message
+from core.problems import Problem
 from core.types import HostPort, LinkId, PeerName
 
 SESSIONS_MAX = 1024
@@ -96,8 +97,7 @@ class Closed:
     """The neighbour; None if it was not accepted, or had not said Hello."""
     reason: str
     """For people."""
-    is_final: bool
-    """This host must not dial the target again: it has reached itself."""
+    code: Problem
     is_redundant: bool
     """Another session with that peer remains."""
     lasted_ms: int
@@ -106,6 +106,11 @@ class Closed:
     """When it ended, on the monotonic clock."""
     is_refused: bool = False
     """The neighbour refuses this host, because it knows another one of that name."""
+
+    @property
+    def is_final(self) -> bool:
+        """Whether this host must not dial the target again, because it has reached itself."""
+        return self.code is Problem.OWN_ADDRESS
 
 
 class SessionListener(Protocol):

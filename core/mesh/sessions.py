@@ -44,6 +44,7 @@ from core.mesh.session import RENEWAL_TIMER, RENEWALS_MAX, Closed, Session, Sess
 from core.mesh.status import OURSELF
 from core.mesh.transport_selection import AWAY_TELL_MS, AWAY_TIMER, TransportSelection
 from core.messages import PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
+from core.problems import Problem
 from core.types import LinkId, PeerName
 
 HEARTBEAT_MS = 10_000
@@ -172,7 +173,7 @@ class Sessions(Component):
         limit = limit_of(context.config)
         may_renew = any(_renews(session, self._sessions[other]) for other in self._by_peer.values())
         if len(self._sessions) > limit + RENEWALS_MAX * may_renew:
-            self.close(session, f"Connection limit reached ({limit})")
+            self.close(session, f"Connection limit reached ({limit})", Problem.CONNECTION_LIMIT)
             return
         context.timer(f"{HANDSHAKE}{link}", HANDSHAKE_MS)
         config = context.config
@@ -200,13 +201,13 @@ class Sessions(Component):
         """End the session of a connection that has gone."""
         session = self._sessions.get(event.link)
         if session is not None:
-            self._end(session, event.reason)
+            self._end(session, event.reason, event.code)
 
     def misbehaved(self, event: Misbehaved) -> None:
         """Close the connection to a peer that broke a rule."""
         session = self._sessions.get(event.link)
         if session is not None:
-            self.close(session, f"protocol violation: {event.reason}")
+            self.close(session, f"protocol violation: {event.reason}", Problem.PROTOCOL_VIOLATION)
 
     def received(self, link: LinkId, message: Message) -> bool:
         """Handle a message about the connection itself; return True if another part must handle the message."""
@@ -253,7 +254,7 @@ class Sessions(Component):
     def _refused(self, session: Session, message: NameTaken) -> None:
         peer = _peer_of(session)
         self.duplicate_peers.refused_by(peer, message.why)
-        self.close(session, message.why, is_refused=True)
+        self.close(session, message.why, Problem.NAME_IN_USE, is_refused=True)
         if peer not in self._by_peer:
             # That neighbour does not accept this host, so no frames come this way.
             self._context.timer(HOLD + peer, None)
@@ -268,7 +269,7 @@ class Sessions(Component):
             session = self._sessions.get(LinkId(int(name.removeprefix(HANDSHAKE))))
             if session is not None and session.state is SessionState.GREETING:
                 self._context.mark("sessions.no-hello")
-                self.close(session, f"no Hello within {HANDSHAKE_MS // 1000} seconds")
+                self.close(session, f"no Hello within {HANDSHAKE_MS // 1000} seconds", Problem.HANDSHAKE_TIMEOUT)
         elif name.startswith(ANSWER):
             session = self._sessions.get(LinkId(int(name.removeprefix(ANSWER))))
             if session is not None and session.state is SessionState.WAITING:
@@ -283,10 +284,10 @@ class Sessions(Component):
                 self._context.mark("sessions.held-link-expired")
                 self._retract_link(peer)
 
-    def close(self, session: Session, reason: str, **kind: bool) -> None:
-        """Close a connection. `kind` may be `is_final`, `is_redundant` or `is_refused`, as in `Closed`."""
+    def close(self, session: Session, reason: str, code: Problem = Problem.UNKNOWN, **kind: bool) -> None:
+        """Close a connection. `kind` may be `is_redundant` or `is_refused`, as in `Closed`."""
         self._context.emit(Hangup(session.link, reason))
-        self._end(session, reason, **kind)
+        self._end(session, reason, code, **kind)
 
     def _send_heartbeats(self) -> None:
         self._context.timer(HEARTBEAT, HEARTBEAT_MS)
@@ -295,7 +296,7 @@ class Sessions(Component):
             session = self._sessions[link]
             if now - session.heard_ms >= SILENCE_MS:
                 self._context.mark("sessions.silent-peer")
-                self.close(session, f"nothing heard for {SILENCE_MS // 1000} seconds")
+                self.close(session, f"nothing heard for {SILENCE_MS // 1000} seconds", Problem.CONNECTION_STALLED)
             else:
                 self._context.emit(Send(link, Heartbeat()))
 
@@ -315,15 +316,14 @@ class Sessions(Component):
         context.timer(f"{HANDSHAKE}{session.link}", None)
         if hello.protocol_min > PROTOCOL_MAX or hello.protocol_max < PROTOCOL_MIN:
             their_protocols = f"{hello.protocol_min}..{hello.protocol_max}"
-            self.close(
-                session, f"it speaks protocols {their_protocols}, we speak {PROTOCOL_MIN}..{PROTOCOL_MAX}: upgrade one"
-            )
+            reason = f"it speaks protocols {their_protocols}, we speak {PROTOCOL_MIN}..{PROTOCOL_MAX}: upgrade one"
+            self.close(session, reason, Problem.VERSION_MISMATCH)
         elif hello.peer == context.me and hello.uid == self._uid:
-            self.close(session, OURSELF, is_final=True)
+            self.close(session, OURSELF, Problem.OWN_ADDRESS)
         elif hello.peer == context.me:
-            self.close(session, self.duplicate_peers.met_duplicate(hello, session.remote))
+            self.close(session, self.duplicate_peers.met_duplicate(hello, session.remote), Problem.NAME_IN_USE)
         elif hello.peer not in self._by_peer and len(self._by_peer) >= limit_of(context.config):
-            self.close(session, f"Connection limit reached ({limit_of(context.config)})")
+            self.close(session, f"Connection limit reached ({limit_of(context.config)})", Problem.CONNECTION_LIMIT)
         else:
             self.duplicate_peers.met_other(session.remote)
             self._admit(session, hello)
@@ -395,7 +395,7 @@ class Sessions(Component):
     def _refuse(self, session: Session, hello: Hello, why: str) -> None:
         self._context.mark("sessions.namesake-refused")
         self._context.emit(Send(session.link, NameTaken(why)))
-        self.close(session, why)
+        self.close(session, why, Problem.NAME_CONFLICT)
 
     def _release_queued(self, peer: PeerName) -> None:
         """Release the sessions that wait for a neighbour's answer, because it has gone."""
@@ -415,13 +415,7 @@ class Sessions(Component):
         return dialler == min(self._context.me, peer), session.dial
 
     def _end(
-        self,
-        session: Session,
-        reason: str,
-        *,
-        is_final: bool = False,
-        is_redundant: bool = False,
-        is_refused: bool = False,
+        self, session: Session, reason: str, code: Problem, *, is_redundant: bool = False, is_refused: bool = False
     ) -> None:
         del self._sessions[session.link]
         self.terminations += 1
@@ -432,9 +426,7 @@ class Sessions(Component):
         was_up = peer is not None and self._by_peer.get(peer) == session.link
         now = self._context.at.mono_ms
         lasted_ms = now - session.since_ms if was_up or is_redundant else 0
-        closed = Closed(
-            session.target, session.remote, peer, reason, is_final, is_redundant, lasted_ms, now, is_refused
-        )
+        closed = Closed(session.target, session.remote, peer, reason, code, is_redundant, lasted_ms, now, is_refused)
         if was_up:
             assert peer is not None, "its session was up"
             assert session.hello is not None, "its session was up"

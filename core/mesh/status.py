@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from core.problems import Problem
 from core.types import PeerName, ShortId
 
 OURSELF = "Cannot connect to ourself"
@@ -19,7 +20,8 @@ class ConnectionStatus:
     outbound: bool
     """This host dials."""
     state: str
-    """In Weave Net's words: `connecting`, `failed`, `retrying`, `pending` or `established`."""
+    """In Weave Net's words: `connecting`, `failed`, `retrying`, `pending` or `established`. In addition,
+    `departed` for a target whose host has left the network."""
     peer: PeerName | None
     """The neighbour; None before its Hello."""
     nickname: str
@@ -33,6 +35,23 @@ class ConnectionStatus:
     """When it is dialled again, in milliseconds since 1970; None if it is not."""
     why: str = ""
     """Why frames do not take the fastest transport, or none at all; empty if they do."""
+    code: Problem = Problem.UNKNOWN
+    """Why there is no session."""
+    path_codes: tuple[Problem, ...] = ()
+    """The codes for `why`: one for each transport that is not used, fastest first."""
+    named_as: str = ""
+    """The target as the operator typed it; empty if the operator did not name it, or a connection is open."""
+
+
+@dataclass(frozen=True, slots=True)
+class NameClash:
+    """Two hosts have the same peer name."""
+
+    code: Problem
+    """`NAME_IN_USE` or `NAME_CONFLICT`."""
+    summary: str
+    alarm: str
+    """The summary with the remedy, as it appears among the alarms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,3 +109,4 @@ class MeshStatus:
     """For each broadcast tree: its source, and this host's parent and children in it."""
     terminations: int
     """The number of connections that have ended since the agent started."""
+    name_clashes: tuple[NameClash, ...] = ()

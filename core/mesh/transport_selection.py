@@ -33,8 +33,9 @@ from core.context import Context
 from core.events import PathDown, PathUp
 from core.facts.types import LinkRecord
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
-from core.mesh.link_policy import LinkPolicy
+from core.mesh.link_policy import CODES, LinkPolicy
 from core.mesh.own_links import OwnLinks
+from core.problems import Problem
 from core.types import PeerName
 
 TRANSPORTS = (FASTDP, SLEEVE, STREAM)
@@ -62,6 +63,7 @@ class _Path:
     state: str = "unknown"
     """`unknown`, `assumed` (it was in use before and has not been probed since), `up` or `down`."""
     why: str = NOT_PROBED
+    code: Problem = Problem.NOT_PROBED
     lost_ms: int | None = None
     """When it went from up to down, on the monotonic clock; None if it did not."""
     mtu: int = 0
@@ -186,9 +188,9 @@ class TransportSelection(Component):
             has_lost_frames = path.state == "assumed" and (
                 # A stream first has to be opened. The kernels carry the fast datapath, whatever happens to probers.
                 event.transport == STREAM
-                or (event.transport == SLEEVE and (neighbour.has_lost_prober or path.why != NOT_PROBED))
+                or (event.transport == SLEEVE and (neighbour.has_lost_prober or path.code is not Problem.NOT_PROBED))
             )
-            path.state, path.why, path.mtu, path.lost_ms = "up", "", event.mtu, None
+            path.state, path.why, path.code, path.mtu, path.lost_ms = "up", "", Problem.UNKNOWN, event.mtu, None
             self._update_link(neighbour, has_lost_frames=has_lost_frames)
 
     def path_down(self, event: PathDown) -> None:
@@ -207,15 +209,15 @@ class TransportSelection(Component):
         if event.transport == FASTDP and (not neighbour.is_open or is_excused):
             self._context.mark("paths.held-without-prober")
             if neighbour.is_open:
-                path.state, path.why = "assumed", event.why
+                path.state, path.why, path.code = "assumed", event.why, event.code
             return
         if path.state == "assumed" and self._may_probe_early(neighbour):
             self._context.mark("paths.believed-in-silence")
-            path.why = event.why
+            path.why, path.code = event.why, event.code
             return
         if path.state == "up":
             path.lost_ms = self._context.at.mono_ms
-        path.state, path.why, path.mtu = "down", event.why, 0
+        path.state, path.why, path.code, path.mtu = "down", event.why, event.code, 0
         self._update_link(neighbour)
 
     def prober_lost(self, peer: PeerName) -> None:
@@ -286,19 +288,19 @@ class TransportSelection(Component):
         is_up = any(neighbour.paths[transport].state == "up" for transport in (SLEEVE, STREAM))
         return is_up and neighbour.is_open and not self._is_prober_away(neighbour)
 
-    def reason(self, peer: PeerName) -> str:
-        """Say why each transport better than the one in use is not used; empty if the best one is."""
+    def reasons(self, peer: PeerName) -> list[tuple[Problem, str]]:
+        """Return why each transport that is faster than the current one is not used, as code and text."""
         neighbour = self._neighbours.get(peer)
         if neighbour is None:
-            return ""
+            return []
         if neighbour.policy.is_changing:
-            return CHANGING
+            return [(Problem.ENCRYPTION_CHANGING, CHANGING)]
         best, reasons = self._best(neighbour), []
         for transport, path in neighbour.paths.items():
             if transport == best:
                 break
-            reasons.append(f"{transport}: {path.why}")
-        return "; ".join(reasons)
+            reasons.append((path.code, f"{transport}: {path.why}"))
+        return reasons
 
     @property
     def unprobed(self) -> tuple[PeerName, ...]:
@@ -389,4 +391,4 @@ class TransportSelection(Component):
 
 
 def _path_of(why: str) -> _Path:
-    return _Path("down", why) if why else _Path()
+    return _Path("down", why, CODES[why]) if why else _Path()

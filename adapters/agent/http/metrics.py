@@ -10,8 +10,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from core.drop_counters import Counters
-from core.mesh.status import OURSELF, ConnectionStatus
+from core.mesh.status import ConnectionStatus
 from core.mesh.transport_selection import TRANSPORTS
+from core.problems import Problem
 from core.views.status import Status
 
 WHOLE = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)
@@ -130,7 +131,7 @@ def _count(connections: Iterable[ConnectionStatus]) -> dict[tuple[str, str], tup
     """
     found = {("established", transport): (0, 0) for transport in TRANSPORTS}
     for connection in connections:
-        if OURSELF in connection.info:
+        if connection.code is Problem.OWN_ADDRESS:
             continue
         attributes = dict(connection.attributes)
         key = connection.state, str(attributes.get("name", "unknown"))

@@ -21,6 +21,7 @@ from core.facts.types import EndpointRecord, PeerRecord, put
 from core.ipam.status import PendingStatus
 from core.ipam.universe import universe_of
 from core.mesh.status import OURSELF, ConnectionStatus
+from core.problems import Problem
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Instant, RequestId, address_of
 from core.version import VERSION
@@ -153,6 +154,7 @@ def test_a_host_without_connections_has_series_for_established_ones_only() -> No
 def test_a_target_that_leads_back_to_this_host_is_no_failed_connection() -> None:
     status = snapshot()
     own = ConnectionStatus("10.0.0.5:6783", True, "failed", None, "", f"{OURSELF}, will not retry", (), None)
+    own = replace(own, code=Problem.OWN_ADDRESS)
     text = Metrics().text(replace(status, mesh=replace(status.mesh, connections=(own,))), Counters()).decode()
     assert 'state="failed"' not in text
 

@@ -1,0 +1,65 @@
+"""What to do about a connection or a transport that does not work, by problem code."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from core.defaults import MTU_OVERHEAD
+from core.problems import Problem
+
+SEE_CONNECTIONS = "see 'weave status connections' on both hosts"
+SAME_PASSWORD = "launch all hosts with the same password or token"
+FIND_PATH_MTU = "find the path MTU with 'ping -M do -s SIZE {host}'"
+ADVICE = {
+    Problem.LOOKUP_FAILED: "check the spelling of the host name, and DNS on this host",
+    Problem.NETWORK_UNREACHABLE: "this host has no route there: see 'ip route'",
+    Problem.HOST_UNREACHABLE: "if that host answers pings, a firewall rejects the connection: open {ports} there",
+    Problem.PROHIBITED: "a firewall rejects the connection: open {ports} there",
+    Problem.CONNECTION_REFUSED: "run 'weave launch' on that host; if it runs, open {ports} in its firewall",
+    Problem.CONNECT_TIMEOUT: "if that host is up, a firewall drops the packets: open {ports} on the way",
+    Problem.CONNECTION_STALLED: (
+        "the connection was established, so the port is open; if that host is still up, large packets may be "
+        f"dropped (a path MTU black hole): {FIND_PATH_MTU}"
+    ),
+    Problem.HANDSHAKE_TIMEOUT: "the port is open, but the other end does not respond: check the load on both hosts",
+    Problem.NOT_A_PEER: "the other end is not a weavenet agent: check the address and the port",
+    Problem.VERSION_MISMATCH: "upgrade the older host; a Weave Net router cannot connect to weavenet",
+    Problem.PASSWORD_MISSING: SAME_PASSWORD,
+    Problem.WRONG_PASSWORD: SAME_PASSWORD,
+    Problem.THROTTLED: (
+        "wait a minute, the connection is retried; if this persists, 'weave status connections' on the accepting "
+        "host shows which handshakes fail"
+    ),
+    Problem.CONNECTION_LIMIT: "raise --conn-limit on the host that reports the limit",
+    Problem.PROTOCOL_VIOLATION: "see the agent's log on both hosts",
+    Problem.NOT_PROBED: "wait a few seconds",
+    Problem.ENCRYPTION_CHANGING: "wait a few seconds",
+    Problem.ESP_UNSUPPORTED: (
+        "they are encrypted all the same; for more speed, see 'encryption' in 'weave doctor' on that host"
+    ),
+    Problem.ADDRESS_UNSUPPORTED: "connect the hosts by IPv4, or by IPv6 addresses that are not link-local",
+    Problem.VXLAN_BLOCKED: "allow UDP {vxlan_port} between the hosts, in both directions",
+    Problem.ESP_BLOCKED: (
+        "allow ESP (IP protocol 50, not a port) between the hosts, in both directions; most NATs drop it, and a "
+        "firewall on the hosts themselves must also accept the decrypted VXLAN packets"
+    ),
+    Problem.SLEEVE_BLOCKED: "allow UDP {port} between the hosts, in both directions",
+    Problem.STREAM_FAILED: "allow more than one connection to TCP {port}",
+    Problem.PATH_MTU: (
+        f"the MTU is too large for the path, or differs between the hosts: {FIND_PATH_MTU}, and launch all hosts "
+        f"with the same --mtu, at least {MTU_OVERHEAD} below it"
+    ),
+    Problem.BEHIND_NAT: "VXLAN needs a path without NAT: connect to that host by the address that its VXLAN comes from",
+}
+"""`{host}` is the other end; `{port}`, `{vxlan_port}` and `{ports}` follow from its control port."""
+
+
+def advice_for(codes: Iterable[Problem], host: str, port: int) -> str:
+    """Return the advice for the problems with one host. `port` is the control port."""
+    texts = dict.fromkeys(ADVICE[code] for code in codes if code in ADVICE)
+    return "; ".join(texts).format(host=host, port=port, vxlan_port=port + 1, ports=ports_text(port)) or SEE_CONNECTIONS
+
+
+def ports_text(port: int) -> str:
+    """Name the ports that must be open between hosts; `port` is that of `--port`."""
+    return f"TCP {port}, UDP {port} and UDP {port + 1}"
