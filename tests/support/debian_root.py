@@ -70,6 +70,16 @@ def prometheus() -> Path:
     return _unpacked("bookworm", "prometheus", ("prometheus",), with_dependencies=False)
 
 
+def mirror() -> str:
+    """Return the URL of the Debian mirror that this machine's apt uses. Raises: UnavailableError."""
+    form = "$(ORIGIN) $(LABEL) $(REPO_URI)"
+    said = cache.run("apt-get", "indextargets", "--format", form, "Created-By: Packages", what="this machine's mirror")
+    found = [line.split()[2] for line in said.splitlines() if line.startswith("Debian Debian ")]
+    if not found:
+        raise cache.UnavailableError("apt on this machine has no lists of Debian: run 'apt-get update'")
+    return found[0]
+
+
 def _unpacked(suite: str, kind: str, packages: tuple[str, ...], *, with_dependencies: bool) -> Path:
     """Return a folder with packages of a suite, made when it is missing. Raises: UnavailableError."""
     words = ("install", "--yes", "--download-only") if with_dependencies else ("download",)
@@ -147,7 +157,7 @@ class _Apt:
     def renew(self) -> None:
         """Read the mirror's lists; old ones do where it gives none. Raises: UnavailableError."""
         fields = "Types: deb\nURIs: {}\nSuites: {}\nComponents: main\nSigned-By: {}\n"
-        (self.folder / "sources" / "suite.sources").write_text(fields.format(_mirror(), self.suite, KEYRING))
+        (self.folder / "sources" / "suite.sources").write_text(fields.format(mirror(), self.suite, KEYRING))
         try:
             self.run("update")
         except cache.UnavailableError:
@@ -166,16 +176,6 @@ class _Apt:
         files = [line.split()[1] for line in lines if line.startswith("'")]
         known.write_text("\n".join((" ".join(words), *files)))
         return tuple(files)
-
-
-def _mirror() -> str:
-    """Return the address that this machine gets Debian's packages from."""
-    form = "$(ORIGIN) $(LABEL) $(REPO_URI)"
-    said = cache.run("apt-get", "indextargets", "--format", form, "Created-By: Packages", what="this machine's mirror")
-    found = [line.split()[2] for line in said.splitlines() if line.startswith("Debian Debian ")]
-    if not found:
-        raise cache.UnavailableError("apt on this machine has no lists of Debian: run 'apt-get update'")
-    return found[0]
 
 
 def _unpack(package: Path, target: Path) -> None:

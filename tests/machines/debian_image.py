@@ -1,0 +1,71 @@
+"""Disk images of whole Debian systems, with Debian's kernel, systemd, AppArmor and Docker.
+
+`mmdebstrap` builds an image from the mirror that this machine's apt uses. It takes some minutes, so images stay in the
+download cache. An image has no hostname, address or SSH key for root: `virtual_machine.py` adds them to each copy.
+"""
+
+from __future__ import annotations
+
+import shutil
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from tests.support import debian_root
+from tests.support import download_cache as cache
+
+PACKAGES = (
+    *("linux-image-amd64", "apparmor", "dbus", "libpam-systemd", "systemd-timesyncd", "ifupdown", "openssh-server"),
+    *("busybox-static", "curl", "docker.io", "iproute2", "nftables", "python3", "tcpdump"),
+)
+DISK_SIZE = "6G"
+SMALL_INITRAMFS = """
+mkdir -p "$1/etc/initramfs-tools/conf.d" "$1/usr/share/initramfs-tools/modules.d"
+echo MODULES=list >"$1/etc/initramfs-tools/conf.d/virtio"
+printf '%s\\n' virtio_pci virtio_blk ext4 crc32c_generic >"$1/usr/share/initramfs-tools/modules.d/virtio"
+"""
+"""Unpacking the default initramfs takes long under emulation."""
+CONFIGURE = """
+set -e
+cd "$1"
+systemctl --root="$1" disable apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service
+echo '/dev/vda / ext4 defaults 0 1' >etc/fstab
+mkdir -p -m 700 root/.ssh
+# Each guest generates its own machine ID, and none can reach a mirror.
+: >etc/machine-id
+: >etc/apt/sources.list
+rm -f var/lib/dbus/machine-id etc/hostname etc/hosts etc/resolv.conf etc/network/interfaces
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Image:
+    """The files from which QEMU boots a machine. They are shared, so a machine writes to a copy of the disk."""
+
+    disk: Path
+    kernel: Path
+    initramfs: Path
+
+
+def debian_image(suite: str, extra_packages: tuple[str, ...] = ()) -> Image:
+    """Return the image of a suite such as `bookworm`, building it if necessary. Raises: UnavailableError."""
+    # Since Debian 13 the Docker client is a separate package.
+    packages = (*PACKAGES, *extra_packages, *(() if suite == "bookworm" else ("docker-cli",)))
+    name = f"{suite}-machine-{cache.key_of(packages)}"
+    with cache.locked(name):
+        directory = cache.newest(name, (SMALL_INITRAMFS, CONFIGURE, DISK_SIZE), partial(_build, suite, packages))
+    return Image(directory / "disk", directory / "vmlinuz", directory / "initrd.img")
+
+
+def _build(suite: str, packages: tuple[str, ...], directory: Path) -> None:
+    root, what = directory / "root", f"the disk image of Debian {suite}"
+    options = ("--mode=root", "--variant=important", "--dpkgopt=force-unsafe-io", f"--include={','.join(packages)}")
+    hook = f"--essential-hook={SMALL_INITRAMFS}"
+    # In a private mount namespace, an interrupted build leaves no /dev or /proc mounted inside the cache.
+    cache.run("unshare", "--mount", "mmdebstrap", *options, hook, suite, root, debian_root.mirror(), what=what)
+    cache.run("sh", "-c", CONFIGURE, "sh", root, what=what)
+    for name in ("vmlinuz", "initrd.img"):
+        (file,) = (root / "boot").glob(f"{name}-*")
+        shutil.copy(file, directory / name)
+    cache.run("mke2fs", "-q", "-t", "ext4", "-d", root, directory / "disk", DISK_SIZE, what=what)
+    shutil.rmtree(root)

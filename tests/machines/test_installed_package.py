@@ -1,0 +1,113 @@
+"""The Debian package on whole machines, one with Debian 12 and one with Debian 13: README's commands, ESP, reboots.
+
+These are the only tests with a distribution's kernel and modules, AppArmor, and systemd as the machine's process 1.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import debian_package
+import pytest
+
+from tests.machines.debian_image import debian_image
+from tests.machines.virtual_machine import PAGE, VirtualMachine, virtual_machines, why_unavailable
+from tests.support.timeouts import EMULATION_TIMEOUT_S
+from tests.support.waiting import eventually
+
+WHY_NOT = why_unavailable()
+pytestmark = pytest.mark.skipif(bool(WHY_NOT), reason=WHY_NOT)
+
+README = Path(__file__).parents[2] / "README.md"
+INSTALL = "apt update && apt install -y ./weavenet_*.deb docker.io"
+LAUNCH = "weave launch --secure"
+RUN_WEB = "docker $(weave config) run -d --name web nginx"
+PING_WEB = "docker $(weave config) run --rm alpine ping -c 3 web"
+Hosts = tuple[VirtualMachine, ...]
+
+
+@pytest.fixture(scope="module")
+def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
+    """Two machines on which README's commands have installed the package, launched a network and started `web`."""
+    package = debian_package.build(tmp_path_factory.mktemp("package"))
+    with virtual_machines(debian_image("bookworm"), debian_image("trixie")) as machines:
+        for machine in machines:
+            machine.import_stand_in_images()
+            machine.upload(package)
+            machine.run(f"export DEBIAN_FRONTEND=noninteractive; {INSTALL}")
+        host1, host2 = machines
+        output = host1.run(f"{LAUNCH} 2>&1")
+        host1.run(RUN_WEB)
+        join = re.search(r"weave launch --join weave1-\S+", output)
+        assert join is not None, f"the launch printed no command to join with:\n{output}"
+        host2.run(join[0])
+        yield machines
+
+
+@pytest.fixture(scope="module")
+def services(hosts: Hosts) -> None:
+    """A web server on each host, `on-host1` and `on-host2`, that Docker restarts after a reboot."""
+    for host in hosts:
+        host.run(f"docker $(weave config) run -d --restart=always --name on-{host.name} nginx")
+
+
+def wait_for_output(host: VirtualMachine, script: str, pattern: str) -> None:
+    """Repeat a command until its output matches; a failure shows the agent's status and log."""
+    try:
+        eventually(
+            lambda: re.search(pattern, host.try_run(script).stdout), repr(pattern), timeout_s=EMULATION_TIMEOUT_S
+        )
+    except AssertionError as error:
+        details = host.try_run(f"exec 2>&1; {script}; docker ps -a; weave status; journalctl -n 60 -u weave -u docker")
+        raise AssertionError(f"{host.name}: {script}: {error}\n{details.stdout}") from None
+
+
+def wait_for_encrypted_traffic(hosts: Hosts) -> None:
+    """Wait until both hosts use the kernel datapath with encryption, and their containers reach each other by name."""
+    for host, other in (hosts, reversed(hosts)):
+        wait_for_output(host, "weave status connections", r"established +encrypted +fastdp")
+        wait_for_output(host, f"docker exec on-{host.name} wget -qO- http://on-{other.name}/", PAGE)
+
+
+def count_packets(capture: Path, expression: str) -> int:
+    with capture.open("rb") as file:
+        command = ("tcpdump", "-nn", "-r", "-", expression)
+        return len(subprocess.run(command, stdin=file, capture_output=True, check=True).stdout.splitlines())
+
+
+@pytest.mark.parametrize("command", [INSTALL, LAUNCH, RUN_WEB, PING_WEB])
+def test_the_commands_are_those_of_the_readme(command: str) -> None:
+    assert command in README.read_text("utf-8")
+
+
+def test_a_container_reaches_one_on_the_other_host_by_name(hosts: Hosts) -> None:
+    assert "64 bytes from 10." in hosts[1].run(PING_WEB)
+
+
+def test_the_agent_runs_as_a_systemd_unit_beside_apparmor(hosts: Hosts) -> None:
+    for host in hosts:
+        assert host.run("systemctl is-active weave") == "active"
+        assert host.run("cat /sys/module/apparmor/parameters/enabled") == "Y"
+
+
+@pytest.mark.usefixtures("services")
+def test_container_traffic_is_carried_in_esp(hosts: Hosts, tmp_path: Path) -> None:
+    wait_for_encrypted_traffic(hosts)
+    capture = tmp_path / "capture.pcap"
+    with hosts[0].capture(capture):
+        assert hosts[1].run("docker exec on-host2 wget -qO- http://on-host1/") == PAGE
+    assert count_packets(capture, "ip proto 50") > 0
+    assert count_packets(capture, "udp port 6784") == 0, "VXLAN was sent in plaintext"
+    assert PAGE.encode() not in capture.read_bytes()
+    for host in hosts:
+        assert "proto esp" in host.run("ip xfrm state")
+
+
+@pytest.mark.usefixtures("services")
+@pytest.mark.parametrize("index", [0, 1], ids=["debian-12", "debian-13"])
+def test_the_network_and_its_containers_return_after_a_reboot(hosts: Hosts, index: int) -> None:
+    hosts[index].reboot()
+    wait_for_encrypted_traffic(hosts)
