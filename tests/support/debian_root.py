@@ -60,6 +60,12 @@ def newest_containerd() -> Path:
     return _unpacked("sid", "containerd", ("containerd",), with_dependencies=False)
 
 
+def nft(suite: str) -> tuple[str, ...]:
+    """Return the command that runs the nft of a suite. Raises: UnavailableError."""
+    folder = _unpacked(suite, "nftables", ("base-passwd", "libc-bin", "nftables"), with_dependencies=True)
+    return ("chroot", str(folder), "/usr/sbin/nft")
+
+
 def kubernetes_tools() -> Path:
     """Return a folder with kubectl 1.20, the reference network plugins and conntrack. Raises: UnavailableError."""
     return _unpacked("bookworm", "kubernetes", KUBERNETES_TOOLS, with_dependencies=False)
