@@ -13,6 +13,8 @@ from core.types import PeerName, Subnet
 from core.version import VERSION
 from crdt.fact import Delta, Origin
 
+WEAVE_NET = PeerName("weave-net")
+"""The placeholder peer that owns the ranges of hosts that still run Weave Net (`core.migration`). It never connects."""
 TARGETS_MAX = 4096
 """Hosts that an operator can name to dial: as many as there can be peers."""
 
@@ -27,6 +29,13 @@ class SeedMode:
     """For `seed`: the peers among which the range is divided; the same list on every host."""
     count: int = 0
     """For `consensus`: the expected number of peers. If it is 0, it is estimated from the targets when first needed."""
+    inherited: tuple[tuple[int, int], ...] = ()
+    """For the seed `WEAVE_NET`: the ranges `[lo, hi)` that this host owned in Weave Net's ring."""
+
+    @property
+    def is_imported(self) -> bool:
+        """Whether this host was migrated from Weave Net."""
+        return self.names == (WEAVE_NET,)
 
 
 @dataclass(frozen=True, slots=True)

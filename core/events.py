@@ -343,6 +343,19 @@ class RemovePeers:
 
 
 @dataclass(frozen=True, slots=True)
+class SetRemainingHosts:
+    """Publish the hosts that still run Weave Net."""
+
+    hosts: tuple[str, ...]
+    """Their names for people."""
+
+
+@dataclass(frozen=True, slots=True)
+class FinishMigration:
+    """Take over the ranges that no host has brought from Weave Net."""
+
+
+@dataclass(frozen=True, slots=True)
 class Prime:
     """Answer as soon as the ring exists."""
 
@@ -563,6 +576,8 @@ Command = (
     Connect
     | Forget
     | RemovePeers
+    | SetRemainingHosts
+    | FinishMigration
     | Prime
     | Allocate
     | Claim

@@ -94,6 +94,7 @@ from core.events import (
     DockerSeen,
     EndpointsChecked,
     Event,
+    FinishMigration,
     Forget,
     Free,
     FreeIdle,
@@ -130,6 +131,7 @@ from core.events import (
     ServiceBind,
     ServiceRemove,
     ServiceSet,
+    SetRemainingHosts,
     Started,
     TimerFired,
     UnderlaySeen,
@@ -152,6 +154,7 @@ from core.mesh.mesh import Mesh
 from core.mesh.overlay import Overlay
 from core.mesh.peer_addresses import PeerAddresses
 from core.messages import EspOffer, EspTaken, Routed
+from core.migration import Migration
 from core.naming.registry import Registry
 from core.naming.zone import Zone
 from core.pending_writes import PendingWrites
@@ -170,7 +173,7 @@ CommandHandlers = dict[type[Command], Callable[[RequestId, Any], None]]
 
 GROWING = Allocate | Claim | NameAdd | NamesAre | ServiceSet | ServiceBind | WorkloadIs | PolicySet
 """Commands that add facts to our stream, whose size is limited."""
-UNDURABLE = Allocate | Claim | RemovePeers | Leave
+UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave
 """Commands that are refused while nothing can be saved. Otherwise they would be refused later, and still take effect
 once the disk works."""
 
@@ -201,6 +204,7 @@ class Replica:
         self.allocator = Allocator(context, self)
         self._address_requests = AddressRequests(context, self.allocator)
         self._takeover_votes = TakeoverVotes(context)
+        self._migration = Migration(context, self.allocator)
         self.cluster_nodes = ClusterNodes(context, self.mesh, self.allocator)
         self.zone = Zone(context)
         self.names = Registry(context, self.zone, NameConflicts(context))
@@ -225,7 +229,7 @@ class Replica:
             self._workloads,
         )
         self._waiting_requests = WaitingRequests(context, self.attachments)
-        self.orphans = Orphans(context, self.allocator, self.attachments, self.interfaces)
+        self.orphans = Orphans(context, self.allocator, self.attachments, self.interfaces, self._gratuitous_arp)
         self._stale_exposure = StaleExposure(context)
         self._incarnations = Incarnations(
             context, self._pending_writes, self.mesh, self.allocator, self.attachments, self.names, self._workloads
@@ -341,6 +345,8 @@ class Replica:
             Connect: self.mesh.dialler.connect,
             Forget: self.mesh.dialler.forget,
             RemovePeers: self.allocator.remove_peers,
+            SetRemainingHosts: self._migration.set_remaining,
+            FinishMigration: self._migration.finish,
             Prime: self.allocator.prime,
             Leave: self.allocator.leave,
             Allocate: requests.allocate,

@@ -21,11 +21,11 @@ from adapters.docker_plugin.networks import Networks
 from adapters.docker_plugin.request_fields import Body, PluginError, address, network, text
 from adapters.shared.agent_client import Agent, AgentError
 from adapters.shared.docker.stuck import unless_stuck
+from core.defaults import DOCKER_HOLDER
 
 Subnet = ipaddress.IPv4Network
 PREFIX = "weave-"
-HOLDER = "docker-"
-"""Prefix of the names under which the agent assigns addresses to Docker. Each address has a name of its own."""
+HOLDER = DOCKER_HOLDER
 GATEWAY = "com.docker.network.gateway"
 OFFERS_MAX = 8
 """How often the default subnet may be offered without success. Docker may create several networks at the same time."""

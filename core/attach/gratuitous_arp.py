@@ -159,6 +159,12 @@ class GratuitousArp(Component):
                 self._arrived(attachment)
                 self._announce(attachment, replace(record, addresses=addresses))
 
+    def adopted(self, attachment: AttachmentId) -> None:
+        """Announce an interface that was found in the kernel: switches may have learned it on another port."""
+        self._arrived(attachment)
+        self._repeat_new()
+        self._plan_round(0)
+
     def left(self, attachment: AttachmentId) -> None:
         """Forget an interface that is gone."""
         self._uncertain = {item: None for item in self._uncertain if (item.container, item.ifname) != attachment}

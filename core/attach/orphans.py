@@ -6,8 +6,11 @@ kernel. What only the kernel knows is claimed here, before the allocator gives a
 attachment again. Until that is settled the interface stays as it is. If the address belongs to somebody else by now,
 the interface is removed.
 
-An exposed host is adopted in the same way. An interface that libnetwork has taken is adopted as it is, because its
-addresses do not come from the allocator.
+An exposed host is adopted in the same way. An interface that libnetwork has taken is adopted as it is, because Docker
+holds the leases of its addresses under other names.
+
+The interfaces that `weave import` takes from Weave Net are orphans, too. They keep their MAC addresses, so a migrated
+host adopts any MAC address, and it claims the addresses of libnetwork's interfaces on Docker's behalf.
 
 Two limits keep this safe. Only the first dump of the kernel after the start counts: later, an interface without a
 record is one that is about to be removed. And only interfaces that an agent with our peer name has made are adopted;
@@ -22,10 +25,12 @@ from dataclasses import dataclass
 
 from core.attach.attachments import Attachments
 from core.attach.exposure import HOST_NETNS
+from core.attach.gratuitous_arp import GratuitousArp
 from core.attach.interface_settings import InterfaceSettings
 from core.attach.interfaces import Interfaces
 from core.component import Component
 from core.context import Context
+from core.defaults import DOCKER_HOLDER
 from core.events import ContainerGone, KernelDumped, Persisted
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import attachment_key, closed_key, unmasked_key
@@ -82,12 +87,19 @@ class Orphans(Component):
     """Finds and adopts orphans, once after each start."""
 
     def __init__(
-        self, context: Context, allocator: Allocator, attachments: Attachments, interfaces: Interfaces
+        self,
+        context: Context,
+        allocator: Allocator,
+        attachments: Attachments,
+        interfaces: Interfaces,
+        gratuitous_arp: GratuitousArp,
     ) -> None:
         self._context = context
         self._allocator = allocator
         self._attachments = attachments
         self._interfaces = interfaces
+        self._gratuitous_arp = gratuitous_arp
+        self._is_imported = context.config.seed.is_imported
         self._found: dict[AttachmentId, Orphan] | None = None if context.config.datapath else {}
         """Orphans that are not on disk as attachments yet; None before the first dump."""
         self._ended_containers: dict[str, None] = {}
@@ -113,7 +125,7 @@ class Orphans(Component):
             for item in items:
                 if not isinstance(item, Endpoint | HandedPair) or attachment[0] in self._ended_containers:
                     continue
-                if isinstance(item, HandedPair) or item.mac == self._interfaces.mac_of(attachment):
+                if self._is_imported or isinstance(item, HandedPair) or item.mac == self._interfaces.mac_of(attachment):
                     self._found[attachment] = Orphan(item, tuple(items))
             if attachment == EXPOSED:
                 self._found[attachment] = Orphan(None, tuple(items))
@@ -141,6 +153,7 @@ class Orphans(Component):
                 del self._found[attachment]
                 continue
             if is_handed:
+                self._claim_for_docker(orphan)
                 self._claimed(attachment, orphan)(())
                 continue
             self._context.mark("strays.found")
@@ -162,6 +175,20 @@ class Orphans(Component):
         if self._found:
             for container, ifname, _ in self._interfaces.records(tuple(self._found)):
                 del self._found[container, ifname]
+                if self._is_imported:
+                    self._gratuitous_arp.adopted((container, ifname))
+
+    def _claim_for_docker(self, orphan: Orphan) -> None:
+        """Claim the addresses that Weave Net has allocated to an endpoint of a Docker network."""
+
+        def claimed(result: tuple[Cidr, ...] | str) -> None:
+            if isinstance(result, str):
+                self._context.note("WARN", f"an address on a Docker network may be in use twice: {result}")
+
+        for cidr in map(cidr_of, orphan.addresses if self._is_imported else ()):
+            if self._allocator.leases.at(cidr.address) is None:
+                holder = f"{DOCKER_HOLDER}{cidr.address:x}"
+                self._allocator.claim_in_use(f"stray/{holder}", holder, (cidr,), claimed, WHY)
 
     def _claimed(self, attachment: AttachmentId, orphan: Orphan) -> Callback:
         def claimed(result: tuple[Cidr, ...] | str) -> None:

@@ -248,6 +248,11 @@ def read_workload_key(key: str) -> str:
     return _after(WORKLOAD_PREFIX, key)
 
 
+def migration_key() -> str:
+    """Key of the hosts that the writer's migration gateway sees."""
+    return "migration/self"
+
+
 def underlay_key() -> str:
     """Key of the writer's own addresses and MTU."""
     return "underlay/self"

@@ -478,6 +478,16 @@ class UnderlayRecord:
     """The MTU of its containers, with which its next agent begins."""
 
 
+@dataclass(frozen=True, slots=True)
+class MigrationRecord:
+    """`migration/self`: the writer runs the gateway of a migration from Weave Net."""
+
+    remaining: tuple[str, ...]
+    """The first of the hosts that still run Weave Net, by nickname."""
+    count: int
+    """How many such hosts there are."""
+
+
 Body = (
     PeerRecord
     | LinkRecord
@@ -510,6 +520,7 @@ Body = (
     | PolicyRecord
     | EnforcedRecord
     | UnderlayRecord
+    | MigrationRecord
 )
 
 KINDS: dict[str, type[Body]] = {
@@ -544,6 +555,7 @@ KINDS: dict[str, type[Body]] = {
     "policy.1": PolicyRecord,
     "enforced.1": EnforcedRecord,
     "underlay.1": UnderlayRecord,
+    "migration.1": MigrationRecord,
 }
 NAMES: dict[type[Body], str] = {body: name for name, body in KINDS.items()}
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.component import Component
+from core.config import WEAVE_NET
 from core.context import Context
 from core.events import AddressesProbed, ContainerGone, Leave, Prime, RemovePeers, RequestCancelled, Started
 from core.facts.causes import Cause, Reason
@@ -41,6 +42,7 @@ from core.ipam.pending_allocations import (
     NO_DELAY,
     NO_RING,
     PENDING_MAX,
+    STILL_ON_WEAVE_NET,
     TIMEOUT_TIMER,
     AddressesFound,
     AddressFinder,
@@ -94,7 +96,7 @@ class Allocator(Component):
         self.bootstrap = None if self._universe is None else Bootstrap(context, self._universe)
         """The agreement how the range is first divided; None if this host allocates no addresses."""
         self._parts: RingParts | None = None
-        self._early_requests: dict[PeerName, SpaceAsk] = {}
+        self._early_requests: dict[tuple[PeerName, SpaceAsk], None] = {}
         self._pending: dict[str, PendingAllocation] = {}
         self._prime_requests: dict[RequestId, None] = {}
         self._delayed_release = DelayedRelease(context, self.leases)
@@ -137,13 +139,20 @@ class Allocator(Component):
 
     def remove_peers(self, request: RequestId, command: RemovePeers) -> None:
         """Take over the addresses of dead peers."""
+        if WEAVE_NET in command.peers:
+            self._context.refuse(request, f"{WEAVE_NET} cannot be removed: {STILL_ON_WEAVE_NET}")
+        else:
+            self.take_over(request, command.peers, force=command.force)
+
+    def take_over(self, request: RequestId, peers: tuple[str, ...], *, force: bool) -> None:
+        """Start a takeover of the ranges of these peers, by name or nickname."""
         parts = self._ready()
         if parts is None:
             self._context.refuse(
                 request, f"nothing can be taken over now: {self._general_delay().why or IS_OFF}; try again later"
             )
             return
-        parts.takeover.remove(request, command.peers, force=command.force)
+        parts.takeover.remove(request, peers, force=force)
         self._serve_pending()
 
     def spare(self, peers: list[PeerName], why: str) -> None:
@@ -254,7 +263,7 @@ class Allocator(Component):
         if parts is None:
             # A host that learns of the ring before us asks at once, and would wait long for an answer that never comes.
             if isinstance(body, SpaceAsk) and len(self._early_requests) < EARLY_REQUESTS_MAX:
-                self._early_requests[source] = body
+                self._early_requests[source, body] = None
             return
         if isinstance(body, SpaceRefused):
             parts.space_requests.refused(source, body)
@@ -290,7 +299,7 @@ class Allocator(Component):
         if early_requests:
             # Serve our own containers first, so that none of their addresses is granted to others.
             self._serve_pending()
-        for source, ask in early_requests.items():
+        for source, ask in early_requests:
             self.received(source, ask)
         # This stands before the shortcut below, because reachability may change without any fact.
         parts.takeover.step()
@@ -388,10 +397,16 @@ class Allocator(Component):
             self._context.answer(request)
         self._prime_requests.clear()
         self._delayed_release.check_returned(parts.space)
+        if self._context.config.seed.inherited:
+            # Inherited ranges are ours before the first request is looked at.
+            self._update_claims(parts)
         ranges: dict[WantedRange, None] = {}
         done: list[tuple[PendingAllocation, tuple[Cidr, ...] | str]] = []
+        # A container whose present addresses are still being claimed must not get others meanwhile.
+        unsettled: dict[str, None] = {}
         for allocation in tuple(self._pending.values()):
-            if self._duplicates.is_probing(allocation.key):
+            is_behind_claim = allocation.ident in unsettled and not allocation.is_in_use
+            if is_behind_claim or self._duplicates.is_probing(allocation.key):
                 continue
             for want in allocation.wants:
                 if isinstance(want, Cidr):
@@ -400,6 +415,8 @@ class Allocator(Component):
             result = AllocationFailed(refusal) if refusal else parts.finder.look(allocation)
             if isinstance(result, SpaceNeeded):
                 ranges.update(dict.fromkeys(result.ranges))
+                if allocation.is_in_use:
+                    unsettled[allocation.ident] = None
                 continue
             if isinstance(result, AddressesFound) and not allocation.is_in_use:
                 checked = self._duplicates.check(allocation.key, result)

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
+from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.causes import Reason
 from core.facts.types import NOBODY
@@ -25,6 +26,10 @@ from core.ipam.space import Space
 from core.ipam.space_requests import Outcome, SpaceRequests, WantedRange
 from core.types import Address, Cidr, RequestId, Subnet, address_text
 
+STILL_ON_WEAVE_NET = (
+    "it stands for the hosts that still run Weave Net; migrate them with 'weave import', then run "
+    "'weave import --finish' on the first host"
+)
 PENDING_MAX = 1024
 """Requests that may be pending at once. This is more than a host has containers: only a client that retries without
 cancelling gets there."""
@@ -138,7 +143,7 @@ class AddressFinder:
             if want in found:
                 continue
             if isinstance(want, Cidr):
-                answer = self._claim(allocation.ident, want)
+                answer = self._claim(allocation.ident, want, is_in_use=allocation.is_in_use)
             else:
                 answer = self._allocate(allocation.ident, want, [cidr.address for cidr in found.values()])
             if isinstance(answer, AllocationFailed):
@@ -167,7 +172,7 @@ class AddressFinder:
         address = None if delay.obstacle is Obstacle.ASKED else self._space.lowest_free(*hosts, used)
         return SpaceNeeded((key,), delay) if address is None else AddressesFound((Cidr(address, subnet.prefix),))
 
-    def _claim(self, ident: str, cidr: Cidr) -> AddressesFound | AllocationFailed | SpaceNeeded:
+    def _claim(self, ident: str, cidr: Cidr, *, is_in_use: bool) -> AddressesFound | AllocationFailed | SpaceNeeded:
         address, text = cidr.address, address_text(cidr.address)
         holder = self._leases.at(address)
         if holder is not None and holder != ident:
@@ -182,6 +187,10 @@ class AddressFinder:
                 f"address {text} is still used on {self._labels.of(remote_holder)}: free it there first"
             )
         owner = self._ring.view().owner_at(address)
+        if owner == WEAVE_NET:
+            # Whoever inherits the address later sees our lease, and does not allocate it.
+            why = f"address {text} belongs to {WEAVE_NET}: {STILL_ON_WEAVE_NET}"
+            return AddressesFound((cidr,)) if is_in_use else AllocationFailed(why)
         key = (address, Address(address + 1), True)
         if owner == NOBODY:
             why = f"address {text} {self._why_void(address)}"
@@ -228,6 +237,9 @@ class AddressFinder:
         away = [peer for peer in tried if tried[peer] is Outcome.ELSEWHERE]
         others = "1 other owner" if count == 1 else f"{count} other owners"
         problem, remedies = f"no free address in {subnet}: {others}", []
+        if WEAVE_NET in lost:
+            lost.remove(WEAVE_NET)
+            remedies.append(f"some belong to {WEAVE_NET}: {STILL_ON_WEAVE_NET}")
         if lost:
             problem += f", {len(lost)} unreachable ({self._labels.listed(lost)})"
             remedies.append(f"wait for them or run 'weave rmpeer {self._labels.typed(lost)}'")
@@ -236,7 +248,7 @@ class AddressFinder:
             remedies.append("launch them with --ipalloc-range and --ipalloc-init as here")
         if not remedies:
             return Delay(Obstacle.FULL, f"{problem}, none has any: {FULL_HINT}")
-        obstacle = Obstacle.UNREACHABLE if lost else Obstacle.ELSEWHERE
+        obstacle = Obstacle.UNREACHABLE if lost or not away else Obstacle.ELSEWHERE
         return Delay(obstacle, f"{problem}; {'; '.join(remedies)}")
 
 

@@ -20,6 +20,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
+from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.causes import SEED, taken_over
 from core.facts.keys import ring_key, ring_prefix
@@ -194,7 +195,7 @@ class Space:
             self._correct_hints_at(own, changed_addresses)
             return False
         self._seen_by_settle = state
-        received = list(self._within_room(self._received(own)))
+        received = list(self._within_room((*self._received(own), *self._inherited())))
         additions = [*received, *self._first_claims(self.ranges())]
         if additions or any(self._hint(claim) != claim.free for claim in own if claim.owner == self._context.me):
             self._restate(additions)
@@ -280,6 +281,13 @@ class Space:
                 epoch = max(run.epoch for run in group) + ASSERT_STEP
                 statement = (group[0].generation, epoch, me, self._why(unclaimed[0]), -self._context.at.wall_ms)
                 yield group[0].lo, group[-1].hi, statement
+
+    def _inherited(self) -> Iterator[Addition]:
+        """Yield claims to the ranges that this host owned in Weave Net, as far as no host has claimed them yet."""
+        statement = (0, ASSERT_STEP, self._context.me, "inherited from Weave Net", -self._context.at.wall_ms)
+        for lo, hi in self._context.config.seed.inherited:
+            for run in self._ring.view().runs_of(WEAVE_NET, Address(lo), Address(hi)):
+                yield run.lo, run.hi, statement
 
     def _first_claims(self, ranges: Iterable[OwnedRange]) -> Iterator[Addition]:
         """Yield claims to parts of the initial division that have become much fuller.

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.keys import home_key, read_address_key, read_retired_key
 from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
@@ -209,7 +210,7 @@ def describe(
 def _state(owners: tuple[OwnerStatus, ...], pending: tuple[tuple[PendingAllocation, Delay], ...]) -> str:
     if not pending:
         return READY
-    others = owners[1:]
+    others = [owner for owner in owners[1:] if owner.peer != WEAVE_NET]
     is_lost = bool(others) and not any(owner.is_reachable for owner in others)
     return ALL_LOST if is_lost else WAITING
 

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from core.context import Context
+from core.defaults import COPIED_RECORDS
 from core.naming.fqdn import key_of
 from core.naming.records import KINDS, Record, Selection, record_of
 
@@ -22,9 +23,9 @@ class LocalNames:
 
     @property
     def count(self) -> int:
-        """The number of facts."""
+        """The number of facts, without the records that a migration has copied from other hosts."""
         self.refresh()
-        return len(self._records)
+        return len(self._records) - len(self._by_container.get(COPIED_RECORDS, ()))
 
     def find(self, selection: Selection) -> tuple[tuple[str, Record], ...]:
         """Return key and body of the selected facts, by key.

@@ -32,6 +32,7 @@ from core.facts.types import (
     InterfaceRecord,
     KeptRecord,
     LinkRecord,
+    MigrationRecord,
     NameRecord,
     NodeRecord,
     PeerRecord,
@@ -116,6 +117,7 @@ SOUND: dict[type[Body], tuple[str, Body]] = {
         (keys.workload_key("c7"), WorkloadRecord("default", "web-0", "u1", ("app=web",), ("http=80/tcp",), 1)),
         (keys.policy_key("default", "db"), PolicyRecord(1 << 40, POLICY, "anna", 1)),
         (keys.underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
+        (keys.migration_key(), MigrationRecord(("host2",), 1)),
         (keys.enforced_key(), EnforcedRecord("c7" * 16)),
         (keys.interface_key("c7", "ethwe"), InterfaceRecord("pods", ("0.0.0.0/0 10.32.0.1",), 1300, ())),
     )

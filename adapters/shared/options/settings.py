@@ -46,7 +46,7 @@ from adapters.shared.options.values import (
 )
 from adapters.shared.password import OLD_OPTION, OLD_VARIABLE, OPTION, VARIABLE
 from adapters.shared.peer_address import PORT
-from core.config import Config
+from core.config import WEAVE_NET, Config
 from core.defaults import RUNTIME_DIRECTORY
 from core.ipam.universe import Universe
 from core.naming.fqdn import TTL_MAX_S
@@ -290,7 +290,8 @@ def help_text(verb: str = "launch") -> str:
 def _ranges(asked: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, ...]]:
     text = DEFAULT_RANGE if asked.ipalloc_range is None else asked.ipalloc_range
     if not text:
-        for option in ("default-subnet", "init"):
+        # A host that was migrated without a range says so, too: its agent adopts Weave Net's interfaces.
+        for option in ("default-subnet",) if asked.ipalloc_init == WEAVE_NET else ("default-subnet", "init"):
             if getattr(asked, f"ipalloc_{option.replace('-', '_')}"):
                 raise SettingsError(f"--ipalloc-{option} specified without --ipalloc-range.")
         return None, ()

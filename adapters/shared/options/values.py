@@ -13,11 +13,11 @@ from collections.abc import Mapping, Sequence
 
 from adapters.shared.options.name_server import DNS_PORT
 from adapters.shared.peer_address import parse_target
-from core.config import TARGETS_MAX, SeedMode
+from core.config import TARGETS_MAX, WEAVE_NET, SeedMode
 from core.defaults import DOCKER_BRIDGE, MTU_MIN_IPV6
 from core.ipam.universe import Universe, subnets_of
 from core.naming.fqdn import problem_of
-from core.types import IPV4, IPV6, PORT_MAX, PeerName, Subnet
+from core.types import IPV4, IPV6, PORT_MAX, PeerName, Subnet, address_of
 
 MTU_MIN, MTU_MAX = 576, 65_485
 """Every IPv4 host accepts 576 bytes. Above the maximum, packet and outer headers exceed 65,535 bytes."""
@@ -130,7 +130,7 @@ def targets(words: Sequence[str]) -> tuple[str, ...]:
 
 
 def seed_mode(text: str) -> SeedMode:
-    """Read `seed=A,B`, `consensus[=N]` or `observer`. Raises: SettingsError."""
+    """Read `seed=A,B`, `consensus[=N]`, `observer` or `weave-net=FIRST-LAST,…`. Raises: SettingsError."""
     mode, equals, value = text.partition("=")
     problem = ""
     if mode == "seed":
@@ -148,9 +148,22 @@ def seed_mode(text: str) -> SeedMode:
         if not equals:
             return SeedMode("observer")
         problem = "observer mode takes no parameter"
+    elif mode == WEAVE_NET:
+        try:
+            return SeedMode("seed", (WEAVE_NET,), 0, tuple(_address_range(part) for part in value.split(",") if part))
+        except ValueError:
+            problem = f"{WEAVE_NET} takes ranges such as 10.32.0.0-10.39.255.255, as 'weave import' writes them"
     else:
         problem = f"unknown mode: {mode}"
     raise SettingsError(f"Unable to parse --ipalloc-init: {problem}")
+
+
+def _address_range(text: str) -> tuple[int, int]:
+    """Read `FIRST-LAST` as a half-open range. Raises: ValueError."""
+    first, last = map(address_of, text.split("-"))
+    if last < first:
+        raise ValueError(text)
+    return first, last + 1
 
 
 def container_subnets(option: str, text: str) -> tuple[Subnet, ...]:

@@ -49,7 +49,7 @@ class Story:
         self.context.kernel = self
         self.observed = None
         self.saved: tuple[AttachmentId, ...] = ()
-        self.orphans = Orphans(self.context, self, self, self)
+        self.orphans = Orphans(self.context, self, self, self, self)
 
     def claim_in_use(self, key: str, ident: str, cidrs: tuple[Cidr, ...], callback: Callback, why: str) -> None:
         assert not self.context.has_claimed, "others could be given what the next one wants back"

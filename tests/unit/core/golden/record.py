@@ -21,6 +21,7 @@ from core.facts.keys import (
     forgotten_key,
     interface_key,
     kept_key,
+    migration_key,
     node_key,
     policy_key,
     port_key,
@@ -35,6 +36,7 @@ from core.facts.types import (
     ForgottenRecord,
     InterfaceRecord,
     KeptRecord,
+    MigrationRecord,
     NodeRecord,
     PolicyRecord,
     PortRecord,
@@ -94,6 +96,7 @@ def main() -> None:
         put(policy_key("default", "closed"), CLOSED),
         put(underlay_key(), UnderlayRecord(("192.0.2.7/24",), 1376, 1296)),
         put(target_list_key(0), TargetList(zlib.compress(b"host33\nhost34:6783\n"))),
+        put(migration_key(), MigrationRecord(("host2", "host3"), 2)),
         put(enforced_key(), EnforcedRecord("00c0ffee00c0ffee")),
     ):
         before = store.seq(origin)

@@ -1,0 +1,120 @@
+"""Live migration from Weave Net: which hosts remain, which DNS records cross the gateway, and how it ends.
+
+Migrated hosts share a ring whose only seed is the placeholder peer `WEAVE_NET`. Each host claims from it the ranges
+that it owned in Weave Net's ring (`core.ipam.space`), so nothing is voted on and no adopted address waits for another
+host. Both sides see the other's ranges as those of an unreachable peer, and leave them alone.
+
+The first migrated host runs the migration gateway, a router of Weave Net. Its agent reads the old side through that
+router, and publishes the hosts that remain. Only `FinishMigration` takes over what the placeholder still owns.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
+
+from core.config import WEAVE_NET
+from core.context import Context
+from core.events import FinishMigration, SetRemainingHosts
+from core.facts.index import FactIndex
+from core.facts.keys import migration_key
+from core.facts.types import MigrationRecord, gone, put
+from core.ipam.allocator import Allocator
+from core.ipam.ring import Ring
+from core.types import RequestId
+
+SHOWN_MAX = 50
+"""Hosts that the fact lists by name."""
+NICKNAME_MAX = 64
+RETAIN_MS = 30_000
+"""How long a record stays that has vanished from Weave Net without a tombstone. Weave Net drops all records of a router
+that stops, and a host that is being migrated registers its own again within seconds."""
+
+Range = tuple[int, int]
+DnsRecord = tuple[str, str]
+"""An absolute name and an address."""
+
+
+@dataclass(frozen=True, slots=True)
+class OldPeer:
+    """A router of Weave Net, as its ring and topology show it."""
+
+    name: str
+    nickname: str
+    is_connected: bool
+    ranges: tuple[Range, ...] = ()
+
+    @property
+    def label(self) -> str:
+        """Its name for people."""
+        return self.nickname or self.name
+
+
+class Migration:
+    """Carries out the commands of a migration."""
+
+    def __init__(self, context: Context, allocator: Allocator) -> None:
+        self._context = context
+        self._allocator = allocator
+
+    def set_remaining(self, request: RequestId, command: SetRemainingHosts) -> None:
+        """Publish the hosts that still run Weave Net."""
+        shown = tuple(host[:NICKNAME_MAX] for host in command.hosts[:SHOWN_MAX])
+        record = MigrationRecord(shown, len(command.hosts))
+        if self._context.facts.get(self._context.me, migration_key(), MigrationRecord) != record:
+            self._context.write(put(migration_key(), record))
+        self._context.answer(request)
+
+    def finish(self, request: RequestId, _command: FinishMigration) -> None:
+        """Take over all ranges that no migrated host has claimed. The caller has checked that no router uses them."""
+        if self._context.facts.get(self._context.me, migration_key(), MigrationRecord) is not None:
+            self._context.write(gone(migration_key(), MigrationRecord))
+        ring = self._allocator.ring
+        if ring is None or not unclaimed(ring):
+            self._context.answer(request)
+        else:
+            self._allocator.take_over(request, (WEAVE_NET,), force=False)
+
+
+def progress(facts: FactIndex) -> tuple[str, MigrationRecord] | None:
+    """Return the peer that runs the gateway and what it has published; None if there is no such peer."""
+    return next(((peer, record) for peer, _, record in facts.all(MigrationRecord)), None)
+
+
+def unclaimed(ring: Ring | None) -> tuple[Range, ...]:
+    """Return the ranges that still belong to Weave Net, ascending."""
+    return () if ring is None else tuple((run.lo, run.hi) for run in ring.view().runs_of(WEAVE_NET))
+
+
+def remaining(peers: Iterable[OldPeer], free: Sequence[Range]) -> tuple[OldPeer, ...]:
+    """Return the peers that have not been migrated. `free` is the result of `unclaimed`.
+
+    A migrated host stays in Weave Net's ring as an unreachable owner. It may have left a range unclaimed that was
+    granted to it as its router stopped, so one claimed address is proof enough.
+    """
+    return tuple(peer for peer in peers if peer.is_connected or (peer.ranges and not _has_claimed(peer, free)))
+
+
+def usurpers(peers: Iterable[OldPeer], free: Sequence[Range]) -> tuple[OldPeer, ...]:
+    """Return the running routers that own ranges of migrated hosts, as after Weave Net's `weave rmpeer`."""
+    return tuple(peer for peer in peers if peer.is_connected and _has_claimed(peer, free))
+
+
+class RetainedRecords:
+    """The DNS records of the old side, including those of hosts that are being migrated."""
+
+    def __init__(self) -> None:
+        self._until_ms: dict[DnsRecord, int] = {}
+
+    def update(self, live: Iterable[DnsRecord], settled: Collection[DnsRecord], now_ms: int) -> tuple[DnsRecord, ...]:
+        """Return the records to serve. `settled` are those with a tombstone, or that a migrated host now has itself."""
+        kept = {one: until for one, until in self._until_ms.items() if now_ms < until and one not in settled}
+        self._until_ms = kept | dict.fromkeys(live, now_ms + RETAIN_MS)
+        return tuple(self._until_ms)
+
+
+def _has_claimed(peer: OldPeer, free: Sequence[Range]) -> bool:
+    return any(
+        sum(max(0, min(hi, free_hi) - max(lo, free_lo)) for free_lo, free_hi in free) < hi - lo
+        for lo, hi in peer.ranges
+    )

@@ -1,0 +1,188 @@
+"""Simulates a live migration from Weave Net: hosts move one by one while both sides allocate, under faults.
+
+Migrated hosts run the production Replica. Weave Net is a model: each address has one owner, a router allocates its
+lowest free address, and running routers grant each other parts of their ranges. A host that moves finds its containers
+in the kernel, with MAC addresses that it would not have chosen.
+
+`migrate` checks after every step that no address is on two interfaces and that no adopted container has changed, and at
+the end that the placeholder peer owns nothing. `python -m sim.migration FIRST END` runs a range of seeds.
+"""
+
+from __future__ import annotations
+
+import random
+import sys
+from dataclasses import replace
+
+from core.config import WEAVE_NET, Config, SeedMode
+from core.events import AttachAsked, Commanded, FinishMigration, RemovePeers
+from core.ipam.universe import universe_of
+from core.kernel.desired import host_ifname
+from core.kernel.objects import Bridge, Endpoint, EndpointAddress, EndpointUp
+from core.migration import unclaimed
+from core.replica import Replica
+from core.types import Address, address_text
+from core.wire import decode, encode
+from sim.expected.state import Violation
+from sim.run import MakeReplica
+from sim.world.host import Host
+from sim.world.names import address_of, netns_of, peer_name
+from sim.world.world import World
+
+UNIVERSE, PREFIX, IFNAME = universe_of("10.32.0.0/26"), 26, "ethwe"
+"""Small, so that hosts run out of addresses and ask each other."""
+STEPS = 80
+STEP_US = (1_000, 3_000_000)
+SETTLE_US = 420_000_000
+"""Longer than the back-off between two dials."""
+
+
+def migrate(seed: int, make: MakeReplica = Replica) -> dict[str, int]:
+    """Play the migration of a seed; return how often each kind of step took place. Raises: Violation."""
+    return _Migration(seed, make).play()
+
+
+class _Migration:
+    def __init__(self, seed: int, make: MakeReplica) -> None:
+        self._random = random.Random(f"migration/{seed}")
+        count = self._random.randint(2, 5)
+        configs = tuple(
+            Config(peer_name(index), f"h{index}", targets=(address_of(0),) if index else (), universe=UNIVERSE)
+            for index in range(count)
+        )
+        self._world = World(str(seed), configs, make, codec=lambda message: decode(encode(message)))
+        (subnet,) = UNIVERSE.parts
+        # The last share belongs to a host that died long ago.
+        self._owners = {at: (at - subnet.lo) * (count + 1) // subnet.size for at in range(subnet.lo, subnet.hi)}
+        self._free = dict.fromkeys(range(subnet.lo + 1, subnet.hi - 1))
+        self._old = list(self._world.hosts)
+        for host in self._old:
+            host.kernel.leave_behind((Bridge(host.config.bridge, host.config.peer, host.config.mtu),))
+        self._moved: list[Host] = []
+        self._adopted: dict[tuple[int, str], str] = {}
+        """The CIDR of each container that Weave Net has attached, by host and name."""
+        self._done: dict[str, int] = {}
+
+    def play(self) -> dict[str, int]:
+        steps = (self._allocate_old, self._grant_old, self._move, self._attach, self._crash, self._cut, self._rmpeer)
+        for _ in range(STEPS):
+            (step,) = self._random.choices(steps, (6, 4, 1.5, 5, 2, 2, 1))
+            if step():
+                self._done[step.__name__] = self._done.get(step.__name__, 0) + 1
+            self._wait(self._random.randint(*STEP_US) // self._random.choice((1, 100)))
+        while self._move():
+            self._wait(self._random.randint(*STEP_US))
+        self._finish()
+        return self._done
+
+    def _allocate_old(self) -> bool:
+        host = self._random.choice(self._old) if self._old else None
+        address = next((at for at in self._free if host is not None and self._owners[at] == host.index), None)
+        if host is None or address is None:
+            return False
+        del self._free[address]
+        name, cidr = f"old{len(self._free)}", f"{address_text(Address(address))}/{PREFIX}"
+        netns, mac = netns_of(name), f"0a:00:00:00:00:{len(self._free):02x}"
+        host.netns[netns] = None
+        pair = Endpoint(name, IFNAME, host_ifname(name, IFNAME), netns, mac, host.config.mtu, is_whole=False)
+        host.kernel.leave_behind((pair, EndpointAddress(name, IFNAME, netns, cidr), EndpointUp(name, IFNAME, netns)))
+        self._adopted[host.index, name] = cidr
+        return True
+
+    def _grant_old(self) -> bool:
+        if len(self._old) < 2:
+            return False
+        donor, receiver = self._random.sample(self._old, 2)
+        free = [at for at in self._free if self._owners[at] == donor.index]
+        self._owners.update(dict.fromkeys(free[len(free) // 2 :][: self._random.randint(1, 8)], receiver.index))
+        return bool(free)
+
+    def _move(self) -> bool:
+        if not self._old:
+            return False
+        host = self._old.pop(self._random.randrange(len(self._old)) if self._moved else 0)
+        ranges = tuple((at, at + 1) for at, owner in self._owners.items() if owner == host.index)
+        host.config = replace(host.config, seed=SeedMode("seed", (WEAVE_NET,), 0, ranges))
+        self._moved.append(host)
+        self._world.start(host)
+        # As the Docker proxy does when it starts.
+        for index, name in self._adopted:
+            if index == host.index:
+                self._ask(host, name)
+        return True
+
+    def _attach(self) -> bool:
+        host = self._running()
+        if host is not None:
+            name = f"new{self._world.now_us}"
+            host.netns[netns_of(name)] = None
+            self._ask(host, name)
+        return host is not None
+
+    def _crash(self) -> bool:
+        if not self._moved:
+            return False
+        host = self._random.choice(self._moved)
+        if host.replica is None:
+            self._world.start(host)
+            return True
+        power = self._random.random() < 0.2
+        self._world.crash(host, power=power)
+        if power:
+            self._adopted = {key: cidr for key, cidr in self._adopted.items() if key[0] != host.index}
+        return True
+
+    def _cut(self) -> bool:
+        if self._random.random() < 0.5:
+            self._world.network.heal()
+        else:
+            self._world.network.cut(*self._random.sample(range(len(self._world.hosts)), 2))
+        self._world.tunnels.look()
+        return True
+
+    def _rmpeer(self) -> bool:
+        """Follow the usual advice about an unreachable peer, which must be refused."""
+        host = self._running()
+        if host is not None:
+            self._world.apply(host, Commanded(host.next_request(), RemovePeers((WEAVE_NET,))))
+        return host is not None
+
+    def _finish(self) -> None:
+        self._world.network.heal()
+        for host in self._moved:
+            if host.replica is None:
+                self._world.start(host)
+        self._wait(SETTLE_US)
+        first = self._moved[0]
+        self._world.apply(first, Commanded(first.next_request(), FinishMigration()))
+        self._wait(STEP_US[1] * 20)
+        for host in self._moved:
+            assert isinstance(host.replica, Replica), "all were started"
+            if unclaimed(host.replica.allocator.ring):
+                raise Violation(f"on {host.name}, {WEAVE_NET} still owns addresses after the migration")
+
+    def _running(self) -> Host | None:
+        running = [host for host in self._moved if host.replica is not None]
+        return self._random.choice(running) if running else None
+
+    def _ask(self, host: Host, name: str) -> None:
+        self._world.apply(host, AttachAsked(host.next_request(), name, IFNAME, netns_of(name), (), False))
+
+    def _wait(self, span_us: int) -> None:
+        """Let time pass, then check all kernels. Raises: Violation."""
+        self._world.run(self._world.now_us + span_us)
+        users: dict[str, str] = {}
+        for host in self._world.hosts:
+            for item in host.kernel.observe():
+                if isinstance(item, EndpointAddress) and users.setdefault(item.cidr, item.container) != item.container:
+                    raise Violation(f"{item.cidr} is used by {users[item.cidr]} and by {item.container}")
+        for (index, name), cidr in self._adopted.items():
+            has = self._world.hosts[index].kernel.addresses_of((name, IFNAME))
+            if has != (cidr,):
+                raise Violation(f"{name} had {cidr} under Weave Net, and now has {' '.join(has) or 'no address'}")
+
+
+if __name__ == "__main__":
+    for number in range(*map(int, sys.argv[1:3])):
+        print(f"seed {number}", flush=True)
+        migrate(number)
