@@ -8,7 +8,9 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from adapters.shared.agent_client import NotRunning, Refused, ask
+from adapters.shared.agent_client import NotAllowed, NotRunning, Refused, ask
+from adapters.shared.docker.proxy_addresses import published
+from adapters.shared.http_client import connected
 
 NOTHING = (
     "Nothing to restore. This is most likely because there was no preceding invocation of 'eval $(weave env)' "
@@ -56,11 +58,27 @@ def _proxy(control: Path) -> tuple[str, str]:
     """Return the proxy's address for this shell's Docker client, or the reason why there is none."""
     try:
         lines = ask(control, "GET", "/proxyaddrs").splitlines()
+    except NotAllowed:
+        return _proxy_without_root(control.parent)
     except NotRunning as error:
         return "", str(error)
     except Refused:
         return "", NO_PROXY
     return address_for(lines[0], os.environ), ""
+
+
+def _proxy_without_root(runtime: Path) -> tuple[str, str]:
+    """Do the same as `_proxy` for a user who may not use the control socket, such as a member of the group docker."""
+    addresses = published(runtime)
+    if not addresses:
+        return "", "weave is not running, or has no Docker proxy; see 'sudo weave status'"
+    try:
+        connected(addresses[0].replace("0.0.0.0", "127.0.0.1")).close()
+    except PermissionError:
+        return "", f"this user may not use {addresses[0]}; join the group that owns Docker's socket, or use sudo"
+    except OSError as error:
+        return "", f"cannot connect to the proxy at {addresses[0]}: {error.strerror}; see 'sudo weave status'"
+    return address_for(addresses[0], os.environ), ""
 
 
 def address_for(listening: str, env: Mapping[str, str]) -> str:

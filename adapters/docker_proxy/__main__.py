@@ -23,6 +23,7 @@ from adapters.docker_proxy.watch import Watch
 from adapters.shared.agent_client import Agent, Patience
 from adapters.shared.children.asyncio_service import LastingService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
+from adapters.shared.docker import proxy_addresses
 from adapters.shared.docker.client import Docker
 from adapters.shared.docker.proxy import NAMED_ADDRESSES, ProxyError, remove_path, tls_contexts
 from adapters.shared.log import ChildLog
@@ -62,6 +63,7 @@ class Proxy:
         intercept = Interceptor(Docker(options.docker, self._context_to_daemon), attacher, options)
         service = LastingService(agent, setup, lambda: listeners, watch.begin_anew)
         accepting = [self._accept(one, intercept) for one in listeners.values()]
+        self._publish(options.listen)
         service.begin()
         await first_of(*accepting, watch.run(), service.leaving.wait())
         await watch.close()
@@ -69,12 +71,20 @@ class Proxy:
             listener.close()
             if not service.has_successor:
                 remove_path(address)
+        if not service.has_successor:
+            self._publish(())
         self._leaving.set()
         await first_of(self._see_out(), service.ending.wait())
         for task in self._clients:
             task.cancel()
         await self._see_out()
         service.close()
+
+    def _publish(self, addresses: tuple[str, ...]) -> None:
+        try:
+            proxy_addresses.publish(Path(self._options.control).parent, addresses)
+        except OSError as error:
+            _note("WARN", f"cannot publish the proxy's addresses, so 'weave env' works only for root: {error}")
 
     async def _see_out(self) -> None:
         while self._clients:

@@ -1,0 +1,32 @@
+"""The file in which the Docker proxy publishes its addresses, for users who may not use the agent's control socket.
+
+Only root can write the runtime directory, so the file can be trusted, unlike a response from a local TCP port.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+FILE = "proxy.addresses"
+
+
+def publish(runtime: Path, addresses: Iterable[str]) -> None:
+    """Write the file, and let every user open it by name; without addresses, remove it. Raises: OSError."""
+    text = "".join(f"{address}\n" for address in addresses)
+    if not text:
+        (runtime / FILE).unlink(missing_ok=True)
+        return
+    draft = runtime / f"{FILE}.new"
+    draft.write_text(text)
+    draft.chmod(0o644)
+    draft.replace(runtime / FILE)
+    runtime.chmod(runtime.stat().st_mode | 0o011)
+
+
+def published(runtime: Path) -> list[str]:
+    """Return the addresses; none if the file cannot be read. A proxy that was killed leaves its addresses behind."""
+    try:
+        return (runtime / FILE).read_text().splitlines()
+    except (OSError, UnicodeError):
+        return []
