@@ -30,6 +30,16 @@ class StatusReader:
         self._parts = parts
         self._snapshots = Shared(self._read)
 
+    @property
+    def version(self) -> str:
+        """The version of this agent."""
+        return self._replica.config.version
+
+    async def wait_for_dns(self) -> None:
+        """Wait until the DNS server, if there is one, answers queries, or has been down for too long."""
+        if self._name_server is not None:
+            await self._name_server.wait_until_answering()
+
     def read(self) -> Status:
         """Return the status of this moment. O(all facts)."""
         status = self._replica.describe(now())

@@ -145,9 +145,14 @@ def _containers() -> Iterator[str]:
 
 
 def _peers() -> Iterator[str]:
-    router = _answer("/report", {}).get("Router", {})
-    others = [peer["NickName"] for peer in router.get("Peers", ()) if peer["Name"] != router["Name"]]
-    yield from dict.fromkeys(map(str, (*others, *router.get("Targets", ()))))
+    from adapters.shared.agent_queries import ask_peers
+
+    try:
+        router = ask_peers(control_socket(), timeout_s=NAMES_TIMEOUT_S)["Router"]
+    except (AgentError, ValueError):
+        return
+    others = [peer["NickName"] for peer in router["Peers"] if peer["Name"] != router["Name"]]
+    yield from dict.fromkeys((*others, *router["Targets"]))
 
 
 def _services() -> Iterator[str]:

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from adapters.command.common import Misuse, ask_or_fail, ask_raw, docker_endpoints, docker_id, no_words
+from adapters.command.common import Misuse, ask_or_fail, ask_raw, control_socket, docker_endpoints, docker_id, no_words
 from adapters.command.container_names import SHORT_SIZE, container_names, with_names
-from adapters.shared.agent_client import AgentError, NotThere
+from adapters.shared.agent_client import AgentError, NotThere, ask_version
 from adapters.shared.command_line import Failure, is_terminal
 from adapters.shared.http_message import quoted
 
@@ -21,7 +21,7 @@ def version(words: list[str]) -> str:
     from core.version import VERSION
 
     try:
-        agent = ask_raw("GET", "/report?format=%7B%7B.Version%7D%7D")
+        agent = ask_version(control_socket())
     except AgentError:
         agent = VERSION
     return f"weave script {VERSION}\nweave {agent}\n"

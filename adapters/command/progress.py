@@ -5,24 +5,33 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING
 
-from adapters.command.common import ask_raw
+from adapters.command.common import control_socket
 from adapters.command.container_names import with_names
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import terminal_text
+
+if TYPE_CHECKING:
+    from adapters.shared.agent_queries import Waiting
 
 PATIENCE_S = 4.0
 """The agent refuses after three seconds what can never be answered."""
 OTHERWISE = "the agent is busy; see 'weave status'"
 
 
+def _ask_waiting() -> Waiting:
+    from adapters.shared.agent_queries import ask_waiting
+
+    return ask_waiting(control_socket())
+
+
 class SayingWhatFor:
     """Tells who waits within this context for a container's attachment, after some seconds and at changes."""
 
-    def __init__(self, container: str, *, report: Callable[[], str] = lambda: ask_raw("GET", "/report")) -> None:
+    def __init__(self, container: str, *, query: Callable[[], Waiting] = _ask_waiting) -> None:
         self._container = container
-        self._report = report
+        self._query = query
         self._running = threading.Lock()
         """Held within the context."""
 
@@ -39,10 +48,8 @@ class SayingWhatFor:
     def _watch(self) -> None:
         said = ""
         while not self._running.acquire(timeout=PATIENCE_S):
-            import json
-
             try:
-                why = reason(json.loads(self._report()), self._container)
+                why = reason(self._query(), self._container)
             except (AgentError, ValueError):
                 why = OTHERWISE
             if why != said and self._running.locked():
@@ -51,14 +58,13 @@ class SayingWhatFor:
                 said = why
 
 
-def reason(report: dict[str, Any], container: str) -> str:
-    """Return what a container's attachment waits for, as a report of the agent has it."""
-    ours = report.get("Weavenet", {})
+def reason(ours: Waiting, container: str) -> str:
+    """Return what a container's attachment waits for."""
     for wait in ours.get("PendingReasons", ()):
         if wait["Ident"] == container and wait["Why"]:
             return f"for an address: {wait['Why']}"
     if not ours.get("InSync", True):
-        return "this host has not heard yet what the others know; see 'weave status connections'"
+        return "this host has not caught up with its peers yet; see 'weave status connections'"
     if ours.get("Disk", "ok") != "ok":
         return f"nothing can be saved: {ours['Disk']}"
     for item in ours.get("Attachments", ()):

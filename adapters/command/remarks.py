@@ -14,6 +14,7 @@ from typing import Any
 from adapters.command.common import ask_raw, control_socket
 from adapters.command.container_names import with_names
 from adapters.shared.agent_client import AgentError, ask
+from adapters.shared.agent_queries import Router, ask_peers
 from adapters.shared.command_line import is_terminal
 from adapters.shared.container_ids import SHOWN_ID
 
@@ -70,15 +71,17 @@ def _on_status(words: list[str]) -> Remark:
 
 
 def _on_forget(words: list[str]) -> Remark:
-    report = _report()
-    known = {} if report is None else _peers(report["Router"])
-    unknown = [] if report is None else [word for word in words if word not in known]
+    try:
+        known = _peers(ask_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"])
+    except AgentError:
+        return lambda _printed: ""
+    unknown = [word for word in words if word not in known]
     is_one = len(unknown) == 1
     text = f"{', '.join(unknown)}: no such {'peer' if is_one else 'peers'}; 'weave status targets' lists them as typed"
     return lambda _printed: text if unknown else ""
 
 
-def _peers(router: dict[str, Any]) -> dict[str, None]:
+def _peers(router: Router) -> dict[str, None]:
     """Return all that people may call the hosts that this one connects to or knows."""
     found = dict.fromkeys(map(str, router["Targets"]))
     for connection in router["Connections"]:
@@ -90,15 +93,13 @@ def _peers(router: dict[str, Any]) -> dict[str, None]:
 
 
 def _on_hide(words: list[str]) -> Remark:
-    before = _report()
-    if before is None:
+    attached, listed = _answer("/ps"), _answer("/services?format=json")
+    if attached is None:
         return lambda _printed: ""
-    ours = before["Weavenet"]
-    there = [str(cidr) for item in ours["Attachments"] if item["Container"] == EXPOSED for cidr in item["Addresses"]]
+    there = [cidr for line in attached.splitlines() if line.startswith(f"{EXPOSED} ") for cidr in line.split()[2:]]
     asked = [word.removeprefix("ip:") for word in words if not word.startswith("net:")]
     missing = [cidr for cidr in asked if cidr not in there]
-    me = before["Router"]["Name"]
-    services = [item["Name"] for item in ours["Services"] if _is_served(item, me)]
+    services = _served_here(json.loads(listed or "[]"))
 
     def remark(_printed: str) -> str:
         if not there:
@@ -115,17 +116,18 @@ def _on_hide(words: list[str]) -> Remark:
     return remark
 
 
+def _served_here(services: list[dict[str, Any]]) -> list[str]:
+    """Return the names of the services for which this host needs an address."""
+    try:
+        me = ask_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"]["Name"] if services else ""
+    except AgentError:
+        return []
+    return [service["Name"] for service in services if _is_served(service, me)]
+
+
 def _is_served(service: dict[str, Any], me: str) -> bool:
     """Say whether a host needs an address for a service: it has its port, or one of its endpoints."""
     return not service["Hosts"] or me in service["Hosts"] or any(end["Peer"] == me for end in service["Endpoints"])
-
-
-def _report() -> dict[str, Any] | None:
-    answer = _answer("/report")
-    if answer is None:
-        return None
-    found: dict[str, Any] = json.loads(answer)
-    return found
 
 
 def _answer(path: str) -> str | None:

@@ -22,7 +22,7 @@ from adapters.docker_plugin.networks import DefaultNetwork, Networks
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.docker_plugin.server import PluginServer, methods_of
 from adapters.docker_plugin.watch import Watch
-from adapters.shared.agent_client import Agent, Patience
+from adapters.shared.agent_client import Agent, AgentError, Patience
 from adapters.shared.children.asyncio_service import LastingService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
 from adapters.shared.docker.client import Docker
@@ -119,6 +119,9 @@ class Plugin:
             return found.get("Options") or {}
 
         async def name(network: str, endpoint: str) -> None:
+            # The container's first lookup must not fail because the DNS server is still starting.
+            with contextlib.suppress(AgentError):
+                await agent.wait_for_dns()
             if options.docker:
                 await watch.name_before_start(network, endpoint)
 

@@ -321,6 +321,9 @@ class Attacher:
                             await self._agent.gone(other)
 
     async def _connect(self, found: Mapping[str, Any], addresses: tuple[str, ...]) -> str:
+        if self._options.dns_domain:
+            # The shim holds the container's program until the interface is up.
+            await self._agent.wait_for_dns()
         await self._write_resolver(found)
         multicast = self._options.multicast_route
         if has_shim(found):

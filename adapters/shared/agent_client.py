@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from adapters.shared.http_client import connected, exchange, exchange_async
 from adapters.shared.http_message import BAD, NOT_FOUND, Answer, RequestError, quoted
@@ -20,12 +20,15 @@ if TYPE_CHECKING:
 
 IFNAME = "ethwe"
 """Name of the interface in a container. Docker appends a number to it on its own networks."""
-WAITS = "{{json .Weavenet.PendingReasons}}"
-"""Template for the agent's report: lists the holders that wait for addresses, and why."""
+VERSION, VERSION_IN_REPORT = "/version", "/report?format=%7B%7B.Version%7D%7D"
+WITH_FALLBACK = (VERSION, VERSION_IN_REPORT, "/peers", "/waiting")
+"""Routes whose absence is not explained, because the caller falls back to the report."""
 UNKNOWN_ROUTE = ("404: Not Found", "405: Method Not Allowed")
 """What aiohttp answers by itself."""
 AWAY = 503
 AWAY_POLL_S = 0.1
+RESTART_WAIT_S = 15.0
+"""How long a command waits for an agent that is just starting."""
 FORM = "application/x-www-form-urlencoded"
 
 
@@ -87,14 +90,43 @@ class Kept(NamedTuple):
 def ask(
     path: Path | str, method: str, what: str, form: Sequence[tuple[str, str]] = (), *, timeout_s: float | None = None
 ) -> str:
-    """Return the agent's answer. Without a time limit, it may take as long as it takes: Control-C ends the wait.
+    """Return the agent's response. Without a timeout, only Control-C ends the wait.
 
-    Raises: NotRunning, NotAllowed, Refused, NotThere.
+    An agent that is just starting is waited for, unless the timeout is shorter than that wait, or the request is to
+    stop it. Raises: NotRunning, NotAllowed, Refused, NotThere.
     """
+    try:
+        return _ask_once(path, method, what, form, timeout_s)
+    except NotRunning as error:
+        # A request that changes something is repeated only if it cannot have arrived.
+        repeatable = (FileNotFoundError, ConnectionRefusedError, *([ConnectionError] if method == "GET" else []))
+        is_patient = what != "/stop" and (timeout_s is None or timeout_s >= RESTART_WAIT_S)
+        if not is_patient or not isinstance(error.__cause__, repeatable):
+            raise
+        from pathlib import Path
+
+        from adapters.shared.agent_restart import wait_for_start
+
+        if not wait_for_start(Path(path), RESTART_WAIT_S):
+            raise
+    return _ask_once(path, method, what, form, timeout_s)
+
+
+def ask_version(path: Path | str, *, timeout_s: float | None = None) -> str:
+    """Return the version of the agent. Raises: AgentError."""
+    try:
+        return ask(path, "GET", VERSION, timeout_s=timeout_s)
+    except NotThere:
+        return ask(path, "GET", VERSION_IN_REPORT, timeout_s=timeout_s)
+
+
+def _ask_once(
+    path: Path | str, method: str, what: str, form: Sequence[tuple[str, str]], timeout_s: float | None
+) -> str:
     try:
         return _text_of(exchange(f"unix://{path}", method, what, *_body_of(form), timeout_s=timeout_s))
     except Refused as error:
-        why = _why_too_old(path) if str(error) in UNKNOWN_ROUTE else ""
+        why = _why_too_old(path) if str(error) in UNKNOWN_ROUTE and what not in WITH_FALLBACK else ""
         if why:
             raise NotThere(NOT_FOUND, why) from error
         raise
@@ -149,18 +181,14 @@ class Agent:
 
     async def alarms(self) -> list[str]:
         """Return the alarms that `weave status` shows."""
-        import json
-
-        return list(json.loads(await self._ask("GET", f"/report?format={quoted('{{json .Weavenet.Alarms}}')}")) or ())
+        return await self._excerpt("/alarms", "Alarms")
 
     async def why_waiting(self, holder: str) -> tuple[Obstacle, str]:
         """Return what a holder waits for, and that in words; both are empty if it does not wait."""
-        import json
-
         from core.ipam.obstacles import obstacle_of
 
-        found = json.loads(await self._ask("GET", f"/report?format={quoted(WAITS)}") or "[]") or ()
-        item = next((item for item in found if item["Ident"] == holder), {"Why": ""})
+        reasons = await self._excerpt("/waiting", "PendingReasons")
+        item = next((item for item in reasons if item["Ident"] == holder), {"Why": ""})
         return obstacle_of(item.get("Obstacle"), str(item["Why"])), str(item["Why"])
 
     # Containers.
@@ -237,9 +265,29 @@ class Agent:
         except NotThere:
             return ""
 
+    async def wait_for_dns(self) -> None:
+        """Wait until the DNS server answers queries. The agent limits the wait; an older one does not wait at all."""
+        try:
+            await self._ask("GET", "/dns-ready", needs_address=True)
+        except NotThere:
+            return
+
     async def connect(self, peer: str) -> None:
         """Connect to another host."""
         await self._ask("POST", "/connect", [("peer", peer)])
+
+    async def _excerpt(self, route: str, field: str) -> list[Any]:  # JSON of any kind
+        """Return a list from an excerpt of the report (`agent_queries.py`); an older agent sends the whole report."""
+        import json
+
+        try:
+            text = await self._ask("GET", route)
+        except NotThere:
+            text = await self._ask("GET", "/report")
+        try:
+            return list(json.loads(text)["Weavenet"][field] or ())
+        except (ValueError, LookupError, TypeError) as error:
+            raise AgentError(0, f"the agent's response to {route} has no {field}") from error
 
     async def _ask(
         self, method: str, path: str, form: Sequence[tuple[str, str]] = (), *, needs_address: bool = False
@@ -290,8 +338,8 @@ def _why_too_old(path: Path | str) -> str:
     from core.version import VERSION
 
     try:
-        there = _text_of(exchange(f"unix://{path}", "GET", f"/report?format={quoted('{{.Version}}')}", timeout_s=5))
-    except (OSError, Refused):
+        there = ask_version(path, timeout_s=5)
+    except AgentError:
         return ""
     return "" if there == VERSION else f"the agent is still {there}: run 'weave upgrade' to replace it by {VERSION}"
 

@@ -36,6 +36,7 @@ class NameRoutes(AgentPart):
             ("GET", "/dns-address", self._show_address),
             ("GET", "/dns-address-port", self._show_address),
             ("GET", "/dns-address-attached", self._show_fixed_address),
+            ("GET", "/dns-ready", self._wait_for_dns),
             ("GET", "/name", self._show),
             ("GET", "/lookup/{name}", self._lookup),
         ]
@@ -66,6 +67,11 @@ class NameRoutes(AgentPart):
         if not self._settings.config.dns:
             return web.Response(status=404, text=NAMES_ARE_OFF)
         return web.Response(text=name_server_for(map(str, self._settings.config.subnets)))
+
+    async def _wait_for_dns(self, _request: web.Request) -> web.Response:
+        """Respond when a container that starts now can resolve names, or when waiting for that has timed out."""
+        await self._status.wait_for_dns()
+        return web.Response(status=204)
 
     async def _show(self, _request: web.Request) -> web.Response:
         if not self._settings.config.dns:

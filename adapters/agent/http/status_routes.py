@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
 
-from adapters.agent.http import status_text
+from adapters.agent.http import excerpts, status_text
 from adapters.agent.http.go_template import TemplateError, render
 from adapters.agent.http.history_text import ps_text
 from adapters.agent.http.report import OPTIONAL, holders_text, report
@@ -60,6 +60,15 @@ class StatusRoutes(AgentPart):
             Audience.READERS, [("GET", "/ps", self._show_attachments), ("GET", "/workloads", self._show_workloads)]
         )
         yield Route("GET", "/troubles", self._show_troubles, Audience.READERS)
+        yield from routes_for(
+            Audience.READERS,
+            [
+                ("GET", "/version", self._show_version),
+                ("GET", "/peers", self._excerpt(excerpts.peers_json)),
+                ("GET", "/waiting", self._excerpt(excerpts.waiting_json)),
+                ("GET", "/alarms", self._excerpt(excerpts.alarms_json)),
+            ],
+        )
         yield Route("GET", "/hosts", self._show_hosts, Audience.ROOT)
         yield Route("GET", "/holders", self._show_holders, Audience.ROOT)
 
@@ -80,6 +89,16 @@ class StatusRoutes(AgentPart):
             return web.Response(text=await snapshot.text(request.path, render_text), status=status)
 
         return show
+
+    def _excerpt(self, render_json: Callable[[Status], str]) -> Handler:
+        async def show(request: web.Request) -> web.Response:
+            snapshot = await self._status.snapshot()
+            return web.json_response(text=await snapshot.text(request.path, render_json))
+
+        return show
+
+    async def _show_version(self, _request: web.Request) -> web.Response:
+        return web.Response(text=self._status.version)
 
     async def _show_readiness(self, _request: web.Request) -> web.Response:
         """Answer the probe of an orchestrator: 200 when containers can be attached."""

@@ -44,6 +44,9 @@ UPSTREAMS_CHECK_S, LISTENERS_CHECK_S = 1.0, 3.0
 FREE_TRIES, FREE_WAIT_S = 10, 0.2
 """How often the listen address is tried at the start, and the pause between two attempts. The name server of a version
 0.1.0 that has just been stopped may still use the address."""
+START_HOLD_S = 15.0
+"""How long after the DNS server went down, or the agent began, the start of a container waits for it. Docker gives a
+plugin 30 s for a request."""
 NAMES_PER_MESSAGE = 64
 """Small enough that the name server answers queries between two messages."""
 
@@ -123,6 +126,7 @@ class NameServer(AgentPart):
         self._upstreams: tuple[SocketAddress, ...] = ()
         self._is_serving = False
         self._is_ready = asyncio.Event()
+        self._hold_until_s = self._asyncio.time() + START_HOLD_S
         self._trouble = STARTING
         """What is wrong with the worker."""
 
@@ -158,6 +162,12 @@ class NameServer(AgentPart):
     async def ready(self) -> None:
         """Wait until queries are answered at all addresses."""
         await self._is_ready.wait()
+
+    async def wait_until_answering(self) -> None:
+        """Wait as `ready` does, but not for a server that has been down for more than `START_HOLD_S`."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(self._hold_until_s):
+                await self._is_ready.wait()
 
     async def run(self) -> None:
         """Follow the host's addresses and its upstream servers. Raises: OSError."""
@@ -254,6 +264,9 @@ class NameServer(AgentPart):
             await self._has_worker_ended.wait()
         finally:
             self._disconnect()
+        if self._is_ready.is_set():
+            self._is_ready.clear()
+            self._hold_until_s = self._asyncio.time() + START_HOLD_S
         self._is_serving, self._trouble = False, f"{self._end_reason}; another one starts"
         return self._end_reason
 

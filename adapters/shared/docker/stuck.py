@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Collection, Coroutine
 from typing import Any, TypeVar
 
@@ -10,7 +11,7 @@ from adapters.shared.agent_client import Agent, AgentError
 from core.ipam.obstacles import Obstacle
 
 PATIENCE_S = 3.0
-"""Between two questions to the agent. Hosts that can grant an address do so within a second."""
+"""Between two queries to the agent. Hosts that can grant an address do so within a second."""
 STUCK = (Obstacle.FULL, Obstacle.DISAGREED, Obstacle.ELSEWHERE, Obstacle.UNREACHABLE)
 """What somebody has to repair. Hosts that are still forming a network, or catching up, are waited for."""
 
@@ -25,15 +26,26 @@ async def unless_stuck(
     agent: Agent, holder: str, work: Coroutine[Any, Any, _T], obstacles: Collection[Obstacle] = STUCK
 ) -> _T:
     """Return what `work` returns, unless one of the obstacles keeps `holder` waiting. Raises: Stuck, AgentError."""
-    task = asyncio.ensure_future(work)
+    request = asyncio.ensure_future(work)
+    diagnosis = asyncio.ensure_future(_why_stuck(agent, holder, obstacles))
     try:
-        while not (await asyncio.wait([task], timeout=PATIENCE_S))[0]:
+        await asyncio.wait([request, diagnosis], return_when=asyncio.FIRST_COMPLETED)
+        if request.done():
+            return request.result()
+        raise Stuck(0, diagnosis.result())
+    finally:
+        # The agent cancels a request when its connection closes.
+        request.cancel()
+        diagnosis.cancel()
+        await asyncio.wait([request, diagnosis])
+
+
+async def _why_stuck(agent: Agent, holder: str, obstacles: Collection[Obstacle]) -> str:
+    """Return only when the agent reports one of the obstacles. A query that fails proves nothing, and is repeated."""
+    while True:
+        await asyncio.sleep(PATIENCE_S)
+        with contextlib.suppress(AgentError):
             obstacle, why = await agent.why_waiting(holder)
             if obstacle in obstacles:
                 alarms = await agent.alarms() if obstacle is Obstacle.DISAGREED else ()
-                raise Stuck(0, ". ".join((why, *alarms)))
-        return task.result()
-    finally:
-        # The agent cancels a request when its connection closes.
-        task.cancel()
-        await asyncio.wait([task])
+                return ". ".join((why, *alarms))

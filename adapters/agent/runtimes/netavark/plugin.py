@@ -16,6 +16,7 @@ from typing import Any
 
 from aiohttp import web
 
+from adapters.agent.name_server.process import NameServer
 from adapters.agent.part import AgentPart, Audience, Route
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.runtimes.cni.configuration import part
@@ -39,8 +40,14 @@ class NetavarkPlugin(AgentPart):
     """The plugin of one agent."""
 
     def __init__(
-        self, settings: Settings, connector: Connector, state: AttachmentReader, ports: PublishedPorts
+        self,
+        settings: Settings,
+        connector: Connector,
+        state: AttachmentReader,
+        ports: PublishedPorts,
+        name_server: NameServer | None = None,
     ) -> None:
+        self._name_server = name_server
         self._connector = connector
         self._state = state
         self._ports = ports
@@ -83,6 +90,8 @@ class NetavarkPlugin(AgentPart):
         attachment, asked = _attachment(given), wanted(given, self._state.config)
         # No network of CNI can have this name, so its GC leaves these containers alone.
         name = f"netavark/{part(given, 'network').get('name')}"
+        if self._name_server is not None:
+            await self._name_server.wait_until_answering()
         async with self._connector.turns.at(*attachment):
             try:
                 result = await self._connector.connect(attachment, netns, name, asked)

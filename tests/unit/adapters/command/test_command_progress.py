@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import threading
 from typing import Any
 
@@ -20,31 +19,31 @@ DOWN = {"Attachments": [{"Container": "web", "Interface": "ethwe", "Up": False, 
     ("ours", "said"),
     [
         (WAIT, "for an address: no ring"),
-        ({"InSync": False, **DOWN}, "this host has not heard yet what the others know"),
+        ({"InSync": False, **DOWN}, "this host has not caught up with its peers yet"),
         ({"Disk": "it is full"}, "nothing can be saved: it is full"),
         (DOWN, "ethwe is not up: no namespace"),
         ({}, OTHERWISE),
     ],
 )
 def test_the_reason_is_the_nearest_one(ours: dict[str, Any], said: str) -> None:
-    assert reason({"Weavenet": ours}, "web").startswith(said)
-    assert reason({"Weavenet": ours}, "api") != reason({"Weavenet": WAIT}, "web")
+    assert reason(ours, "web").startswith(said)
+    assert reason(ours, "api") != reason(WAIT, "web")
 
 
 def test_each_reason_is_said_once_and_nothing_after_the_answer(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(progress, "PATIENCE_S", 0.001)
-    answers, asked_all = iter([json.dumps({"Weavenet": WAIT})] * 3), threading.Event()
+    answers, asked_all = iter([WAIT] * 3), threading.Event()
 
-    def report() -> str:
+    def query() -> Any:
         found = next(answers, None)
         if found is None:
             asked_all.set()
             raise NotRunning("weave is not running")
         return found
 
-    with SayingWhatFor("web", report=report):
+    with SayingWhatFor("web", query=query):
         assert asked_all.wait(10)
     lines = capsys.readouterr().err.splitlines()
     assert lines[0] == "web waits: for an address: no ring (Ctrl-C gives up)"

@@ -9,57 +9,55 @@ from pathlib import Path
 import pytest
 
 from adapters.command import remarks
+from adapters.shared import agent_queries
 from adapters.shared.agent_client import NotRunning
 
 ME, OTHER = "02:00:00:00:00:01", "02:00:00:00:00:02"
-WITHOUT_SERVICES = {"Attachments": [{"Container": "weave:expose", "Addresses": ["10.32.0.1/12"]}], "Services": []}
-REPORT = {
+PEERS = {
     "Router": {
         "Name": ME,
         "Targets": ["host2", "10.0.0.3:7000"],
         "Connections": [{"Address": "10.0.0.2:6783"}],
         "Peers": [{"Name": OTHER, "NickName": "shop"}],
     },
-    "Weavenet": WITHOUT_SERVICES,
 }
+AGENT = {"/peers": PEERS, "/ps": f"weave:expose {ME} 10.32.0.1/12\n", "/services?format=json": []}
 Tell = Callable[..., str]
 
 
 @pytest.fixture
 def tell(monkeypatch: pytest.MonkeyPatch) -> Tell:
-    """Return what a verb's remark is if the agent gives these answers, one after another."""
+    """Return a verb's remark if the agent has these responses by route; other requests fail."""
 
-    def told(verb: str, typed: str, *answers: object) -> str:
-        coming = iter(answers)
-
-        def ask(_path: Path, _method: str, _what: str, **_: object) -> str:
-            answer = next(coming)
-            if isinstance(answer, Exception):
-                raise answer
-            return json.dumps(answer)
+    def told(verb: str, typed: str, responses: dict[str, object]) -> str:
+        def ask(_path: Path, _method: str, what: str, **_: object) -> str:
+            if what not in responses:
+                raise NotRunning("it was stopped")
+            response = responses[what]
+            return response if isinstance(response, str) else json.dumps(response)
 
         monkeypatch.setattr(remarks, "ask", ask)
+        monkeypatch.setattr(agent_queries, "ask", ask)
         return remarks.remark_on(verb, typed.split())("")
 
     return told
 
 
 def served(**service: object) -> dict[str, object]:
-    one = {"Name": "db", "Hosts": [], "Endpoints": [], **service}
-    return {**REPORT, "Weavenet": {**WITHOUT_SERVICES, "Services": [one]}}
+    return {**AGENT, "/services?format=json": [{"Name": "db", "Hosts": [], "Endpoints": [], **service}]}
 
 
 def test_a_peer_that_nobody_knows_cannot_be_forgotten(tell: Tell) -> None:
-    assert tell("forget", "host2 10.0.0.3:7000 10.0.0.2 shop", REPORT) == ""
-    assert tell("forget", "host2 host9", REPORT).startswith("host9: no such peer; ")
-    assert tell("forget", "a b", REPORT).startswith("a, b: no such peers; ")
+    assert tell("forget", "host2 10.0.0.3:7000 10.0.0.2 shop", AGENT) == ""
+    assert tell("forget", "host2 host9", AGENT).startswith("host9: no such peer; ")
+    assert tell("forget", "a b", AGENT).startswith("a, b: no such peers; ")
 
 
 def test_what_was_not_exposed_is_not_hidden(tell: Tell) -> None:
-    hidden = {**REPORT, "Weavenet": {"Attachments": [], "Services": []}}
+    hidden = {**AGENT, "/ps": f"weave:expose {ME}\n"}
     assert tell("hide", "", hidden) == "this host had no address in the network, so there was nothing to hide"
-    assert tell("hide", "10.32.0.1/12", REPORT) == ""
-    assert tell("hide", "10.9.0.1/24", REPORT) == "this host had no address 10.9.0.1/24; it had 10.32.0.1/12"
+    assert tell("hide", "10.32.0.1/12", AGENT) == ""
+    assert tell("hide", "10.9.0.1/24", AGENT) == "this host had no address 10.9.0.1/24; it had 10.32.0.1/12"
 
 
 @pytest.mark.parametrize(
@@ -77,7 +75,7 @@ def test_a_service_that_keeps_the_address_is_named(tell: Tell, service: dict[str
 
 @pytest.mark.parametrize("verb", ["forget", "hide"])
 def test_nothing_is_said_that_is_not_known(tell: Tell, verb: str) -> None:
-    assert tell(verb, "web", NotRunning("it was stopped")) == ""
+    assert tell(verb, "web", {}) == ""
 
 
 def test_who_is_asked_for_and_has_no_line_is_named() -> None:

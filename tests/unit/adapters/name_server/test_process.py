@@ -14,6 +14,7 @@ import pytest
 from dnslib import DNSRecord
 
 from adapters.agent.children.handover import end_processes
+from adapters.agent.name_server import process
 from adapters.agent.name_server.listeners import Listeners
 from adapters.agent.name_server.process import NameServer, NameServerError, check_address
 from adapters.shared.agent_process import is_alive
@@ -123,6 +124,31 @@ async def serve_die_and_serve_again(folder: Path) -> None:
 
 def test_a_worker_that_dies_is_followed_by_another_that_asks_for_all_names(tmp_path: Path) -> None:
     asyncio.run(serve_die_and_serve_again(tmp_path))
+
+
+async def hold_starts(folder: Path) -> None:
+    agent = Agent(folder, free_options())
+    agent.tells = False
+    start = asyncio.ensure_future(agent.server.wait_until_answering())
+    await until(lambda: agent.asked == 1 and not agent.server.status.trouble)
+    assert not start.done(), "the worker has no records yet"
+    agent.tell()
+    await start
+    assert agent.server.pid is not None
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(process, "START_HOLD_S", 0.0)
+        os.kill(agent.server.pid, signal.SIGKILL)
+        await until(lambda: agent.asked == 2)
+    second = asyncio.ensure_future(agent.server.wait_until_answering())
+    await until(second.done)
+    await agent.end(is_over=True)
+
+
+def test_the_start_of_a_container_is_held_until_dns_answers_but_not_for_ever(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(process, "START_HOLD_S", 3_600.0)
+    asyncio.run(hold_starts(tmp_path))
 
 
 async def hand_over(folder: Path, second_options: Callable[[ServerOptions], ServerOptions]) -> tuple[int, int]:

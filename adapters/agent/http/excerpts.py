@@ -1,0 +1,55 @@
+"""Renders the excerpts of the report that programs request; `adapters/shared/agent_queries.py` has their types."""
+
+from __future__ import annotations
+
+import json
+
+from adapters.shared.agent_queries import Link, Peer, Peers, Waiting
+from core.views.status import Status
+
+
+def peers_json(status: Status) -> str:
+    """Return the response of `/peers`. O(peers), because the links of other peers are omitted."""
+    mesh, config = status.mesh, status.config
+    peers = [Peer(Name=peer.peer, NickName=peer.nickname, Connections=[]) for peer in mesh.peers]
+    for own, entry in zip(mesh.peers[:1], peers, strict=False):
+        entry["Connections"] = [
+            Link(Name=link.peer, NickName=link.nickname, Address=link.address, Established=link.established)
+            for link in own.links
+        ]
+    excerpt: Peers = {
+        "Version": config.version,
+        "Router": {
+            "Name": config.peer,
+            "Encryption": config.has_password,
+            "Targets": list(mesh.targets),
+            "Connections": [{"Address": one.address, "State": one.state} for one in mesh.connections],
+            "Peers": peers,
+        },
+        "Weavenet": {
+            "InSync": mesh.in_sync,
+            "Versions": {peer.peer: peer.version for peer in mesh.peers if peer.is_reachable},
+        },
+    }
+    return json.dumps(excerpt)
+
+
+def waiting_json(status: Status) -> str:
+    """Return the response of `/waiting`."""
+    pending = () if status.ipam is None else status.ipam.pending
+    waiting: Waiting = {
+        "InSync": status.mesh.in_sync,
+        "Disk": status.disk or "ok",
+        "PendingReasons": [{"Ident": one.ident, "Why": one.why, "Obstacle": one.obstacle.value} for one in pending],
+        "Attachments": [
+            {"Container": one.container, "Interface": one.ifname, "Up": False, "WaitsFor": one.waits_for}
+            for one in status.attachments
+            if not one.is_up
+        ],
+    }
+    return json.dumps({"Weavenet": waiting})
+
+
+def alarms_json(status: Status) -> str:
+    """Return the response of `/alarms`."""
+    return json.dumps({"Weavenet": {"Alarms": list(status.alarms)}})

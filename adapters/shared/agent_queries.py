@@ -1,0 +1,109 @@
+"""The agent's small routes for programs, and the types of their responses.
+
+The whole report takes more than a second in a large network. Each response here is an excerpt of it with the same
+structure, so the report can stand in when an older agent lacks the route.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any, TypedDict
+
+from adapters.shared.agent_client import NotThere, ask
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+class Connection(TypedDict):
+    """A connection of this host, or an attempt at one."""
+
+    Address: str
+    State: str
+
+
+class Link(TypedDict):
+    """A link between two peers."""
+
+    Name: str
+    NickName: str
+    Address: str
+    Established: bool
+
+
+class Peer(TypedDict):
+    """A peer. `Connections` is filled in only for this host, which comes first."""
+
+    Name: str
+    NickName: str
+    Connections: list[Link]
+
+
+class Router(TypedDict):
+    """This host and its peers."""
+
+    Name: str
+    Encryption: bool
+    Targets: list[str]
+    Connections: list[Connection]
+    Peers: list[Peer]
+
+
+class Mesh(TypedDict):
+    """Whether this host has caught up, and the versions of the reachable peers by name."""
+
+    InSync: bool
+    Versions: dict[str, str]
+
+
+class Peers(TypedDict):
+    """The response of `/peers`."""
+
+    Version: str
+    Router: Router
+    Weavenet: Mesh
+
+
+class PendingReason(TypedDict):
+    """Why a request for an address waits."""
+
+    Ident: str
+    Why: str
+    Obstacle: str
+
+
+class Attachment(TypedDict):
+    """An interface of a container, and what it waits for if it is not up."""
+
+    Container: str
+    Interface: str
+    Up: bool
+    WaitsFor: str
+
+
+class Waiting(TypedDict):
+    """The section `Weavenet` in the response of `/waiting`. It omits interfaces that are up."""
+
+    InSync: bool
+    Disk: str
+    PendingReasons: list[PendingReason]
+    Attachments: list[Attachment]
+
+
+def ask_peers(control: Path | str, *, timeout_s: float | None = None) -> Peers:
+    """Return this host's connections and the peers that it knows. Raises: AgentError."""
+    peers: Peers = _excerpt(control, "/peers", timeout_s)
+    return peers
+
+
+def ask_waiting(control: Path | str) -> Waiting:
+    """Return everything that can keep a request waiting. Raises: AgentError."""
+    waiting: Waiting = _excerpt(control, "/waiting", None)["Weavenet"]
+    return waiting
+
+
+def _excerpt(control: Path | str, route: str, timeout_s: float | None) -> Any:  # the caller knows the JSON's type
+    try:
+        return json.loads(ask(control, "GET", route, timeout_s=timeout_s))
+    except NotThere:
+        return json.loads(ask(control, "GET", "/report", timeout_s=timeout_s))

@@ -1,0 +1,48 @@
+"""Requests for addresses keep waiting whatever happens to the queries that ask why."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from adapters.shared.agent_client import Agent, AgentError, Patience
+from adapters.shared.docker import stuck
+from core.ipam.obstacles import Obstacle
+from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
+
+
+@pytest.fixture(autouse=True)
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stuck, "PATIENCE_S", 0.001)
+
+
+@pytest.mark.parametrize("error", [AgentError(503, "busy"), None])
+def test_a_query_that_fails_or_hangs_does_not_end_the_wait(error: AgentError | None) -> None:
+    class Failing:
+        has_been_queried = asyncio.Event()
+
+        async def why_waiting(self, _holder: str) -> tuple[Obstacle, str]:
+            self.has_been_queried.set()
+            if error is not None:
+                raise error
+            return await asyncio.Future()
+
+    async def allocate() -> str:
+        await agent.has_been_queried.wait()
+        await asyncio.sleep(0.01)
+        return "10.32.0.1/12"
+
+    agent = Failing()
+    waiting = stuck.unless_stuck(agent, "web", allocate())  # type: ignore[arg-type]  # a fake
+    assert asyncio.run(asyncio.wait_for(waiting, 10)) == "10.32.0.1/12"
+
+
+def test_twenty_containers_can_ask_the_real_server_why_they_wait(tmp_path: Path) -> None:
+    async def look(_around: Surroundings, _get: Get) -> None:
+        agent = Agent(str(tmp_path / "control.sock"), Patience(0, 30, None))
+        reasons = await asyncio.gather(*(agent.why_waiting(f"c{number}") for number in range(20)))
+        assert [why for _, why in reasons] == [""] * 20
+
+    with_server(tmp_path, (), look)

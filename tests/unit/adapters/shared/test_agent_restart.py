@@ -1,0 +1,100 @@
+"""Commands wait for an agent that is just starting, and for no other."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from socketserver import UnixStreamServer
+
+import pytest
+
+from adapters.shared import agent_client, agent_restart, systemd_unit
+from adapters.shared.agent_client import NotRunning, ask
+from adapters.shared.agent_process import MARKER, write_pid
+
+Serve = Callable[[Path, Callable[[str], tuple[int, str]]], None]
+
+
+@pytest.fixture
+def serve() -> Iterator[Serve]:
+    """Start HTTP servers on Unix sockets."""
+
+    def start(path: Path, respond: Callable[[str], tuple[int, str]]) -> None:
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                status, text = respond(self.path)
+                self.wfile.write(f"HTTP/1.0 {status} X\r\n\r\n{text}".encode())
+
+        server = stack.enter_context(UnixStreamServer(str(path), Handler))
+        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+        stack.callback(server.shutdown)
+
+    with ExitStack() as stack:
+        yield start
+
+
+@pytest.fixture
+def control(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, serve: Serve) -> Path:
+    """The socket of an agent that appears during the second pause of a client, and is ready a little later."""
+    path, pauses = tmp_path / "control.sock", list[float]()
+
+    def pause(seconds: float) -> None:
+        pauses.append(seconds)
+        if len(pauses) == 2:
+            serve(path, lambda _: (200, "ready") if len(pauses) > 3 else (503, "not ready yet"))
+
+    monkeypatch.setattr(agent_restart, "sleep", pause)
+    monkeypatch.setattr(agent_restart, "BETWEEN_RUNS_S", 0.0)
+    return path
+
+
+def test_an_agent_whose_process_is_starting_is_waited_for(control: Path) -> None:
+    write_pid(control.parent)
+    assert ask(control, "GET", "/status") == "ready"
+
+
+@pytest.mark.parametrize("state", ["running", "restarting", "exited"])
+def test_a_container_is_waited_for_unless_it_was_stopped(control: Path, serve: Serve, state: str) -> None:
+    docker = control.with_name("docker.sock")
+    serve(docker, lambda _: (200, json.dumps({"State": {"Status": state}})))
+    control.with_name(MARKER).write_text(json.dumps({"docker": str(docker), "name": "weave"}))
+    if state == "exited":
+        with pytest.raises(NotRunning):
+            ask(control, "GET", "/report")
+    else:
+        assert ask(control, "GET", "/report") == "ready"
+
+
+@pytest.mark.parametrize("state", ["activating", "failed"])
+def test_a_unit_is_waited_for_unless_it_has_failed(control: Path, monkeypatch: pytest.MonkeyPatch, state: str) -> None:
+    class PausingUnit:
+        is_starting = False
+
+    monkeypatch.setattr(systemd_unit, "RUNTIME", control.parent)
+    monkeypatch.setattr(systemd_unit, "find", lambda _env: PausingUnit)
+    monkeypatch.setattr(systemd_unit, "systemctl", lambda *words: subprocess.CompletedProcess(words, 3, f"{state}\n"))
+    if state == "failed":
+        with pytest.raises(NotRunning):
+            ask(control, "GET", "/report")
+    else:
+        assert ask(control, "GET", "/report") == "ready"
+
+
+def test_requests_that_cannot_wait_fail_at_once(control: Path) -> None:
+    write_pid(control.parent)
+    with pytest.raises(NotRunning):
+        ask(control, "POST", "/stop")
+    with pytest.raises(NotRunning):
+        ask(control, "GET", "/name", timeout_s=2)
+
+
+def test_the_wait_has_a_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(agent_client, "RESTART_WAIT_S", 0.2)
+    write_pid(tmp_path)
+    with pytest.raises(NotRunning):
+        ask(tmp_path / "control.sock", "GET", "/status")
