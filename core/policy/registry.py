@@ -203,7 +203,8 @@ class PolicyRegistry:
     def listed(self, event: PoliciesListed) -> None:
         """Take in what the API server has. What cannot be enforced as it is written is closed, and shown as such."""
         found = {} if event.is_whole or self._listed is None else self._listed
-        before, self._listed = self._listed or {}, found
+        before, self._listed = {} if self._listed is None else self._listed, found
+        changed = dict.fromkeys(event.removed)
         for document in event.documents:
             try:
                 key, canonical = _canonical(_loaded(document))
@@ -214,13 +215,17 @@ class PolicyRegistry:
             if old is None or old.document != canonical:
                 # Its cluster is added where it is read: this host may not know it yet.
                 old = PolicyRecord(1, canonical, KUBERNETES, self._context.at.wall_ms)
-            found[key] = old
+            found[key], changed[key] = old, None
         for key in event.removed:
             found.pop(key, None)
         newest = ((key, self.newest(key, self._cluster)) for key in self._records)
         copies = (key for key, record in newest if record is not None and record.author == KUBERNETES)
-        self._stale.update(dict.fromkeys((*before, *found, *event.removed, *copies)))
-        self._to_copy.update(self._stale)
+        keys = dict.fromkeys((*before, *found, *event.removed, *copies))
+        if found is before:
+            # After a single change, parsing every policy again would make a series of changes quadratic.
+            keys = {key: None for key in keys if key in changed or not self._is_copied(key)}
+        self._stale.update(changed if found is before else keys)
+        self._to_copy.update(keys)
 
     @property
     def has_to_copy(self) -> bool:

@@ -29,6 +29,7 @@ from core.policy import verdicts as rules_of
 from core.policy.classes import Classes, Workload, WorkloadId, only_value
 from core.policy.digest import Numbers, digest, peer_digest
 from core.policy.model import NAMESPACE_LABEL, Peer, Policy, Tier, order
+from core.policy.rule_index import RuleIndex
 from core.policy.verdicts import NamedPort, Somebody, Verdict
 from core.types import Address, Subnet, address_text
 
@@ -54,8 +55,7 @@ class RuleSet:
     """Digests of the policies."""
     own_ports: tuple[NamedPort, ...]
     """Named ports of the container that ingress rules ask for."""
-    peers: dict[int, None]
-    """Digests of all peers of its rules."""
+    index: RuleIndex
     users: dict[WorkloadId, None] = field(default_factory=dict)
     rules: dict[ClassId, tuple[PolicyRule, ...]] = field(default_factory=dict)
     known: dict[Somebody, tuple[Verdict, ...]] = field(default_factory=dict)
@@ -311,13 +311,8 @@ class Tables:
             # An earlier agent may have left rules of this set, also for classes that have gone since.
             for key in [key for key, rule in self._left.items() if rule.set_id == set_id]:
                 self._changed[key] = self._left.pop(key)
-            peers = {
-                peer_digest(peer): None
-                for one in policies
-                for rule in one.rules(is_into=is_into) or ()
-                for peer in rule.peers or ()
-            }
-            made = self.sets[set_id] = RuleSet(set_id, is_into, policies, versions, own_ports, peers)
+            index = RuleIndex(policies, is_into=is_into)
+            made = self.sets[set_id] = RuleSet(set_id, is_into, policies, versions, own_ports, index)
             for policy in policies:
                 self._acquire(policy)
             for class_id in (ANYBODY, *self._somebodies):
@@ -416,12 +411,12 @@ class Tables:
 
     def verdicts(self, rule_set: RuleSet, somebody: Somebody) -> tuple[Verdict, ...]:
         """Return what a set decides about somebody, for every protocol and port."""
-        matched = tuple(each for each in somebody.seen(is_into=rule_set.is_into) if not each or each in rule_set.peers)
+        matched = tuple(each for each in somebody.seen(is_into=rule_set.is_into) if each in rule_set.index)
         asked = Somebody(matched, () if rule_set.is_into else somebody.ports)
         found = rule_set.known.get(asked)
         if found is None:
             found = rule_set.known[asked] = rules_of.verdicts(
-                rule_set.policies, asked, rule_set.own_ports, is_into=rule_set.is_into
+                rule_set.index.policies_for(matched), asked, rule_set.own_ports, is_into=rule_set.is_into
             )
         return found
 

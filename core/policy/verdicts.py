@@ -6,8 +6,9 @@ protocol and port whether a packet passes, in as few prefixes as the verdicts al
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from heapq import heappop, heappush
 from itertools import chain
 
 from core.kernel.policy_objects import ANY_PROTOCOL, PORT_BITS
@@ -73,27 +74,22 @@ def readings(policies: Iterable[Policy], matched: Collection[int], *, is_into: b
 def verdicts(
     policies: Iterable[Policy], somebody: Somebody, own_ports: tuple[NamedPort, ...], *, is_into: bool
 ) -> tuple[Verdict, ...]:
-    """Return what a set of policies decides about packets from somebody (`is_into`) or to them.
+    """Return what a set of policies decides about packets from somebody (`is_into`) or to them. O(n log n) in ports.
 
     `own_ports` are the named ports of the container that the policies select. The first entry is for every protocol;
     the others are exceptions from it.
     """
     ways = readings(policies, somebody.matched, is_into=is_into)
     named = own_ports if is_into else somebody.ports
-
-    def passes(protocol: int, port: int) -> bool:
-        def matches(rule: Rule) -> bool:
-            return has_port(rule, protocol, port, named)
-
-        return all(evaluate(way, is_into=is_into, matches=matches).is_allowed for way in ways)
-
-    rest = passes(ANY_PROTOCOL, 0)
+    rest = all(evaluate(way, is_into=is_into, matches=lambda rule: not rule.ports).is_allowed for way in ways)
     found: list[Verdict] = [(ANY_PROTOCOL, 0, 0, rest)]
     for protocol in PROTOCOLS.values():
-        starts = _starts(chain.from_iterable(ways), protocol, named, is_into=is_into)
+        sweeps = [_sweep(way, protocol, named, is_into=is_into) for way in ways]
+        allowed = [rest] * len(sweeps)
         begun: int | None = None
-        for start in (*starts, PORT_MAX + 1):
-            is_other = start <= PORT_MAX and passes(protocol, start) != rest
+        for start in (*sorted(dict.fromkeys(chain.from_iterable(sweeps))), PORT_MAX + 1):
+            allowed = [sweep.get(start, before) for sweep, before in zip(sweeps, allowed, strict=True)]
+            is_other = start <= PORT_MAX and all(allowed) != rest
             if is_other and begun is None:
                 begun = start
             elif not is_other and begun is not None:
@@ -141,18 +137,50 @@ def has_port(rule: Rule, protocol: int, port: int, named: tuple[NamedPort, ...])
     return not rule.ports or any(names_port(ports, protocol, port, named) for ports in rule.ports)
 
 
-def _starts(
-    policies: Iterable[Policy], protocol: int, named: tuple[NamedPort, ...], *, is_into: bool
-) -> tuple[int, ...]:
-    """Return the ports at which the verdict may change, ascending."""
-    found = {0: None}
-    for policy in policies:
-        for rule in policy.rules(is_into=is_into) or ():
-            for ports in rule.ports:
-                if ports.name:
-                    ranges = [(port, port) for name, kind, port in named if name == ports.name and kind == protocol]
-                else:
-                    ranges = [(ports.first, ports.last)] if ports.protocol == protocol else []
-                for first, last in ranges:
-                    found[first] = found[last + 1] = None
-    return tuple(sorted(port for port in found if port <= PORT_MAX))
+def _sweep(
+    policies: Sequence[Policy], protocol: int, named: tuple[NamedPort, ...], *, is_into: bool
+) -> dict[int, bool]:
+    """Return whether packets pass, for each port at which that may change.
+
+    The result equals that of `evaluate` for every port. Only the first matching rule of each tier counts, so this walks
+    up the ports and keeps the rules that cover the current one in a heap per tier.
+    """
+    rules = [(policy.tier, rule) for policy in policies for rule in policy.rules(is_into=is_into) or ()]
+    is_isolated = any(one.tier == Tier.NAMESPACE and one.rules(is_into=is_into) is not None for one in policies)
+    starting: dict[int, list[tuple[int, int]]] = {0: []}
+    for rank, (_, rule) in enumerate(rules):
+        for first, last in _ranges(rule, protocol, named):
+            starting.setdefault(first, []).append((rank, last))
+            starting.setdefault(last + 1, [])
+    starting.pop(PORT_MAX + 1, None)
+    covering: dict[Tier, list[tuple[int, int]]] = {tier: [] for tier in Tier}
+    allowed: dict[int, bool] = {}
+    for port in sorted(starting):
+        for rank, last in starting[port]:
+            heappush(covering[rules[rank][0]], (rank, last))
+        for heap in covering.values():
+            while heap and heap[0][1] < port:
+                heappop(heap)
+        actions = {tier: rules[heap[0][0]][1].action for tier, heap in covering.items() if heap}
+        allowed[port] = _is_allowed(actions, is_isolated=is_isolated)
+    return allowed
+
+
+def _is_allowed(actions: Mapping[Tier, Action], *, is_isolated: bool) -> bool:
+    """Decide a packet by the action of the first matching rule in each tier."""
+    if actions.get(Tier.ADMIN, Action.PASS) is not Action.PASS:
+        return actions[Tier.ADMIN] is Action.ACCEPT
+    if is_isolated:
+        return actions.get(Tier.NAMESPACE) is Action.ACCEPT
+    return actions.get(Tier.BASELINE) is not Action.DENY
+
+
+def _ranges(rule: Rule, protocol: int, named: tuple[NamedPort, ...]) -> Iterator[tuple[int, int]]:
+    """Yield the first and last port of each range that a rule matches in one protocol."""
+    if not rule.ports:
+        yield 0, PORT_MAX
+    for ports in rule.ports:
+        if ports.name:
+            yield from ((port, port) for _, _, port in named if names_port(ports, protocol, port, named))
+        elif ports.protocol == protocol:
+            yield ports.first, ports.last

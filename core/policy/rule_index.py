@@ -1,0 +1,49 @@
+"""Finds the rules of a policy set that can match a class of peers, without reading all the others.
+
+A set may have thousands of policies, and each may add a class. Comparing every class with every rule is quadratic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from itertools import chain
+
+from core.policy.digest import peer_digest
+from core.policy.model import Action, Policy, Rule, Tier, Workloads
+from core.policy.verdicts import UNKNOWN
+
+
+class RuleIndex:
+    """The rules of some policies in one direction, by the digests of their peers."""
+
+    def __init__(self, policies: tuple[Policy, ...], *, is_into: bool) -> None:
+        """`policies` have rules for that direction, and are in the order of evaluation."""
+        self._policies = policies
+        self._is_into = is_into
+        self._rules = [(place, rule) for place, one in enumerate(policies) for rule in one.rules(is_into=is_into) or ()]
+        self._isolating = [place for place, one in enumerate(policies) if one.tier == Tier.NAMESPACE][:1]
+        """One NetworkPolicy is always kept: it isolates the container even if none of its rules matches."""
+        self._for_any_peer = [rank for rank, (_, rule) in enumerate(self._rules) if rule.peers is None]
+        self._by_peer: dict[int, list[int]] = {UNKNOWN: []}
+        for rank, (_, rule) in enumerate(self._rules):
+            for peer in rule.peers or ():
+                self._by_peer.setdefault(peer_digest(peer), []).append(rank)
+            # A rule that restricts containers by selector also restricts those that are not known yet.
+            if rule.action is not Action.ACCEPT and any(isinstance(peer, Workloads) for peer in rule.peers or ()):
+                self._by_peer[UNKNOWN].append(rank)
+
+    def __contains__(self, peer: int) -> bool:
+        """Return whether a peer's digest, or `UNKNOWN`, can affect the verdicts."""
+        return peer in self._by_peer
+
+    def policies_for(self, peers: Collection[int]) -> tuple[Policy, ...]:
+        """Return policies that give a class the same verdicts as the whole set. O(n log n) in its matching rules."""
+        kept: dict[int, list[Rule]] = {place: [] for place in self._isolating}
+        for rank in sorted(dict.fromkeys(chain(self._for_any_peer, *(self._by_peer[peer] for peer in peers)))):
+            place, rule = self._rules[rank]
+            kept.setdefault(place, []).append(rule)
+        return tuple(self._with_rules(self._policies[place], tuple(kept[place])) for place in sorted(kept))
+
+    def _with_rules(self, policy: Policy, rules: tuple[Rule, ...]) -> Policy:
+        return replace(policy, ingress=rules) if self._is_into else replace(policy, egress=rules)

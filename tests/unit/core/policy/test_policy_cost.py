@@ -1,0 +1,84 @@
+"""The work for policies grows about linearly with their number. It is counted in function calls, not in time."""
+
+from __future__ import annotations
+
+import cProfile
+import json
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from core.events import PoliciesListed
+from core.policy import registry
+from core.policy.classes import Workload
+from core.policy.outside import outside_rules
+from core.policy.parse import policy_of
+from core.policy.tables import Tables
+from core.types import address_of, subnet_of
+from tests.unit.core.playbook import Playbook
+
+Document = dict[str, Any]
+WEB = ("host", "web")
+DENY_ONE_PORT = {
+    "kind": "ClusterNetworkPolicy",
+    "apiVersion": "policy.networking.k8s.io/v1alpha2",
+    "metadata": {"name": "deny"},
+    "spec": {
+        "tier": "Admin",
+        "priority": 1,
+        "subject": {"namespaces": {}},
+        "ingress": [{"action": "Deny", "from": [{"namespaces": {}}], "protocols": [{"udp": {}}]}],
+    },
+}
+
+
+def policy(name: int, **spec: object) -> Document:
+    head = {"kind": "NetworkPolicy", "apiVersion": "networking.k8s.io/v1", "metadata": {"name": f"p{name}"}}
+    return {**head, "spec": {"podSelector": {}, **spec}}
+
+
+def rule(index: int, end: str = "from", network: str = "192.0") -> Document:
+    block = {"ipBlock": {"cidr": f"{network}.{index // 250}.{index % 250}/32"}}
+    return {"ports": [{"port": 1000 + 2 * index}], **({end: [block]} if end else {})}
+
+
+SHAPES: dict[str, Callable[[range], list[Document]]] = {
+    "ingress": lambda every: [policy(one, ingress=[rule(one)]) for one in every],
+    "egress": lambda every: [policy(one, egress=[rule(one, "to")]) for one in every],
+    "any peer": lambda every: [policy(one, ingress=[rule(one, "")]) for one in every],
+    "one policy": lambda every: [policy(0, ingress=[rule(one) for one in every])],
+    "unknown peers": lambda every: [
+        DENY_ONE_PORT,
+        *(policy(one, ingress=[rule(one, "from", "10.32")]) for one in every),
+    ],
+}
+
+
+def calls_for(documents: list[Document]) -> int:
+    policies, tables = list(map(policy_of, documents)), Tables((subnet_of("10.32.0.0/12"),))
+    tables.set_workload(WEB, Workload("default", addresses=(address_of("10.40.0.1"),)), is_local=True)
+    with cProfile.Profile() as profile:
+        for one in policies:
+            tables.set_policy(one.name, one)
+        tables.refresh()
+        if tables.sets_of(WEB).out_of in tables.sets:
+            outside_rules(tables, tables.sets_of(WEB).out_of)
+    assert len(tables.entries) >= len(documents)
+    return sum(entry.callcount for entry in profile.getstats())
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_ten_times_the_rules_cost_about_ten_times_the_work(shape: str) -> None:
+    assert calls_for(SHAPES[shape](range(400))) < 15 * calls_for(SHAPES[shape](range(40)))
+
+
+def test_one_change_at_the_api_server_parses_one_policy(monkeypatch: pytest.MonkeyPatch) -> None:
+    book = Playbook()
+    book.start()
+    book.happens(PoliciesListed(tuple(json.dumps(policy(one)) for one in range(50)), is_whole=True))
+    parsed, parse = [], registry.closed_policy_of
+    monkeypatch.setattr(registry, "closed_policy_of", lambda document: parsed.append(document) or parse(document))
+    book.happens(PoliciesListed((json.dumps(policy(50)),), ("policy/default/p0",)))
+    assert [document["metadata"]["name"] for document in parsed] == ["p50"]
+    assert len(book.replica.policy.registry.known) == 50
