@@ -14,9 +14,10 @@ import logging
 import os
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import parse_qsl
 
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
@@ -24,7 +25,12 @@ from aiohttp.http import HttpProcessingError
 from adapters.agent.part import Handler, Row, StartError
 
 BODY_SIZE_MAX = 256 * 1024
-"""Bytes of a request: thousands of peers to connect to."""
+"""Bytes of a request, unless its route allows more."""
+LIST_SIZE_MAX = 2 * 1024 * 1024
+"""Bytes of a request that lists peers or policies: 4,096 names of the greatest length."""
+FIELDS_MAX = 16_384
+"""Parameters of a request. It is above the limits on peers and policies, whose own messages are more specific."""
+URL_ENCODED = "application/x-www-form-urlencoded"
 STRANGERS_MAX = 128
 """Connections to a listener that every local user can reach."""
 ROOT_MAX = 4_096
@@ -242,13 +248,22 @@ class _Full(asyncio.Protocol):
         transport.close()
 
 
-async def parameters(request: web.Request) -> dict[str, list[str]]:
+async def parameters(request: web.Request, *, size_max: int = BODY_SIZE_MAX) -> dict[str, list[str]]:
     """Return the parameters of a request as Go's `FormValue` does: those of the body come before those of the query.
 
-    Raises: web.HTTPException when the body is too large.
+    Raises: web.HTTPException when the body has more than `size_max` bytes or `FIELDS_MAX` fields.
     """
     found: dict[str, list[str]] = {}
-    body = (await request.post()).items() if request.method in BODY_METHODS else ()
+    body: Iterable[tuple[str, object]] = ()
+    if request.method in BODY_METHODS and request.content_type == URL_ENCODED:
+        # aiohttp's own parser stops at 1,000 fields, and not all supported versions can be told otherwise.
+        text = (await request.clone(client_max_size=size_max).read()).decode(errors="replace").rstrip()
+        if text.count("&") >= FIELDS_MAX:
+            why = f"the request has more than {FIELDS_MAX} parameters; send them in several requests\n"
+            raise web.HTTPBadRequest(text=why)
+        body = parse_qsl(text, keep_blank_values=True)
+    elif request.method in BODY_METHODS:
+        body = (await request.post()).items()
     for name, value in (*body, *request.query.items()):
         # A file is no parameter.
         if isinstance(value, str):

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from aiohttp import web
 
 from adapters.agent.http.commands import Commands, answer
-from adapters.agent.http.listener import parameters
+from adapters.agent.http.listener import LIST_SIZE_MAX, parameters
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.requests import Requests
 from adapters.shared.peer_address import parse_target
@@ -19,6 +19,8 @@ from core.events import Connect, Forget, Leave, Prime, RemovePeers
 from core.ipam.pending_allocations import CATCHING_UP
 
 RESOLVE_TIMEOUT_S = 5.0
+LOOKUPS_MAX = 4
+"""Concurrent DNS lookups. They share asyncio's thread pool, which has at least five threads, with the dialler."""
 CATCH_UP_TIMEOUT_S = 30.0
 """An agent that has just started goes on alone after half of this time if no peer answers."""
 
@@ -44,9 +46,8 @@ class PeerRoutes(AgentPart):
         )
 
     async def _connect(self, request: web.Request) -> web.Response:
-        asked = await parameters(request)
-        peers = asked.get("peer", [])
-        why = {peer: await _unresolvable(peer) for peer in peers}
+        asked = await parameters(request, size_max=LIST_SIZE_MAX)
+        why = await _check_targets(asked.get("peer", []))
         problems, good = [reason for reason in why.values() if reason], tuple(peer for peer in why if not why[peer])
         replace = asked.get("replace", [""])[0] == "true"
         if good or replace:
@@ -56,7 +57,8 @@ class PeerRoutes(AgentPart):
         return web.Response(status=400, text="\n".join(problems) + "\n") if problems else web.Response()
 
     async def _forget(self, request: web.Request) -> web.Response:
-        reply = await self._requests.command(Forget(tuple((await parameters(request)).get("peer", []))))
+        peers = (await parameters(request, size_max=LIST_SIZE_MAX)).get("peer", [])
+        reply = await self._requests.command(Forget(tuple(peers)))
         return web.Response(status=400, text=f"{reply.why}\n") if isinstance(reply, Refusal) else web.Response()
 
     async def _prime(self, _request: web.Request) -> web.Response:
@@ -80,6 +82,19 @@ class PeerRoutes(AgentPart):
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._requests.command(Prime()), CATCH_UP_TIMEOUT_S)
         return await self._requests.command(command)
+
+
+async def _check_targets(targets: list[str]) -> dict[str, str]:
+    """Return for each target, in order, why it can never be dialled; empty when it can."""
+    problems = dict.fromkeys(targets, "")
+    unchecked = iter(tuple(problems))
+
+    async def check() -> None:
+        for target in unchecked:
+            problems[target] = await _unresolvable(target)
+
+    await asyncio.gather(*(check() for _ in range(LOOKUPS_MAX)))
+    return problems
 
 
 async def _unresolvable(target: str) -> str:

@@ -8,6 +8,7 @@ from urllib.parse import parse_qs
 from aiohttp import web
 
 from adapters.agent.http.commands import Commands
+from adapters.agent.http.listener import LIST_SIZE_MAX, parameters
 from adapters.agent.http.policy_text import policies_json, policies_text
 from adapters.agent.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
@@ -71,9 +72,9 @@ class PolicyRoutes(AgentPart):
         return await self._commands.carry_out(command, empty=True)
 
     async def _remove(self, request: web.Request) -> web.Response:
-        form = await request.post()
-        names = tuple(str(one) for one in form.getall("name", []))
-        return await self._commands.carry_out(PolicyRemove(names, str(form.get("author", ""))), empty=True)
+        form = await parameters(request, size_max=LIST_SIZE_MAX)
+        command = PolicyRemove(tuple(form.get("name", ())), form.get("author", [""])[0])
+        return await self._commands.carry_out(command, empty=True)
 
     async def _label(self, request: web.Request) -> web.Response:
         """Publish what runs in containers, as far as they are on the network."""
