@@ -1,11 +1,16 @@
 """Reads a file of policies for `weave policy apply`: YAML or JSON, in UTF-8 or UTF-16.
 
-The agent judges the policies. This module refuses the mistakes that are hard to find without the number of their line.
+The agent validates the policies. This module refuses the mistakes that are hard to find without a line number.
+
+YAML 1.1 guesses the type of an unquoted value: `53:53` is 3233, `053` is 43, `no` is false, `1.10` is 1.1. Here the
+field decides instead. The fields in `NUMBERS` take integers in a notation that means the same in every version of YAML.
+Every other value is the string that was written, or null.
 """
 
 from __future__ import annotations
 
 import json
+import re
 import sys
 from collections.abc import Iterator
 from typing import Any
@@ -17,18 +22,33 @@ from core.policy.reader import why_no_port_name
 
 SIZE_MAX = 1024 * 1024
 """Bytes of a file: as much as all facts of a host may have."""
-TEXT = "tag:yaml.org,2002:str"
+TAG = "tag:yaml.org,2002:"
+TYPES = ("map", "seq", "null", "str", "int", "float", "bool", "timestamp", "value")
+NUMBERS = (
+    ("ports", "port"),
+    ("ports", "endPort"),
+    ("destinationPort", "number"),
+    ("range", "start"),
+    ("range", "end"),
+    ("spec", "priority"),
+)
+"""The fields of policies that hold numbers, each after the field that contains it."""
+PORT_NAMES = (("ports", "port"), ("protocols", "destinationNamedPort"))
+INTEGER = re.compile(r"[-+]?(0|[1-9][0-9_]*|0x[0-9a-fA-F]+)")
+NUMBER_LIKE = re.compile(r"[-+]?([0-9.][0-9._:]*([eE][-+]?[0-9]+)?|0o[0-7]+)")
+"""What is a string to PyYAML, but a number to other parsers or to its author."""
+UNCHANGED_KEY = re.compile(r"0|[1-9][0-9]*|true|false")
+"""Keys that are not strings in YAML, but are spelled the same in JSON."""
 
 
 # Any: what a document holds is unknown until the agent reads it.
 def documents(path: str) -> Iterator[Any]:
     """Yield the objects of a file, or of standard input for `-`. Raises: Failure."""
     try:
-        found = [one for one in yaml.load_all(_text(path), _Loader) if one is not None]
-        json.dumps(found)
+        found = [one for one in map(_value, yaml.compose_all(_text(path), _Loader)) if one is not None]
     except _Mistake as error:
         raise Failure(f"{path}, {error}") from error
-    except (yaml.YAMLError, ValueError, TypeError, RecursionError) as error:
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
         why = " ".join(str(error).replace('"<unicode string>", ', "").split())
         raise Failure(f"{path} is no YAML that holds policies: {why}") from error
     for document in found:
@@ -64,7 +84,7 @@ class _Mistake(Exception):
 
 
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
-    """Reads as kubectl does where PyYAML differs."""
+    """Scans as kubectl does where PyYAML differs."""
 
     def scan_to_next_token(self) -> None:
         """Skip tabs, too, unless they indent YAML: JSON may have them wherever it has spaces."""
@@ -77,27 +97,43 @@ class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
         """Refuse an alias: they would let a small file grow without end."""
         raise _Mistake(self.line, "aliases (*name) are not supported; write out what they stand for")
 
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> object:
-        """Refuse a key that is there twice, and a port that is neither a number nor a name."""
-        lines: dict[str, int] = {}
-        for key, value in _entries(node):
-            line = key.start_mark.line
-            if key.value in lines:
-                raise _Mistake(line, f"{key.value!r} is there twice, first in line {lines[key.value] + 1}; join them")
-            lines[key.value] = line
-            if key.value in ("ports", "protocols") and isinstance(value, yaml.SequenceNode):
-                _check_ports(value)
-        return super().construct_mapping(node, deep)
+
+def _value(node: yaml.Node, parent: str = "", field: str = "") -> Any:
+    """Return the JSON value of a node that is the value of `field` in the value of `parent`. Raises: _Mistake."""
+    if node.tag.removeprefix(TAG) not in TYPES:
+        raise _Mistake(node.start_mark.line, f"the tag {node.tag} is not supported")
+    if isinstance(node, yaml.SequenceNode):
+        return [_value(item, parent, field) for item in node.value]
+    if isinstance(node, yaml.MappingNode):
+        return {key: _value(value, field, key) for key, value in _entries(node)}
+    if node.tag == f"{TAG}null":
+        return None
+    if (parent, field) in NUMBERS and not node.style:
+        if node.tag == f"{TAG}int" and INTEGER.fullmatch(node.value):
+            return int(node.value.replace("_", ""), 0)
+        if node.tag != f"{TAG}str" or NUMBER_LIKE.fullmatch(node.value):
+            why = "write one number, without leading zeros"
+            raise _Mistake(node.start_mark.line, f"{field} {node.value!r} is not a plain decimal number: {why}")
+    if (parent, field) in PORT_NAMES and (why := why_no_port_name(node.value)):
+        raise _Mistake(node.start_mark.line, why)
+    return node.value
 
 
-def _check_ports(ports: yaml.SequenceNode) -> None:
-    for key, value in (entry for port in ports.value for entry in _entries(port)):
-        if key.value in ("port", "destinationNamedPort") and value.tag == TEXT:
-            why = why_no_port_name(value.value)
-            if why:
-                raise _Mistake(value.start_mark.line, why)
-
-
-def _entries(node: yaml.Node) -> list[tuple[yaml.Node, yaml.Node]]:
-    pairs = node.value if isinstance(node, yaml.MappingNode) else ()
-    return [(key, value) for key, value in pairs if isinstance(key, yaml.ScalarNode)]
+def _entries(mapping: yaml.MappingNode) -> Iterator[tuple[str, yaml.Node]]:
+    """Yield keys and values. Raises: _Mistake for a key that would be lost, or that kubectl would rename."""
+    lines: dict[str, int] = {}
+    for key, value in mapping.value:
+        line = key.start_mark.line
+        if not isinstance(key, yaml.ScalarNode):
+            raise _Mistake(line, "a key must be a string")
+        if key.tag == f"{TAG}merge":
+            raise _Mistake(line, "merge keys (<<) are not supported; write out the fields")
+        if mapping.flow_style and value.tag == f"{TAG}null" and not value.value:
+            # `{port:80}` is a key without a value. Read as a rule without a port, it would open all ports.
+            raise _Mistake(line, f"{key.value!r} has no value: write 'key: value', with a space after the colon")
+        if key.tag != f"{TAG}str" and not UNCHANGED_KEY.fullmatch(key.value):
+            raise _Mistake(line, f"put the key {key.value!r} in quotation marks: YAML does not read it as a string")
+        if key.value in lines:
+            raise _Mistake(line, f"{key.value!r} is there twice, first in line {lines[key.value] + 1}; join them")
+        lines[key.value] = line
+        yield key.value, value

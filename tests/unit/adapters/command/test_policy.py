@@ -95,3 +95,52 @@ def test_json_may_have_tabs_and_a_label_may_be_called_port(asked: Asked, tmp_pat
     (tmp_path / "file").write_text(f"\t{text}\t\n\t\n", encoding, newline="\r\n")
     policy.policy(["apply", str(tmp_path / "file")])
     assert json.loads(asked[0][2][0][1]) == document
+
+
+@pytest.mark.parametrize(
+    "number", ["53:53", "1:20:30", "053", "080", "0o17", "0b11", "1e3", "80.0", "on", "!!int 53:53"]
+)
+@pytest.mark.parametrize(
+    "place",
+    ["ports:\n- port:", "ports:\n- endPort:", "destinationPort:\n  number:", "range:\n  end:", "spec:\n  priority:"],
+)
+def test_a_number_that_yaml_versions_read_differently_is_refused(
+    asked: Asked, tmp_path: Path, place: str, number: str
+) -> None:
+    (tmp_path / "file").write_text(f"{place} {number}\n")
+    with pytest.raises(Failure, match=r"line 2: \w+ '.*' is not a plain decimal number"):
+        policy.policy(["apply", str(tmp_path / "file")])
+    assert not asked
+
+
+@pytest.mark.parametrize(
+    "word", ["no", "On", "true", "010", "0", "1.10", "12:30", "2026-01-01", "1e3", "0x1f", "=", ".inf"]
+)
+def test_names_and_labels_are_read_as_they_are_written(asked: Asked, tmp_path: Path, word: str) -> None:
+    (tmp_path / "file").write_text(f"namespace: {word}\nmatchLabels:\n  port: {word}\nvalues:\n- {word}\n")
+    policy.policy(["apply", str(tmp_path / "file")])
+    assert json.loads(asked[0][2][0][1]) == {"namespace": word, "matchLabels": {"port": word}, "values": [word]}
+
+
+def test_numbers_and_null_keep_their_types(asked: Asked, tmp_path: Path) -> None:
+    (tmp_path / "file").write_text("spec:\n  priority: 0\n  ports: [{port: 0x50, endPort: 1_000}]\n  egress:\n")
+    policy.policy(["apply", str(tmp_path / "file")])
+    spec = {"priority": 0, "ports": [{"port": 80, "endPort": 1000}], "egress": None}
+    assert json.loads(asked[0][2][0][1]) == {"spec": spec}
+
+
+@pytest.mark.parametrize(
+    ("text", "says"),
+    [
+        ("ports: [{port:80}]", "line 1: 'port:80' has no value"),
+        ("ports: [{port: 80,443}]", "line 1: '443' has no value"),
+        ("matchLabels:\n  on: call\n", "line 2: put the key 'on' in quotation marks"),
+        ("matchLabels:\n  010: x\n", "line 2: put the key '010' in quotation marks"),
+        ("a: 1\n<<: {a: 2}\n", "line 2: merge keys"),
+    ],
+)
+def test_a_key_that_would_be_lost_or_renamed_is_refused(asked: Asked, tmp_path: Path, text: str, says: str) -> None:
+    (tmp_path / "file").write_text(text)
+    with pytest.raises(Failure, match=says):
+        policy.policy(["apply", str(tmp_path / "file")])
+    assert not asked
