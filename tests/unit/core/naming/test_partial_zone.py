@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from playbook import Playbook, config, of
-
 from core.effects import ServeNames
 from core.events import NamesAsked, TimerFired
 from core.mesh.mesh import ALONE
+from tests.unit.core.playbook import Playbook, config, of
 
 
 def test_records_are_partial_until_the_host_is_in_sync() -> None:
