@@ -25,7 +25,7 @@ def passes(bridge: str, rules: NftablesCache) -> bool:
 
 def ensure(bridge: str) -> None:
     """Add our rule where it is needed. Raises: OSError."""
-    iptables_accept.ensure(iptables_accept.within(bridge), iptables_accept.filtered_versions())
+    iptables_accept.ensure(iptables_accept.filtered_versions(), iptables_accept.within(bridge))
 
 
 def remove(bridge: str) -> None:

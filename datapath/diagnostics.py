@@ -19,7 +19,7 @@ from datapath import host_devices, nat, nftables, overlay_firewall, services, tc
 from datapath.foreign_marks import mark_findings
 from datapath.foreign_rules import foreign_findings
 from datapath.interfaces import find, interfaces
-from datapath.kernel_errors import OPERATING
+from datapath.kernel_errors import HINT, HINTS, OPERATING, is_passing, number_of
 from datapath.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
 from datapath.kube_proxy import kube_proxy_findings
 from datapath.routes import overlapping_route, underlay_mtu
@@ -98,20 +98,7 @@ def _features(case: Case) -> Iterator[Finding]:
         yield Finding(WRONG, "kernel features", what, advice)
     if not missing:
         yield Finding(OK, "kernel features", "eBPF, clsact, TUN, veth, bridges and VXLAN in external mode")
-    try:
-        nftables.run("-c", "-j", "-f", "-", script=nat.trial_script())
-        yield Finding(OK, "nftables", "filters and source NAT in tables of our own")
-    except OSError as error:
-        advice = "load the modules nf_tables, nft_ct, nft_masq and nf_nat"
-        if error.errno == errno.ENOPKG:
-            advice = "install the package nftables, built with JSON"
-        yield Finding(WRONG, "nftables", error.strerror or str(error), f"{advice}: 'weave expose' needs it")
-    try:
-        nftables.run("-c", "-f", "-", script=services.trial_script())
-        yield Finding(OK, "services", "nftables can lead ports to several endpoints")
-    except OSError as error:
-        advice = "load the modules nft_numgen, nft_fib_inet and nft_nat: 'weave service' needs it"
-        yield Finding(LOOK, "services", error.strerror or str(error), advice)
+    yield from nftables_findings()
     why = why_no_esp()
     if case.has_password and (no_guard := overlay_firewall.why_unsupported()):
         what, _, advice = no_guard.partition(": ")
@@ -129,6 +116,33 @@ def _features(case: Case) -> Iterator[Finding]:
     needs_ipv6 = 6 in _versions(case)
     if needs_ipv6 and not has_ipv6():
         yield Finding(WRONG, "IPv6", "--ipalloc-range has it, the kernel has not", "boot without 'ipv6.disable=1'")
+
+
+def nftables_findings() -> Iterator[Finding]:
+    """Yield whether nft and the kernel accept the tables of exposed hosts and of services."""
+    try:
+        nftables.check(nat.trial_script())
+        yield Finding(OK, "nftables", "filters and source NAT in tables of our own")
+    except OSError as error:
+        advice = _nftables_advice(error, "nf_tables, nft_ct, nft_masq and nf_nat", "weave expose")
+        yield Finding(WRONG, "nftables", error.strerror or str(error), advice)
+    try:
+        nftables.check(services.trial_script())
+        yield Finding(OK, "services", "nftables can forward ports to several endpoints")
+    except OSError as error:
+        advice = _nftables_advice(error, "nft_numgen, nft_fib_inet and nft_nat", "weave service")
+        yield Finding(LOOK, "services", error.strerror or str(error), advice)
+
+
+def _nftables_advice(error: OSError, modules: str, command: str) -> str:
+    """Return what to do about a script that nft has not accepted. It needs `modules`, and `command` needs it."""
+    if error.errno == errno.ENOPKG:
+        return f"{HINTS[errno.ENOPKG]}: '{command}' needs it"
+    if error.errno in nftables.NO_TABLE:
+        return f"load the modules {modules}: '{command}' needs it"
+    if is_passing(error):
+        return "the host is overloaded, or another program is changing many firewall rules; run this again"
+    return HINTS.get(number_of(error), HINT)
 
 
 def _devices(case: Case) -> Iterator[Finding]:

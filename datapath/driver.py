@@ -113,7 +113,8 @@ class KernelDriver:
         that the kernel writes to the TAP device.
         """
         self._bridge = bridge
-        self._container_bridges = (bridge, docker_bridge)
+        self._docker_bridge = docker_bridge
+        self._container_bridges = agent_ports.ContainerBridges((bridge, docker_bridge))
         self._host = host
         self._secret_of = secret_of
         self._sleeve = sleeve
@@ -233,6 +234,14 @@ class KernelDriver:
             return result
         return Done() if changed else AlreadySo()
 
+    def bridge_names(self) -> tuple[str, ...]:
+        """Return the names of all bridges but ours. Any thread may call this. Raises: OSError."""
+        return tuple(link.name for link in interfaces.interfaces(kind="bridge") if link.name != self._bridge)
+
+    def set_runtime_bridges(self, names: tuple[str, ...]) -> None:
+        """Note the bridges that container runtimes report, for the next observation. Any thread may call this."""
+        self._container_bridges = replace(self._container_bridges, reported=names)
+
     def catch_up(self) -> None:
         """Do what no operation has to wait for."""
         if self._opened_programs is not None:
@@ -264,7 +273,7 @@ class KernelDriver:
         overlay_firewall.remove()
         name_server_redirect.remove()
         agent_ports.remove()
-        nat.remove()
+        nat.remove(self._bridge)
         bridge_accept.remove(self._bridge)
         services.remove(self._bridge, self._nftables_cache)
         policy_gate.remove_all()
@@ -359,7 +368,7 @@ class KernelDriver:
             case TakenMacs(last_octet, macs):
                 return self._programs.mac_owners.set_taken(last_octet, macs)
             case AgentPorts():
-                ensure = lambda: agent_ports.ensure(item, self._container_bridges)  # noqa: E731
+                ensure = lambda: agent_ports.ensure(item, self._container_bridges, self._nftables_cache)  # noqa: E731
             case Territory(subnet):
                 ensure = lambda: self._programs.add_subnet(subnet)  # noqa: E731
             case Endpoint():
@@ -383,7 +392,7 @@ class KernelDriver:
                 ensure = lambda: self._esp.ensure_association(item)  # noqa: E731
             case Edge():
                 self.has_nat_rules = True
-                ensure = lambda: nat.ensure(item)  # noqa: E731
+                ensure = lambda: nat.ensure(item, self._docker_bridge)  # noqa: E731
             case BridgeAddress():
                 ensure = lambda: exposed_addresses.ensure(item)  # noqa: E731
             case Services():
@@ -444,7 +453,7 @@ class KernelDriver:
                 return self._esp.remove_association(item)
             case Edge():
                 self.has_nat_rules = False
-                return nat.remove()
+                return nat.remove(self._bridge)
             case BridgeAddress():
                 return exposed_addresses.remove(item)
             case Services():
@@ -490,7 +499,7 @@ class KernelDriver:
         return agent_ports.observe(self._container_bridges, self._nftables_cache)
 
     def _observe_nat(self) -> tuple[Edge, ...]:
-        found = nat.observe(self._nftables_cache)
+        found = nat.observe(self._nftables_cache, self._docker_bridge)
         self.has_nat_rules = found is not None
         return () if found is None else (found,)
 

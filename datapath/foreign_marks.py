@@ -6,6 +6,7 @@ uplinks copy the mark of the connection over all of it, so those bits are lost.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import re
 from collections.abc import Iterator
@@ -28,7 +29,11 @@ def mark_findings(bridge: str, port: int) -> Iterator[Finding]:
     saved = list(_rules_of_iptables())
     rules = [f"{program} -t {table} {rule}" for program, table, rule in saved if WHOLE_IN_IPTABLES.search(rule)]
     # nft shows the rules of iptables-nft, too, but translates their masks badly.
-    rules += _in_nftables(skipped={f"{FAMILIES.get(program)} {table}" for program, table, _ in saved})
+    lines, unreadable = _ruleset()
+    rules += _in_nftables(lines, skipped={f"{FAMILIES.get(program)} {table}" for program, table, _ in saved})
+    if unreadable:
+        text = f"nft crashes on tables that a newer nft has written, so they were not checked: {', '.join(unreadable)}"
+        yield Finding(LOOK, "firewall", text, "weavenet is not affected; a newer nft can list them")
     spares_us = re.compile(rf'(! -i |iif(name)? != "){re.escape(bridge)}[" ]')
     advice = (
         f"let it change only its own bits (a mask such as 0xffff), or skip packets from {bridge} "
@@ -50,9 +55,23 @@ def _rules_of_iptables() -> Iterator[tuple[str, str, str]]:
                 yield program, table, line
 
 
-def _in_nftables(*, skipped: set[str]) -> Iterator[str]:
+def _ruleset() -> tuple[list[str], list[str]]:
+    """Return the lines of all nftables tables, and the tables that nft crashes on. Raises: OSError."""
+    listing = ("nft", "--terse", "--stateless", "list")
+    with contextlib.suppress(nftables.ToolCrashError):
+        return _lines(*listing, "ruleset"), []
+    lines, unreadable = list[str](), list[str]()
+    for table in dict.fromkeys((chain["family"], chain["table"]) for chain in nftables.list_chains()):
+        try:
+            lines += _lines(*listing, "table", *table)
+        except nftables.ToolCrashError:
+            unreadable.append(" ".join(table))
+    return lines, unreadable
+
+
+def _in_nftables(lines: list[str], *, skipped: set[str]) -> Iterator[str]:
     place = {"table": "", "chain": ""}
-    for line in _lines("nft", "--terse", "--stateless", "list", "ruleset"):
+    for line in lines:
         word, _, rest = line.partition(" ")
         if word in place:
             place[word] = rest.partition(" {")[0]

@@ -35,15 +35,19 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
             yield Finding(LOOK, "firewall", text, advice)
     for program, shown in iptables_accept.chains(versions):
         if iptables_accept.would_drop(shown):
-            is_passed = any(iptables_accept.MARKED.comment in line for line in shown)
+            missing = [rule for rule in iptables_accept.marked(bridge) if iptables_accept.is_missing(rule, shown)]
+            is_passed = not missing or iptables_accept.is_present(iptables_accept.MARK_ALONE, shown)
             what = f"{program} drops forwarded packets unless a rule allows them"
             if has_edge and not is_passed:
-                advice = (
-                    f"launch weave, which appends a rule, or do: {program} -A FORWARD {iptables_accept.MARKED.text}"
-                )
+                commands = " && ".join(f"{program} -A FORWARD {rule.text}" for rule in missing)
+                advice = f"launch weave, which appends its rules, or run: {commands}"
                 yield Finding(WRONG, "firewall", f"{what}, also what comes through this exposed host", advice)
             else:
-                how = "one rule of ours passes it" if is_passed else "'weave expose' adds the rule it needs"
+                how = (
+                    "rules of ours accept what the exposed host forwards"
+                    if is_passed
+                    else "'weave expose' adds the rules it needs"
+                )
                 yield Finding(OK, "firewall", f"{what}; {how}")
     for program in iptables_accept.missing(iptables_accept.within(bridge), iptables_accept.filtered_versions()):
         text = f"{program} drops broadcast and multicast between containers: this host filters what bridges pass on"
@@ -55,11 +59,10 @@ def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bo
 
 def _nftables(bridge: str, *, has_edge: bool) -> Iterator[Finding]:
     try:
-        items = nftables.items_of(nftables.run("-j", "list", "chains"))
+        chains = [chain for chain in nftables.list_chains() if chain.get("hook") == "forward"]
     except OSError as error:
         yield Finding(LOOK, "firewall", f"rules of nftables cannot be seen: {error.strerror}", "see 'nftables' above")
         return
-    chains = [item["chain"] for item in items if "chain" in item and item["chain"].get("hook") == "forward"]
     for chain in chains:
         if chain.get("policy") == "drop" and not _is_known(chain):
             where = f"{chain['family']} {chain['table']} {chain['name']}"

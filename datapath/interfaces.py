@@ -136,9 +136,13 @@ def is_there(index: int) -> bool:
         return False
 
 
-def interfaces() -> tuple[Interface, ...]:
-    """Return all interfaces. Raises: OSError."""
+def interfaces(*, master: int = 0, kind: str = "") -> tuple[Interface, ...]:
+    """Return all interfaces, or only the ports of a bridge, or only those of one kind. Raises: OSError."""
     head = LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0)
+    if master:
+        head += attribute(MASTER, struct.pack("=I", master))
+    if kind:
+        head += attribute(INFO, attribute(KIND, kind.encode() + b"\0"))
     found = netlink.dump(socket.NETLINK_ROUTE, GET_LINK, head + WITHOUT_STATISTICS)
     by_index = {link.index: link for link in map(parse, found.bodies)}
     # A list of several attempts may contain deleted interfaces, which must not be taken for existing ones.

@@ -6,10 +6,12 @@ No table of our own can change that; only a rule in that chain can. Such a rule 
 the policy and nothing else: what Docker, kube-proxy or DOCKER-USER drop by their own rules stays dropped. If the last
 rule drops or rejects everything, ours comes just before it.
 
-There are two rules, and each is added only where it is needed:
+Each rule is added only where it is needed:
 
-    MARKED          Accepts packets with the mark that our table sets on an exposed host (`datapath.nat`). The mark
-                    exists only within this hook. Without our table, no packet has it, and the rule accepts nothing.
+    marked(bridge)  Two rules that accept packets to and from our bridge if they have the mark that our table sets on an
+                    exposed host (`datapath.nat`). The mark alone would not do, because Cilium and Calico use its bit.
+    TRANSLATED      Accepts marked packets whose destination was translated. It exists only while a service forwards to
+                    an endpoint outside the network (`datapath.services`), since such packets never pass our bridge.
     within(bridge)  Accepts packets that stay on our bridge. They pass this hook only where `bridge-nf-call-iptables` is
                     on, as Docker sets it. These are broadcast and multicast packets, because our programs redirect all
                     others past the bridge.
@@ -35,8 +37,8 @@ from pathlib import Path
 from datapath.nftables import run_tool
 
 MARK = 1 << 27
-"""Bit of a packet's mark. Others use these bits: Kubernetes 14 and 15, Tailscale 16 to 23, Cilium 0 to 15. Packets that
-our eBPF programs send have bit 28."""
+"""Bit of a packet's mark. Kubernetes uses bits 14 and 15, and Tailscale 16 to 23. Cilium and Calico may set any of
+the upper 16. Packets that our eBPF programs send have bit 28."""
 CHAIN = "FORWARD"
 BRIDGE_FILTERS = {
     4: Path("/proc/sys/net/bridge/bridge-nf-call-iptables"),
@@ -77,7 +79,18 @@ class Rule:
         return shlex.join(self.words)
 
 
-MARKED = Rule(("-m", "mark", "--mark", f"{MARK:#x}/{MARK:#x}"), "weave: passed by table inet weave-edge")
+HAS_MARK = ("-m", "mark", "--mark", f"{MARK:#x}/{MARK:#x}")
+TRANSLATED = Rule((*HAS_MARK, "-m", "conntrack", "--ctstate", "DNAT"), "weave: to external endpoints of services")
+MARK_ALONE = Rule(HAS_MARK, "weave: passed by table inet weave-edge")
+"""The rule of versions up to 0.6.0. It is only ever removed."""
+
+
+def marked(bridge: str) -> tuple[Rule, Rule]:
+    """Return the rules that accept what the table of an exposed host has marked."""
+    return (
+        Rule(("-o", bridge, *HAS_MARK), f"weave: marked, to {bridge}"),
+        Rule(("-i", bridge, *HAS_MARK), f"weave: marked, from {bridge}"),
+    )
 
 
 def within(bridge: str) -> Rule:
@@ -104,35 +117,32 @@ def is_missing(rule: Rule, shown: list[str]) -> bool:
     return _position(rule, shown) is not None
 
 
+def is_present(rule: Rule, shown: list[str]) -> bool:
+    """Return whether a chain, as `iptables -S` prints it, has a rule of ours."""
+    return _count(rule, shown) > 0
+
+
 def missing(rule: Rule, versions: Iterable[int]) -> tuple[str, ...]:
     """Return the tools whose chain FORWARD needs a rule of ours and lacks it. Raises: OSError."""
     return tuple(program for program, shown in chains(versions) if is_missing(rule, shown))
 
 
-def ensure(rule: Rule, versions: Iterable[int]) -> None:
-    """Add a rule to each chain that needs it and lacks it. Raises: OSError."""
+def ensure(versions: Iterable[int], *rules: Rule, obsolete: tuple[Rule, ...] = ()) -> None:
+    """Add rules to each chain that needs them and lacks them, then remove the obsolete ones. Raises: OSError."""
     for program, shown in chains(versions):
-        position = _position(rule, shown)
-        if position is None:
-            continue
-        for _ in range(_count(rule, shown)):
-            # The rule exists, but after the one that drops everything.
-            _run(program, "-D", CHAIN, *rule.words)
-            position = _position(rule, _run(program, "-S", CHAIN).splitlines())
-        if position is None:
-            # Others have just changed the chain, so it no longer needs our rule.
-            continue
-        _run(program, *(("-I", CHAIN, str(position)) if position else ("-A", CHAIN)), *rule.words)
+        for rule in rules:
+            if is_missing(rule, shown):
+                # The rule may exist, but after the one that drops everything.
+                _delete(program, shown, rule)
+                position = _position(rule, _run(program, "-S", CHAIN).splitlines())
+                if position is not None:
+                    _run(program, *(("-I", CHAIN, str(position)) if position else ("-A", CHAIN)), *rule.words)
+        _delete(program, shown, *obsolete)
 
 
-def remove(rule: Rule) -> bool:
-    """Remove a rule from all chains; say whether there was any. Raises: OSError."""
-    found = False
-    for program, shown in chains((4, 6)):
-        for _ in range(_count(rule, shown)):
-            _run(program, "-D", CHAIN, *rule.words)
-            found = True
-    return found
+def remove(*rules: Rule) -> bool:
+    """Remove rules from all chains; return whether there were any. Raises: OSError."""
+    return sum(_delete(program, shown, *rules) for program, shown in chains((4, 6))) > 0
 
 
 def would_drop(shown: Iterable[str], chain: str = CHAIN) -> bool:
@@ -211,13 +221,23 @@ def _position(rule: Rule, shown: list[str]) -> int | None:
         return None
     rules = [line for line in shown if line.startswith("-A ")]
     last = next((index for index, line in enumerate(rules) if REJECTS_ALL.match(line)), len(rules))
-    if any(rule.comment in line for line in rules[:last]):
+    if _count(rule, rules[:last]):
         return None
     return last + 1 if last < len(rules) else 0
 
 
 def _count(rule: Rule, shown: list[str]) -> int:
-    return sum(rule.comment in line for line in shown)
+    # iptables puts a backslash before quotes, which the name of a bridge may have.
+    comment = '"' + re.sub(r"""(["'\\])""", r"\\\1", rule.comment) + '"'
+    return sum(comment in line for line in shown)
+
+
+def _delete(program: str, shown: list[str], *rules: Rule) -> int:
+    """Delete all copies of rules from a chain; return their number. Raises: OSError."""
+    copies = [rule for rule in rules for _ in range(_count(rule, shown))]
+    for rule in copies:
+        _run(program, "-D", CHAIN, *rule.words)
+    return len(copies)
 
 
 def _has_legacy(version: int) -> bool:

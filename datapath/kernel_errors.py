@@ -13,6 +13,7 @@ import struct
 import subprocess
 
 from core.kernel.objects import Again, OpResult, Refused
+from datapath.nftables import ToolError
 
 OPERATING = (
     OSError,
@@ -41,6 +42,7 @@ HINTS = {
     errno.ENOSYS: "load the modules esp4 and gcm (CONFIG_INET_ESP, CONFIG_CRYPTO_GCM); the sleeve is used meanwhile",
     errno.EPROTONOSUPPORT: "load the modules nf_tables (CONFIG_NF_TABLES_INET), xfrm_user and esp4 (CONFIG_INET_ESP)",
     errno.ENOPKG: "install the package nftables, built with JSON",
+    errno.ENOEXEC: "upgrade the package nftables: old versions crash on sets that newer ones have created",
     errno.EKEYREVOKED: "nothing: the next keys are agreed on in time",
     errno.ENOSPC: "a table of the kernel is full: remove what is not needed, or raise its limit",
     errno.EPROTO: "this looks like a version that weave does not know; report it with the output of 'weave doctor'",
@@ -65,7 +67,7 @@ def result_of(name: str, error: Exception) -> OpResult:
     number = number_of(error)
     text = (error.strerror or str(error)) if isinstance(error, OSError) else str(error) or repr(error)
     what = os.strerror(number).lower()
-    detail = "" if what in text.lower() else f" ({text})"
+    why = text if isinstance(error, ToolError) else what if what in text.lower() else f"{what} ({text})"
     if number in PASSING:
-        return Again(RETRY_MS, f"{name}: {what}{detail}")
-    return Refused(f"{name}: {what}{detail}", HINTS.get(number, HINT))
+        return Again(RETRY_MS, f"{name}: {why}")
+    return Refused(f"{name}: {why}", HINTS.get(number, HINT))

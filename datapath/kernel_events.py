@@ -36,13 +36,12 @@ from datapath.nat import TABLE as EDGE_TABLE
 from datapath.netlink import RECEIVE_SIZE, messages, subscribe, text_of, value_of
 from datapath.nftables_cache import (
     FOREIGN_TABLE,
-    NETLINK_NETFILTER,
     NFT_CHAIN_NAME,
     NFT_CHAIN_OF_RULE,
     NFT_GROUPS,
     NFT_HEADER_SIZE,
-    NFT_TABLE,
 )
+from datapath.nftables_netlink import NETLINK_NETFILTER, NFT_TABLE
 from datapath.overlay_firewall import TABLE as GUARD_TABLE
 from datapath.services import TABLE as SERVICES_TABLE
 

@@ -46,6 +46,8 @@ from datapath.nftables_cache import FOREIGN_TABLE, NftablesCache, forward_chains
 FAMILY = "inet"
 TABLE = "weave-edge"
 UNMARK = "unmark"
+ELSEWHERE, FROM_DOCKER = "elsewhere than ", "from Docker's "
+"""The comments of two rules begin like this, and end with the name of a bridge."""
 FORWARD_PRIORITY, UNMARK_PRIORITY, NAT_PRIORITY = -10, 10, 90
 """Other filters usually have priority 0, between the first two; other source NAT has 100."""
 LOCAL_SETS = {4: "local4", 6: "local6"}
@@ -71,13 +73,19 @@ this host's address, so the host answers with a reset that ends a container's co
 it looks like a segment for the host itself. Source: kube-proxy's `--conntrack-tcp-be-liberal`."""
 
 
-def observe(rules: NftablesCache | None = None) -> Edge | None:
-    """Return the rules as they are; None when there is no table. `rules` is a cache of tables. Raises: OSError."""
+def observe(rules: NftablesCache | None = None, docker_bridge: str = "") -> Edge | None:
+    """Return the rules as they are; None when there is no table. `rules` is a cache of tables.
+
+    With `docker_bridge`, rules that name another default bridge of Docker are not whole. Raises: OSError.
+    """
     if iptables_accept.has_legacy():
         # The kernel sends no notification of changes that the legacy backend of iptables makes, so a cache is useless.
         rules = None
-    found = _read() if rules is None else rules.recall(_read, TABLE, FOREIGN_TABLE)
-    if found is None or all(is_forwarding(version) for version in _versions(found)):
+    table = _read() if rules is None else rules.recall(_read, TABLE, FOREIGN_TABLE)
+    if table is None:
+        return None
+    found, blocked_bridge = table
+    if docker_bridge in ("", blocked_bridge) and all(is_forwarding(version) for version in _versions(found)):
         return found
     return replace(found, is_whole=False)
 
@@ -90,29 +98,29 @@ def needs_marks(rules: NftablesCache) -> bool:
     return any(iptables_accept.would_drop(shown) for _, shown in forward_chains(rules))
 
 
-def ensure(wanted: Edge) -> None:
+def ensure(wanted: Edge, docker_bridge: str = DOCKER_BRIDGE) -> None:
     """Replace the table, and enable IP forwarding on this host. Raises: OSError."""
     versions = _versions(wanted)
-    nftables.transact(_script(wanted, with_marks=iptables_accept.is_needed(versions)))
+    nftables.define_table(TABLE, _script(wanted, docker_bridge, with_marks=iptables_accept.is_needed(versions)))
     for version in versions:
         _enable_forwarding(version)
-    iptables_accept.ensure(iptables_accept.MARKED, versions)
+    iptables_accept.ensure(versions, *iptables_accept.marked(wanted.bridge), obsolete=(iptables_accept.MARK_ALONE,))
     if LIBERAL.exists() and LIBERAL.read_text(encoding="ascii").strip() == "0":
         LIBERAL.write_text("1", encoding="ascii")
 
 
-def remove() -> bool:
+def remove(bridge: str = "weave") -> bool:
     """Remove the table; say whether it was there. IP forwarding stays enabled, because others may rely on it by now.
 
     Raises: OSError.
     """
-    was_open = iptables_accept.remove(iptables_accept.MARKED)
+    was_open = iptables_accept.remove(*iptables_accept.marked(bridge), iptables_accept.MARK_ALONE)
     return nftables.remove_table(FAMILY, TABLE) or was_open
 
 
 def trial_script() -> list[Command]:
     """Return a script that `nft --check` accepts only if this kernel supports all these rules; it is never executed."""
-    return _script(Edge("weave", ("10.32.0.0/12",), ("10.32.0.0/12",)), with_marks=True)
+    return _script(Edge("weave", ("10.32.0.0/12",), ("10.32.0.0/12",)), DOCKER_BRIDGE, with_marks=True)
 
 
 def is_forwarding(version: int) -> bool:
@@ -132,7 +140,7 @@ def _enable_forwarding(version: int) -> None:
     FORWARDING[version].write_text("1", encoding="ascii")
 
 
-def _script(wanted: Edge, *, with_marks: bool) -> list[Command]:
+def _script(wanted: Edge, docker_bridge: str, *, with_marks: bool) -> list[Command]:
     """Return the commands that replace the table."""
     table = {"table": {"family": FAMILY, "name": TABLE}}
     commands: list[Command] = [{"add": table}, {"delete": table}, {"add": table}]
@@ -143,7 +151,7 @@ def _script(wanted: Edge, *, with_marks: bool) -> list[Command]:
         commands.append({"add": {"set": _in_table(name=name, type=kind, flags=["interval"], **elements)}})
         commands.append({"add": {"set": _own_set(version)}})
     commands += [_chain(name, *base) for name, base in _chains(with_marks=with_marks).items()]
-    return commands + [_rule(*rule) for rule in _rules(wanted, with_marks=with_marks)]
+    return commands + [_rule(*rule) for rule in _rules(wanted, docker_bridge, with_marks=with_marks)]
 
 
 _CHAINS: dict[str, tuple[str, str, int]] = {
@@ -163,7 +171,7 @@ Rule = tuple[str, str, tuple[dict[str, Any], ...]]
 """Chain, comment and expressions of a rule."""
 
 
-def _rules(wanted: Edge, *, with_marks: bool) -> list[Rule]:
+def _rules(wanted: Edge, docker_bridge: str, *, with_marks: bool) -> list[Rule]:
     """Return the rules in order. Rules that most packets match come first, to save time.
 
     Marks slow down all forwarding by some percent, so there are none unless `with_marks`.
@@ -187,9 +195,9 @@ def _rules(wanted: Edge, *, with_marks: bool) -> list[Rule]:
     ]
     rules = [*_invalid(wanted, drop), *(rules if with_marks else ())]
     rules += [
-        ("forward", f"elsewhere than {bridge}", (_device("oifname", bridge, "!="), {"accept": None})),
+        ("forward", ELSEWHERE + bridge, (_device("oifname", bridge, "!="), {"accept": None})),
         ("forward", "marks of others", (_device("iifname", bridge, "!="), _clear(FOLLOWED | VOUCHED))),
-        ("forward", "from Docker", (_device("iifname", DOCKER_BRIDGE), match(translated, 0), *drop)),
+        ("forward", FROM_DOCKER + docker_bridge, (_device("iifname", docker_bridge), match(translated, 0), *drop)),
         ("forward", "known connections", (known, *allow)),
         ("forward", "from containers", (from_bridge, *allow)),
         ("forward", "translated", (is_translated, *allow)),
@@ -246,13 +254,13 @@ def _to_itself(version: int, is_translated: dict[str, Any]) -> Iterator[tuple[st
     yield f"itself {version}", (is_translated, match({"concat": [sender, receiver]}, own), {"masquerade": None})
 
 
-def _read() -> Edge | None:
-    """Return the rules as the table has them; does not check whether IP forwarding is enabled."""
+def _read() -> tuple[Edge, str] | None:
+    """Return the rules in the table, and the bridge of Docker that they name. IP forwarding is not checked."""
     items = nftables.list_table(FAMILY, TABLE)
     return None if items is None else _parse(items)
 
 
-def _parse(items: list[dict[str, Any]]) -> Edge:
+def _parse(items: list[dict[str, Any]]) -> tuple[Edge, str]:
     """Parse the table from nft's JSON."""
     chains: dict[str, tuple[str, str, int]] = {}
     rules: list[tuple[str, str]] = []
@@ -266,20 +274,31 @@ def _parse(items: list[dict[str, Any]]) -> Edge:
         elif "set" in item and item["set"]["name"] in LOCAL_SETS.values():
             local += filter(None, map(_range, item["set"].get("elem", ())))
     comments = [comment for _, comment in rules]
-    bridge = next((text.removeprefix("elsewhere than ") for text in comments if text.startswith("elsewhere than ")), "")
+    bridge, docker_bridge = (
+        next((text.removeprefix(word) for text in comments if text.startswith(word)), "")
+        for word in (ELSEWHERE, FROM_DOCKER)
+    )
     networks, masqueraded, closed = (
         tuple(sorted({text.removeprefix(word) for text in comments if text.startswith(word)}))
         for word in ("exposed ", "out ", "closed ")
     )
     found = Edge(bridge, networks, masqueraded, tuple(local), closed)
-    versions, has_marks = _versions(found), UNMARK in chains
+    has_marks = UNMARK in chains
+    wanted = sorted((chain, comment) for chain, comment, _ in _rules(found, docker_bridge, with_marks=has_marks))
     is_whole = (
-        chains == _chains(with_marks=has_marks)
-        and sorted(rules) == sorted((chain, comment) for chain, comment, _ in _rules(found, with_marks=has_marks))
-        and not iptables_accept.missing(iptables_accept.MARKED, versions)
-        and (has_marks or not iptables_accept.is_needed(versions))
+        chains == _chains(with_marks=has_marks) and sorted(rules) == wanted and _passes_iptables(found, has_marks)
     )
-    return replace(found, is_whole=is_whole)
+    return replace(found, is_whole=is_whole), docker_bridge
+
+
+def _passes_iptables(edge: Edge, has_marks: bool) -> bool:
+    """Return whether iptables accepts what our table accepts, and nothing else on our account. Raises: OSError."""
+    return not any(
+        (iptables_accept.would_drop(shown) and not has_marks)
+        or any(iptables_accept.is_missing(rule, shown) for rule in iptables_accept.marked(edge.bridge))
+        or iptables_accept.is_present(iptables_accept.MARK_ALONE, shown)
+        for _, shown in iptables_accept.chains(_versions(edge))
+    )
 
 
 def _range(element: Any) -> str:

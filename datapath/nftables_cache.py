@@ -22,25 +22,19 @@ from typing import Any, TypeVar
 
 from datapath.iptables_accept import CHAIN, PROGRAMS, chains, has_legacy
 from datapath.netlink import RECEIVE_SIZE, messages, subscribe, text_of
+from datapath.nftables_netlink import BATCH_BEGIN, BATCH_END, NETLINK_NETFILTER, NFT_TABLE, NFTABLES, request
 
 T = TypeVar("T")
-NETLINK_NETFILTER = 12
 NFT_GROUPS = 1 << 6
 NFT_HEADER_SIZE = 4
-NFT_TABLE = 1
-"""The attribute with the table's name, in all notifications."""
 NFT_CHAIN_OF_RULE, NFT_CHAIN_NAME = 2, 3
 FOREIGN_TABLE = "filter"
 """The table of iptables. Its chain FORWARD may need a rule of ours (`datapath.iptables_accept`)."""
-NFTABLES = 10
-"""The subsystem of netlink: the upper byte of message types."""
 NEW_GENERATION, GET_GENERATION = NFTABLES << 8 | 15, NFTABLES << 8 | 16
 CHAINS = (NFTABLES << 8 | 3, NFTABLES << 8 | 5)
 """Message types: a chain was created or changed, a chain was deleted."""
-BATCH_BEGIN, BATCH_END = 16, 17
 GENERATION_AT = 8
 """Offset of the generation in the body of an answer, behind two headers."""
-REQUEST = 1
 TIMEOUT_S = 1.0
 """Time limit for an answer; the kernel answers each request before it accepts the next one."""
 
@@ -128,7 +122,7 @@ class NftablesCache:
         """Return the current generation; None when the kernel has no nftables. Raises: OSError."""
         if self._requests is None:
             return None
-        self._requests.send(_message(GET_GENERATION, 0))
+        self._requests.send(request(GET_GENERATION, 0))
         for kind, body in messages(self._requests.recv(RECEIVE_SIZE)):
             if kind == NEW_GENERATION:
                 number: int = struct.unpack_from("!I", body, GENERATION_AT)[0]
@@ -137,7 +131,7 @@ class NftablesCache:
 
     def _wait_for_commit(self) -> None:
         assert self._requests is not None, "there is a generation"
-        self._requests.send(_message(BATCH_BEGIN, NFTABLES) + _message(BATCH_END, NFTABLES))
+        self._requests.send(request(BATCH_BEGIN, NFTABLES) + request(BATCH_END, NFTABLES))
 
 
 def forward_chains(rules: NftablesCache) -> tuple[tuple[str, list[str]], ...]:
@@ -157,8 +151,3 @@ def _table(kind: int, body: bytes) -> str:
         return table
     attribute = NFT_CHAIN_NAME if kind in CHAINS else NFT_CHAIN_OF_RULE
     return table if text_of(body, attribute) == CHAIN else ""
-
-
-def _message(kind: int, subsystem: int) -> bytes:
-    """Return a message without attributes. Source: `struct nlmsghdr`, `struct nfgenmsg`."""
-    return struct.pack("=IHHII", 20, kind, REQUEST, 0, 0) + struct.pack("!BBH", socket.AF_UNSPEC, 0, subsystem)

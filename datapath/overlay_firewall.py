@@ -33,7 +33,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from datapath import nftables, overlay_firewall_by_ipsec
-from datapath.nftables import Command, match, transact
+from datapath.nftables import Command, match
 from datapath.nftables_cache import NftablesCache
 from datapath.overlay_firewall_by_ipsec import MARK
 
@@ -90,7 +90,7 @@ def ensure(port: int, trusted: tuple[str, ...] = ()) -> None:
     """Create or repair the rules and add `trusted`, in one transaction; other exceptions stay. Raises: OSError."""
     try:
         rules = [*_rules(port, with_esp=can_match_esp(port)), *_mark_rules(port, is_supported=can_match_source())]
-        transact([*rules, *(_element("add", TRUSTED, address) for address in trusted)])
+        nftables.define_table(TABLE, [*rules, *(_element("add", TRUSTED, address) for address in trusted)])
     except OSError as error:
         if error.errno not in nftables.LACKING:
             raise
@@ -102,8 +102,11 @@ def ensure(port: int, trusted: tuple[str, ...] = ()) -> None:
 def why_unsupported() -> str:
     """Return why this kernel cannot block unencrypted VXLAN, and what to do; empty when it can. Changes nothing."""
     try:
-        nftables.run("-c", "-j", "-f", "-", script=_rules(TRIAL_PORT, with_esp=False))
+        nftables.check(_rules(TRIAL_PORT, with_esp=False))
     except OSError as error:
+        if error.errno not in nftables.NO_TABLE:
+            # No feature is missing. If the error persists, writing the table reports it, and VXLAN stays off.
+            return ""
         try:
             overlay_firewall_by_ipsec.check_support(TRIAL_PORT)
         except OSError:
@@ -117,9 +120,10 @@ def why_unsupported() -> str:
 def can_match_esp(port: int) -> bool:
     """Say whether nftables rules of this kernel can recognise our ESP (CONFIG_NFT_XFRM). Changes nothing."""
     try:
-        nftables.run("-c", "-j", "-f", "-", script=_rules(port, with_esp=True))
-    except OSError:
-        return False
+        nftables.check(_rules(port, with_esp=True))
+    except OSError as error:
+        # A timeout or a crash says nothing about the kernel. If it persists, writing the table reports it.
+        return error.errno in (errno.EAGAIN, errno.ENOEXEC)
     return True
 
 
@@ -130,13 +134,7 @@ def can_match_source() -> bool:
     If not, `MARK` is not checked. This is tried once, and changes nothing. Raises: OSError.
     """
     table = {"add": {"table": {"family": FAMILY, "name": TABLE}}}
-    try:
-        nftables.run("-c", "-j", "-f", "-", script=[table, *_mark_rules(1, is_supported=True)])
-    except OSError as error:
-        if error.errno in nftables.NO_TABLE:
-            return False
-        raise
-    return True
+    return nftables.is_supported([table, *_mark_rules(1, is_supported=True)])
 
 
 def allow(name: str, address: str) -> None:
@@ -145,7 +143,7 @@ def allow(name: str, address: str) -> None:
         overlay_firewall_by_ipsec.allow(address)
         return
     try:
-        transact([_element("add", name, address)])
+        nftables.change_table(TABLE, [_element("add", name, address)])
     except FileNotFoundError as error:
         raise BlockingIOError(errno.EAGAIN, "the guard is not there yet") from error
 
@@ -155,7 +153,7 @@ def disallow(name: str, address: str) -> bool:
     if name == TRUSTED and _has_policies():
         return overlay_firewall_by_ipsec.disallow(address)
     try:
-        transact([_element("delete", name, address)])
+        nftables.change_table(TABLE, [_element("delete", name, address)])
     except FileNotFoundError:
         return False
     return True

@@ -82,7 +82,7 @@ def ensure(wanted: PolicyGate, bridge: str) -> None:
             f"network policy needs a bridge whose name has letters, digits, '.', '_' and '-' only, not {bridge!r}"
         )
     ensure_routing_rule(bridge)
-    nftables.run("-f", "-", script=_script(wanted, bridge))
+    nftables.define_table(TABLE, _script(wanted, bridge))
 
 
 def remove() -> bool:

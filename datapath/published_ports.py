@@ -15,6 +15,7 @@ transaction. Its priorities come before those of services and of netavark.
 
 from __future__ import annotations
 
+import errno
 import ipaddress
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -54,9 +55,17 @@ class PortsTable:
         """`bridge` leads to the containers."""
         self._bridge = bridge
         self._opened_cache: NftablesCache | None = None
+        self._alarm = ""
+
+    def alarm(self) -> str:
+        """Return why the table could not be written last time; empty if it could. Any thread may call this."""
+        return self._alarm
 
     def observe(self) -> tuple[Listener, ...]:
         """Return the published ports, ascending. Raises: OSError."""
+        if nftables.list_table(FAMILY, TABLE) == []:
+            advice = f"run 'nft delete table {FAMILY} {TABLE}', and restart the containers that publish ports"
+            raise OSError(errno.ENOEXEC, f"nft crashes on the table {TABLE}, which a newer nft has written; {advice}")
         found = _read()
         return () if found is None else found.listeners
 
@@ -65,17 +74,25 @@ class PortsTable:
         if self._opened_cache is None:
             self._opened_cache = NftablesCache()
         found = self._opened_cache.recall(_read, TABLE)
+        self._alarm = ""
         if found is None and not wanted:
             return
         content = _Content(wanted, sum(1 for _ in _rules(self._bridge)))
         if found != content:
             # The last port leaves the guard of loopback behind: others may rely on `route_localnet` by now.
-            nftables.run("-f", "-", script=_script(wanted, self._bridge))
+            self._define(wanted)
             self._opened_cache.replaced(content, TABLE)
             _reset_udp_flows(() if found is None else found.listeners, wanted)
         if wanted:
             # Not before the guard is there.
             loopback.route(self._bridge, is_on=True)
+
+    def _define(self, wanted: tuple[Listener, ...]) -> None:
+        try:
+            nftables.define_table(TABLE, _script(wanted, self._bridge))
+        except OSError as error:
+            self._alarm = f"cannot write the nftables table {TABLE}, so ports are not published: {error.strerror}"
+            raise
 
 
 def remove() -> None:

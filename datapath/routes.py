@@ -59,8 +59,8 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
 
     Addresses on these links come first. The MTU is 0 without a route to any neighbour. Raises: OSError.
     """
-    used = dict.fromkeys(_index_towards(host.partition("%")[0]) for host in neighbours)
-    outward = {*used, _index_towards(ANYWHERE)}
+    used = dict.fromkeys(index_towards(host.partition("%")[0]) for host in neighbours)
+    outward = {*used, index_towards(ANYWHERE)}
     own = [item for item in addresses() if item.scope == SCOPE_UNIVERSE]
     own = [item for item in own if not (":" in item.cidr and item.flags & TEMPORARY)]
     found = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
@@ -79,7 +79,7 @@ def underlay_mtu(peers: Iterable[str], *, ignore_device: str = "weave") -> int:
     """
     links = {link.index: link for link in interfaces() if _may_lead_to_hosts(link, ignore_device)}
     hosts = list(dict.fromkeys(map(_host_of, peers))) or [ANYWHERE]
-    found = [links[index].mtu for index in map(_index_towards, hosts) if index in links]
+    found = [links[index].mtu for index in map(index_towards, hosts) if index in links]
     if not found:
         addressed = {item.index: None for item in addresses() if item.scope == SCOPE_UNIVERSE}
         found = [link.mtu for index, link in links.items() if index in addressed]
@@ -95,7 +95,7 @@ def _host_of(peer: str) -> str:
     return host.partition("%")[0]
 
 
-def _index_towards(host: str) -> int:
+def index_towards(host: str) -> int:
     """Return the index of the link that leads to an address; 0 without a route."""
     try:
         return way_to(host)[0]

@@ -33,11 +33,11 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from core.kernel.nat_objects import Listener, Services
-from datapath import conntrack, loopback, nftables, published_ports
+from datapath import conntrack, interfaces, iptables_accept, loopback, nftables, published_ports
 from datapath.host_devices import ObjectConflict
-from datapath.iptables_accept import MARK
+from datapath.iptables_accept import MARK, TRANSLATED
 from datapath.nat import FORWARD_PRIORITY, UNMARK, UNMARK_PRIORITY, needs_marks
-from datapath.nftables_cache import NftablesCache
+from datapath.nftables_cache import NftablesCache, forward_chains
 
 FAMILY = "inet"
 TABLE = "weave-services"
@@ -83,9 +83,10 @@ class _Table:
 def observe(bridge: str, rules: NftablesCache) -> Services | None:
     """Return the listeners in the table; None when there is no table. `rules` is a cache of tables. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
-    if table is None or (loopback.is_routed(bridge) and (table.has_marks or not needs_marks(rules))):
-        return None if table is None else table.services
-    return replace(table.services, is_whole=False)
+    if table is None:
+        return None
+    is_accepted = (table.has_marks or not needs_marks(rules)) and _has_right_accept_rule(table.services, bridge, rules)
+    return table.services if is_accepted and loopback.is_routed(bridge) else replace(table.services, is_whole=False)
 
 
 def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
@@ -98,11 +99,14 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
     is_whole = table is not None and table.services.is_whole and table.has_marks == with_marks
     had = table.services.listeners if table is not None and is_whole else ()
     old, new = _difference(had, wanted.listeners), _difference(wanted.listeners, had)
+    has_changed_rule = _ensure_accept_rule(wanted, bridge, rules)
     if is_whole and not old and not new:
-        return loopback.route(bridge, is_on=True)
+        return loopback.route(bridge, is_on=True) or has_changed_rule
     try:
-        script = _change(old, new) if is_whole else _script(wanted, bridge, with_marks=with_marks)
-        nftables.run("-f", "-", script=script)
+        if is_whole:
+            nftables.change_table(TABLE, _change(old, new))
+        else:
+            nftables.define_table(TABLE, _script(wanted, bridge, with_marks=with_marks))
     except (FileExistsError, FileNotFoundError) as error:
         raise BlockingIOError(errno.EAGAIN, f"somebody else has changed table {TABLE}") from error
     rules.replaced(_Table(wanted, with_marks), TABLE)
@@ -114,6 +118,7 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
 def remove(bridge: str, rules: NftablesCache) -> bool:
     """Remove the table; say whether it was there. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
+    _ensure_accept_rule(Services(()), bridge, rules)
     if table is not None and not published_ports.PortsTable(bridge).observe():
         loopback.route(bridge, is_on=False)
     if table is None or not nftables.remove_table(FAMILY, TABLE):
@@ -125,6 +130,35 @@ def remove(bridge: str, rules: NftablesCache) -> bool:
 def trial_script() -> str:
     """Return a script that `nft --check` accepts only if this kernel supports these rules; it is never executed."""
     return _script(Services(()), "weave", with_marks=True)
+
+
+def _ensure_accept_rule(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
+    """Add or remove the iptables rule for external endpoints; return whether that was necessary. Raises: OSError."""
+    if _has_right_accept_rule(wanted, bridge, rules):
+        return False
+    if _has_external_targets(wanted, bridge):
+        iptables_accept.ensure(VERSIONS, TRANSLATED)
+    else:
+        iptables_accept.remove(TRANSLATED)
+    return True
+
+
+def _has_right_accept_rule(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
+    """Return whether iptables has the rule for external endpoints wherever it is needed, and only if it is."""
+    chains = [shown for _, shown in forward_chains(rules)]
+    if any(map(iptables_accept.would_drop, chains)) and _has_external_targets(wanted, bridge):
+        return not any(iptables_accept.is_missing(TRANSLATED, shown) for shown in chains)
+    has_rule = any(iptables_accept.is_present(TRANSLATED, shown) for shown in chains)
+    return not has_rule or _has_external_targets(wanted, bridge)
+
+
+def _has_external_targets(wanted: Services, bridge: str) -> bool:
+    """Return whether a port of all addresses forwards to an endpoint outside the subnets of our bridge."""
+    link = interfaces.find(bridge)
+    own = () if link is None else interfaces.addresses(link.index)
+    subnets = [ipaddress.ip_interface(item.cidr).network for item in own]
+    targets = {address: None for item in wanted.listeners if not item.address for address, _ in item.targets}
+    return not all(any(target in subnet for subnet in subnets) for target in map(ipaddress.ip_address, targets))
 
 
 def _difference(listeners: tuple[Listener, ...], others: tuple[Listener, ...]) -> tuple[Listener, ...]:

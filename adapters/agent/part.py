@@ -99,3 +99,14 @@ class AgentPart:
 
     async def close(self, *, is_over: bool = False) -> None:
         """End its work. `is_over`: the host leaves the network, so end what would outlive the agent, too."""
+
+
+class Alarm(AgentPart):
+    """Shows the alarm of an object that is not a part itself."""
+
+    def __init__(self, read: Callable[[], str]) -> None:
+        self._read = read
+
+    def alarm(self) -> str:
+        """Return the object's alarm; empty if it has none."""
+        return self._read()

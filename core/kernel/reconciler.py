@@ -37,8 +37,10 @@ from core.component import Component
 from core.context import Context
 from core.effects import DumpKernel, Execute, LookAtKernel
 from core.events import KernelChanged, KernelDumped, OpsDone, Started
+from core.kernel.container_guards import AgentPorts
 from core.kernel.desired import host_ifname
-from core.kernel.objects import Again, Endpoint, Guard, HandedPair, KernelObject, Op, OpResult, Refused, Verb
+from core.kernel.nat_objects import Edge, Services
+from core.kernel.objects import Again, Endpoint, Guard, HandedPair, KernelObject, Op, OpResult, Refused, Trust, Verb
 from core.kernel.part import EVERYTHING, NOTHING, THE_HOST, THE_POLICY, Part
 from core.kernel.plan import (
     EXPOSED,
@@ -51,7 +53,7 @@ from core.kernel.plan import (
     plan,
     vanish_with,
 )
-from core.kernel.policy_objects import PolicyChange, PolicyPort
+from core.kernel.policy_objects import PolicyChange, PolicyGate, PolicyPort
 
 RUN_TIMER = "reconcile"
 DUMP_TIMER = "reconcile/dump"
@@ -66,6 +68,10 @@ SWEEP_MS = 60_000
 """A lost report of a change is found out after this time."""
 RETRY_MIN_MS = 100
 RETRY_MAX_MS = 10_000
+ALARM_DELAY_MS = 400
+"""An operation whose retry waits this long was refused, or has failed three times in a row."""
+FIREWALL_TABLES = (AgentPorts, Edge, Guard, PolicyGate, Services, Trust)
+"""Objects that are nftables tables, or their elements."""
 OPS_MAX = 1024
 """Operations in one `Execute`, so that the shell reports progress at least every few seconds."""
 
@@ -80,6 +86,8 @@ class KernelTrouble:
     hint: str
     """What to do; empty if it is enough to wait for the next try."""
     retry_after_ms: int
+    is_alarm: bool = False
+    """A firewall table cannot be written, and not just for a moment."""
 
 
 class DesiredState(Protocol):
@@ -154,6 +162,7 @@ class Reconciler(Component):
                 failure.result.why,
                 getattr(failure.result, "hint", ""),
                 max(0, failure.due_ms - self._context.at.mono_ms),
+                isinstance(failure.op.object, FIREWALL_TABLES) and failure.delay_ms >= ALARM_DELAY_MS,
             )
             for failure in self.failures
         )

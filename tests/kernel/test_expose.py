@@ -30,7 +30,7 @@ SIX, SIX_OUT = "fd00:7::1/64", "fd00:8::2"
 NOTICED_S = 5.0
 """The promise is a second or two; a look once a minute would find it, too."""
 BACKENDS = ("nft", "legacy")
-OURS = re.compile(r"^-A FORWARD .*weave: passed by table inet weave-edge.*\n", re.M)
+OURS = re.compile(r"^-A FORWARD -[io] weave .*weave: marked, .*\n", re.M)
 WITHIN = re.compile(r"^-A FORWARD -i weave -o weave .*weave: within weave.*\n", re.M)
 GROUP, PORT = "239.7.7.7", 7777
 
@@ -182,8 +182,8 @@ def test_rules_of_docker_and_kubernetes_stay_and_what_only_their_policy_would_dr
         eventually_equal(lambda: len(WITHIN.findall(saved(world, backend))), 1)
         before = saved(world, backend)
         address = gate(world, "A")
-        assert OURS.sub("", saved(world, backend)) == before, "one rule, and nothing else is touched"
-        assert len(OURS.findall(saved(world, backend))) == 1
+        assert OURS.sub("", saved(world, backend)) == before, "two rules, and nothing else is touched"
+        assert len(OURS.findall(saved(world, backend))) == 2
         with towards(world, "A"):
             assert world.seen("A.a1", "out", server) == host
             assert world.seen("C.c1", "out", server) == host
@@ -218,7 +218,7 @@ def test_who_drops_all_later_is_outdone_as_soon_as_it_is_seen(world: World, back
         rule(world, backend, "-A FORWARD -j REJECT")
         rule(world, backend, "-D FORWARD 2")
         eventually_equal(lambda: world.seen("A.a1", "out", server), host)
-        assert saved(world, backend).index("weave-edge") < saved(world, backend).index("REJECT")
+        assert saved(world, backend).rindex("weave: marked") < saved(world, backend).index("REJECT")
 
 
 def test_beside_firewalld_all_passes_once_it_is_told(world: World, tmp_path: Path) -> None:
@@ -348,7 +348,7 @@ def test_a_reset_takes_everything_away(made: World) -> None:
     world = made
     with foreign(world, "legacy", *DOCKER):
         gate(world, "A")
-        assert "weave-edge" in saved(world, "legacy")
+        assert OURS.search(saved(world, "legacy"))
         world.weave("A", "reset", "--force")
         assert "weave" not in saved(world, "legacy")
         assert "weave" not in world.run("A", "nft", "list", "ruleset")

@@ -15,6 +15,7 @@ from tests.kernel.services_world import GATE, RANGE
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 OTHER = """table ip other {
     chain early { type filter hook prerouting priority -200; iifname to8 meta mark set 0xffff0f00; }
+    chain back { type filter hook prerouting priority -200; iifname to9 meta mark set 0x8000000; }
     chain late { type filter hook postrouting priority 200; iifname to8 oifname to9 meta mark != 0xffff0f00 drop; }
 }"""
 
@@ -43,3 +44,12 @@ def test_their_packets_pass_with_their_marks(world: PolicyWorld) -> None:
 
 def test_their_marks_open_no_container(world: PolicyWorld) -> None:
     assert world.answered((world.out, each, PORTS[0], "tcp") for each in (THREE, ONE)) == [GATE, ""]
+
+
+def test_their_marks_do_not_get_past_the_policy_of_iptables(world: PolicyWorld) -> None:
+    theirs = ("FORWARD", "!", "-i", "weave", "!", "-o", "weave", "-j", "ACCEPT")
+    assert world.a.sh("iptables-nft", "-D", *theirs).returncode == 0
+    try:
+        assert world.answered([(world.out, world.server, PORTS[0], "tcp")]) == [""]
+    finally:
+        world.a.sh("iptables-nft", "-A", *theirs)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from datapath import nftables
+from datapath import diagnostics, nftables
 
 WITHOUT_JSON = """#!/bin/sh
 case "$1" in -V) printf 'nftables v1.0.6\\n  cli:\\t\\teditline\\n  json:\\t\\tno\\n  minigmp:\\tno\\n' ;;
@@ -48,3 +48,11 @@ def test_an_answer_that_is_not_understood_is_an_error_of_one_request(tools: Path
 def test_rules_of_others_may_be_in_another_encoding(tools: Path) -> None:
     install(tools, '#!/bin/sh\nprintf \'{"nftables": [{"rule": {"comment": "caf\\351"}}]}\'\n')
     assert nftables.list_table("inet", "weave-guard") == [{"rule": {"comment": "caf\ufffd"}}]
+
+
+def test_a_timeout_of_nft_is_not_blamed_on_missing_modules(tools: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    install(tools, "#!/bin/sh\nexec sleep 60\n")
+    monkeypatch.setattr(nftables, "TIMEOUT_S", 0.05)
+    for finding in diagnostics.nftables_findings():
+        assert finding.result == "nft did not answer within 0.05 s"
+        assert "run this again" in finding.advice

@@ -1,0 +1,110 @@
+"""Finds the bridges of container networks that have custom names, so that their containers cannot join as hosts.
+
+Docker is queried through its API. Podman and CNI runtimes describe their networks in files. They are consulted when a
+bridge appears, and again at growing intervals while one is unaccounted for, because a runtime lists a network only
+after it has created the bridge. `datapath/agent_ports.py` writes the rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, Protocol
+
+from adapters.agent.part import AgentPart
+from adapters.agent.runtimes.cni import install as cni
+from adapters.agent.runtimes.netavark import install as podman
+from adapters.shared.docker.client import DockerError, checked
+from adapters.shared.docker.proxy import ProxyError, tls_contexts
+from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.http_client import exchange
+from adapters.shared.options.docker_proxy import ProxyOptions
+from core.events import Event, KernelChanged
+from core.kernel.part import THE_HOST
+
+POLL_S = 0.5
+POLLS_MAX = 60
+"""The longest interval between two queries to the runtimes, in polls."""
+DOCKER_TIMEOUT_S = 5.0
+FILE_SIZE_MAX = 1024 * 1024
+BRIDGE_NAME_OPTION = "com.docker.network.bridge.name"
+CNI_DEFAULT_BRIDGE = "cni0"
+MALFORMED = (ValueError, LookupError, TypeError, AttributeError, RecursionError)
+"""What reading JSON of an unexpected form raises."""
+
+
+class Driver(Protocol):
+    """The data path: `datapath/driver.py`."""
+
+    def bridge_names(self) -> tuple[str, ...]:
+        """Return the names of all bridges but ours. Raises: OSError."""
+
+    def set_runtime_bridges(self, names: tuple[str, ...]) -> None:
+        """Note the bridges that container runtimes report."""
+
+
+class RuntimeBridges(AgentPart):
+    """Passes the bridges that the runtimes report on to the driver."""
+
+    def __init__(self, docker: ProxyOptions | None, driver: Driver, report: Callable[[Event], None]) -> None:
+        self._docker = docker
+        self._driver = driver
+        self._report = report
+
+    async def run(self) -> None:
+        """Follow the bridges of this host. Raises: OSError."""
+        present, reported = tuple[str, ...](), tuple[str, ...]()
+        polls = 0
+        while True:
+            before, present = present, await asyncio.to_thread(self._driver.bridge_names)
+            polls = polls + 1 if present == before else 1
+            if reported != present and (polls.bit_count() == 1 or polls % POLLS_MAX == 0):
+                names = await asyncio.to_thread(self._query)
+                reported, known = tuple(name for name in present if name in names), reported
+                if reported != known:
+                    self._driver.set_runtime_bridges(reported)
+                    self._report(KernelChanged(THE_HOST))
+            await asyncio.sleep(POLL_S)
+
+    def _query(self) -> list[str]:
+        docker = () if self._docker is None else docker_bridges(self._docker)
+        return [*docker, *configured_bridges(Path(podman.NETWORKS), Path(cni.NETWORKS))]
+
+
+def docker_bridges(options: ProxyOptions) -> list[str]:
+    """Return the bridges of Docker's networks; none while the daemon does not answer, which is queried again later."""
+    kind, _, path = options.docker.partition("://")
+    if kind == "unix" and SocketHolders(path).is_daemon_stopped():
+        return []
+    try:
+        context = tls_contexts(options)[1]
+        response = exchange(options.docker, "GET", "/networks", timeout_s=DOCKER_TIMEOUT_S, context=context)
+        networks = [network for network in json.loads(checked("/networks", response)) if network["Driver"] == "bridge"]
+        return [
+            (network.get("Options") or {}).get(BRIDGE_NAME_OPTION, f"br-{network['Id'][:12]}") for network in networks
+        ]
+    except (OSError, DockerError, ProxyError, *MALFORMED):
+        return []
+
+
+def configured_bridges(*directories: Path) -> Iterator[str]:
+    """Yield the bridges in the network configurations of Podman and CNI. Files that are not valid are skipped, as the
+    runtimes skip them."""
+    for directory in directories:
+        # nerdctl has a directory for each containerd namespace.
+        for file in (*directory.glob("*"), *directory.glob("*/*")):
+            try:
+                if file.is_file() and file.stat().st_size <= FILE_SIZE_MAX:
+                    yield from _bridges_of(json.loads(file.read_bytes()))
+            except (OSError, *MALFORMED):
+                continue
+
+
+def _bridges_of(network: Any) -> Iterator[str]:  # JSON of any kind
+    if network.get("driver") == "bridge":
+        yield network["network_interface"]
+    for plugin in network.get("plugins", (network,)):
+        if plugin.get("type") == "bridge":
+            yield plugin.get("bridge", CNI_DEFAULT_BRIDGE)
