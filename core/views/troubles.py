@@ -26,13 +26,15 @@ NOT_LISTED = (Problem.OWN_ADDRESS, Problem.NAME_IN_USE, Problem.NAME_CONFLICT)
 def alarms(status: Status) -> tuple[str, ...]:
     """Return the alarms of a status, and those that follow from its links and its DNS server."""
     problems = (one for one in (*_name_server(status), *_connections(status)) if one.verdict == WRONG)
-    return tuple(dict.fromkeys((*status.alarms, *(one.result for one in problems))))
+    tables = (f"{item.what}: {item.why}" for item in status.kernel if item.is_alarm)
+    return tuple(dict.fromkeys((*status.alarms, *tables, *(one.result for one in problems))))
 
 
 def troubles(status: Status) -> tuple[Trouble, ...]:
     """Return all problems, those with the verdict `wrong` first."""
     problems = [*_name_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
     known = {one.result: None for one in problems}
+    known |= {f"{item.what}: {item.why}": None for item in status.kernel}
     clashes = {clash.alarm: clash for clash in status.mesh.name_clashes}
     problems[:0] = [
         *(_alarm(status, text, clashes.get(text)) for text in status.alarms if text not in known),
