@@ -16,6 +16,9 @@ from typing import Any
 HEAD_START_S = 1.5
 """IPv6 is tried as well if IPv4 has not answered for this time. By then TCP has sent its SYN twice, and the shortest
 interval between two dials (`REDIAL_MS`) has not passed yet."""
+CONTROL_MSS = 536
+"""Largest TCP segment of a control connection, in both directions. Every path carries it (RFC 9293 §3.7.1), so a path
+MTU black hole cannot stall the connection over which hosts learn of each other."""
 
 
 async def call(host: str, port: int) -> socket.socket:
@@ -62,6 +65,7 @@ async def _connect(
 async def _connect_to(family: socket.AddressFamily, address: Any) -> socket.socket:
     connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, CONTROL_MSS)
         await asyncio.get_running_loop().sock_connect(connection, address)
     except BaseException:
         connection.close()
