@@ -13,6 +13,7 @@ from adapters.shared.clock import now
 from core.replica import Replica
 from core.views import troubles
 from core.views.hosts import Item, hosts
+from core.views.shared_names import shared_names
 from core.views.status import Status
 
 
@@ -55,6 +56,10 @@ class StatusReader:
     def hosts(self) -> list[Item]:
         """Return all hosts with their containers. O(all facts)."""
         return hosts(self.read(), self._replica.facts)
+
+    def shared_names(self) -> dict[str, list[str]]:
+        """Return the DNS names that resolve to several Compose projects, with these projects. O(all facts)."""
+        return shared_names(self.read(), self._replica.facts)
 
     def entries(self) -> Iterable[Entry]:
         """Return what the parts say of themselves."""

@@ -1,7 +1,7 @@
 """The commands `weave at` and `weave why`.
 
 They ask the agent. When no agent runs, its program reads the history file for them. The agent knows nothing of a
-container that Docker runs off the network, so `weave why` asks Docker, too.
+container that Docker runs off the network, nor of published ports, so `weave why` asks Docker, too.
 """
 
 from __future__ import annotations
@@ -11,7 +11,8 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any
 from urllib.parse import urlencode
 
 from adapters.command import docker_queries
@@ -19,6 +20,7 @@ from adapters.command.ps_lines import ps_lines
 from adapters.shared.agent_client import NotAllowed, NotRunning, Refused
 from adapters.shared.command_line import AGENT
 from adapters.shared.docker.off_network import explained
+from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.http_message import RequestError
 
 Ask = Callable[[str, str], str]
@@ -60,7 +62,7 @@ def why(words: list[str], ask: Ask) -> str:
     if len(rest) != 1 or rest[0].startswith("-"):
         raise BadWords
     what = rest[0]
-    line = why_off_network(what, ask)
+    line = _why_in_docker(what, ask)
     if not line:
         return _why(what, ask, is_json=is_json)
     # The word may also be the name of a host, or of a container elsewhere.
@@ -77,18 +79,41 @@ def why(words: list[str], ask: Ask) -> str:
 
 def why_off_network(word: str, ask: Ask) -> str:
     """Return why Docker runs a container off the network, and what to type; empty if there is no such container."""
-    if docker_queries.is_stopped(docker_queries.address(os.environ)):
+    container, attached = _docker_container(word, ask)
+    return _off_network_text(container, attached) if container else ""
+
+
+def _why_in_docker(word: str, ask: Ask) -> str:
+    """Return the problems of a Docker container that the agent cannot see; empty if there are none."""
+    container, attached = _docker_container(word, ask)
+    if not container:
         return ""
-    try:
-        found = docker_queries.inspect(word, docker_queries.NAMES_TIMEOUT_S)
-        off = explained(found, [line.partition(" ")[0] for line in ask("GET", "/ps").splitlines()])
-    except RequestError:
-        # Most words name no container, and many hosts have no Docker.
-        return ""
-    # Docker takes even `db` for the beginning of an id.
-    if off is None or (word != off.name and len(word) < ID_PREFIX_MIN):
+    ports = unreachable_ports(container, attached.get(container["Id"], ()))
+    return _off_network_text(container, attached) or "\n".join(
+        f"The {port}. To change that, {REMEDY}" for port in ports
+    )
+
+
+def _off_network_text(container: Mapping[str, Any], attached: Collection[str]) -> str:
+    off = explained(container, attached)
+    if off is None:
         return ""
     return f"Docker's container {off.name} is not on the network: {off.why}. To change that, {off.remedy}"
+
+
+def _docker_container(word: str, ask: Ask) -> tuple[Mapping[str, Any], dict[str, list[str]]]:
+    """Return Docker's description of a container, and the addresses of all attached ones; both empty if it is none."""
+    if docker_queries.is_stopped(docker_queries.address(os.environ)):
+        return {}, {}
+    try:
+        container = docker_queries.inspect(word, docker_queries.NAMES_TIMEOUT_S)
+        attached = {fields[0]: fields[2:] for fields in map(str.split, ask("GET", "/ps").splitlines()) if fields}
+    except RequestError:
+        # Most words name no container, and many hosts have no Docker.
+        return {}, {}
+    # Docker takes even `db` for the beginning of an id.
+    is_meant = f"/{word}" == container.get("Name") or len(word) >= ID_PREFIX_MIN
+    return (container, attached) if is_meant else ({}, {})
 
 
 VERBS: dict[str, Callable[[list[str], Ask], str]] = {"at": at, "why": why}

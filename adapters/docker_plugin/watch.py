@@ -20,6 +20,7 @@ from adapters.docker_plugin.networks import NAME, DefaultNetwork, Networks
 from adapters.shared.agent_client import Agent
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import Docker, DockerEvent
+from adapters.shared.docker.dns_names import dns_names
 from adapters.shared.docker.events import EventWatcher, Note
 from adapters.shared.http_client import RequestError
 
@@ -196,20 +197,8 @@ def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, None], d
 
 
 def names_of(container: Mapping[str, Any], settings: Mapping[str, Any], domain: str) -> tuple[str, ...]:
-    """Return the absolute names of a container on one network. Source: Weave Net's plugin/net/watcher.go.
-
-    An alias without a dot, such as the service name of Compose, gets the weave domain. Docker's own name server would
-    know it on one host only.
-    """
-    config = container.get("Config") or {}
-    host, of = str(config.get("Hostname") or ""), str(config.get("Domainname") or "")
-    name = str(container.get("Name") or "").removeprefix("/")
-    # Docker adds the first characters of the id as an alias.
-    aliases = [str(alias) for alias in settings.get("Aliases") or () if not str(container.get("Id")).startswith(alias)]
-    aliases = [alias if "." in alias else f"{alias}.{domain}" for alias in aliases]
-    wanted = [f"{host}.{of}" if of else host, f"{name}.{domain}", *aliases]
-    absolute = [f"{item.rstrip('.')}." for item in wanted]
-    return tuple(dict.fromkeys(item for item in absolute if item.endswith(f".{domain}")))
+    """Return the absolute names of a container on the network with these settings."""
+    return dns_names(container, domain, aliases=map(str, settings.get("Aliases") or ()))
 
 
 async def names_at_start(docker: Docker, network: str, endpoint: str, domain: str) -> tuple[str, ...]:

@@ -17,16 +17,18 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from adapters.docker_proxy.container_output import say
-from adapters.docker_proxy.create import has_shim, is_own_name_served, names_of, wanted_addresses
+from adapters.docker_proxy.create import has_shim, names_of, wanted_addresses
 from adapters.docker_proxy.named_addresses import bare
 from adapters.docker_proxy.resolver import DOCKERS_OWN, write_resolver
 from adapters.docker_proxy.restore import Restorer
 from adapters.shared.agent_client import Agent, NotRunning
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import Docker, Missing
+from adapters.shared.docker.dns_names import has_shared_hostname
 from adapters.shared.docker.events import Note
 from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.proxy import MOUNT, WAIT_NO_MULTICAST
+from adapters.shared.docker.resolv_conf_file import uses_our_server
 from adapters.shared.docker.sandbox import namespace_of
 from adapters.shared.docker.stuck import Stuck, unless_stuck
 from adapters.shared.docker.workload import workload_form
@@ -202,19 +204,19 @@ class Attacher:
                 # Not before an attachment under way, which brings the names of when it began.
                 found = await self._docker.container(container)
                 pid = int(found["State"]["Pid"])
-                if not pid or (addresses := self.wants(found)) is None:
+                if not pid or self.wants(found) is None:
                     # Names of those that were attached by hand are given by hand.
                     return
-                if self._options.rewrite_hosts and has_shim(found) and not is_own_name_served(found, self._options):
-                    # It keeps its host name, which the name server is about to forget.
-                    await self._write_hosts(found, addresses)
                 await self._agent.name(container, names_of(found, self._options))
         if await self._pid(container) != pid:
             # Its end may have been told before.
             await self.ended(container)
 
     async def connected(self, container: str) -> None:
-        """See that a container keeps our name server when it joins one of Docker's networks. Raises: RequestError."""
+        """Point a container at our DNS server again: Docker rewrites `resolv.conf` when it connects a network.
+
+        Raises: RequestError.
+        """
         found = await self._docker.container(container)
         if found["State"]["Pid"] and self.wants(found) is not None:
             await self._write_resolver(found)
@@ -275,6 +277,10 @@ class Attacher:
         if not self._options.all_containers:
             return None
         return wanted_addresses(network, environment, by_default=self._options.default_ipalloc and network != "none")
+
+    def is_attached(self, container: str) -> bool:
+        """Return whether a container, by id, was attached and has not been seen to exit."""
+        return container in self._entries and self._entries[container].pid != 0
 
     def is_to_wait(self, found: Mapping[str, Any]) -> bool:
         """Say whether a program run in a container must wait for the network, and can."""
@@ -352,8 +358,9 @@ class Attacher:
         container, config = str(found["Id"]), found["Config"]
         # The container waits for this, so what is known is not asked again.
         bare = self._prepared.pop(container, None) or await self._find_addresses(container, addresses)
-        listed = () if is_own_name_served(found, self._options) else bare
-        text = hosts_text(str(config["Hostname"]), str(config.get("Domainname") or ""), listed)
+        is_shared = bool(names_of(found, self._options)) and has_shared_hostname(found, self._options.dns_domain)
+        hostname, domain = str(config["Hostname"]), str(config.get("Domainname") or "")
+        text = hosts_text(hostname, domain, bare, is_left_to_dns=is_shared and uses_our_server(found))
         try:
             write_hosts(str(found["HostsPath"]), container, text)
         except HostsError as error:

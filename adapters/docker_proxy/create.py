@@ -13,22 +13,18 @@ from dataclasses import dataclass
 from typing import Any
 
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
-from adapters.docker_proxy.user_settings import MARK, mark, members_of
+from adapters.docker_proxy.user_settings import mark, members_of
+from adapters.shared.docker.dns_names import GENERATED, MARK, ONE_OFF, dns_names, name_of
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM, WAIT, WAIT_NO_MULTICAST
 from adapters.shared.options.docker_proxy import ProxyOptions
 from core.defaults import NAMES_ONLY
 
 VARIABLE = "WEAVE_CIDR="
-ONE_OFF = "com.docker.compose.oneoff"
-"""Label of a container of `docker compose run`, which does not serve, though it has the label of its service."""
 HOSTNAME_SIZE_MAX = 64
 """Bytes with the domain: what Linux takes for a host name."""
 NAME_SIZE_MAX = 1024
 """Bytes of a name that a regular expression is tried on."""
 NETWORKS = ("", "none", "default", "bridge")
-GENERATED = re.compile("[0-9a-f]{12}")
-"""A host name that Docker has made of an id. A request that has one is a copy of another container's description."""
-SERVICE = "com.docker.compose.service"
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,44 +249,13 @@ def _strings(name: str, value: Any) -> tuple[str, ...]:  # whatever JSON there w
 
 
 def names_of(found: Mapping[str, Any], options: ProxyOptions) -> tuple[str, ...]:
-    """Return the DNS names of a container, up to two, with their domain. `found` is the daemon's description.
-
-    The first is its host name, if that has a domain. If the proxy made the host name from the container's name, the
-    present name in our domain counts instead, so that `docker rename` takes effect. The second is the Compose service
-    that the container belongs to. One that `--all-containers` attaches goes by its name, unless its host name is ours.
-    """
+    """Return the DNS names of a container under the proxy's options. `found` is the daemon's description."""
     if options.without_dns or not options.dns_domain:
         return ()
-    config = found["Config"]
-    labels = config.get("Labels") or {}
-    host, domain = (str(config.get(name) or "") for name in ("Hostname", "Domainname"))
-    ours = options.dns_domain.removesuffix(".")
-    made = str(labels.get(MARK) or "")
-    has_host_s_name = (found.get("HostConfig") or {}).get("UTSMode") == "host"
-    if made and (has_host_s_name or host in (made, f"{made}.{ours}")):
-        host = hostname_of(name_of(found), options)
-        domain = domain if f".{domain}".endswith(f".{ours}") else ours
-    name = f"{host}.{domain}" if domain else host
-    if options.all_containers and not has_shim(found) and not name.endswith(f".{ours}"):
-        name = f"{hostname_of(_labelled_name(labels, options) or name_of(found), options)}.{ours}"
-    names = [name] if "." in name else []
-    service = str(labels.get(SERVICE) or "")
-    if service and labels.get(ONE_OFF) != "True":
-        names.append(f"{service}.{options.dns_domain}")
-    return tuple(dict.fromkeys(names))
-
-
-def is_own_name_served(found: Mapping[str, Any], options: ProxyOptions) -> bool:
-    """Say whether the name server answers for a container's host name."""
-    own = ".".join(filter(None, map(found["Config"].get, ("Hostname", "Domainname"))))
-    return own in names_of(found, options) and f"{own}.".lower().endswith(f".{options.dns_domain}")
+    name = _labelled_name(found["Config"].get("Labels"), options) or name_of(found)
+    return dns_names(found, options.dns_domain, derived_name=hostname_of(name, options))
 
 
 def has_shim(found: Mapping[str, Any]) -> bool:
     """Say whether a container waits for the network before its program runs."""
     return bool((found["Config"].get("Entrypoint") or [""])[0] == SHIM)
-
-
-def name_of(found: Mapping[str, Any]) -> str:
-    """Return the name of a container."""
-    return str(found.get("Name") or "").removeprefix("/")

@@ -1,16 +1,14 @@
-"""Gives a running container our name server. The attacher calls it before the container gets its interface."""
+"""Points a running container at our DNS server. The attacher calls it before the container gets its interface."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
-from adapters.docker_proxy.create import has_shim, name_servers, searched
+from adapters.docker_proxy.create import name_servers, searched
 from adapters.docker_proxy.user_settings import own_resolver
-from adapters.shared.agent_client import IFNAME
-from adapters.shared.docker.hosts import BEGIN, change_file
-from adapters.shared.docker.resolv_conf import pointed, restored, search_of
+from adapters.shared.docker.resolv_conf import EMPTY_BLOCK, pointed, restored, search_of, servers_of
+from adapters.shared.docker.resolv_conf_file import change_resolv_conf
 
 DOCKERS_OWN = ("bridge", "host", "none")
 """Networks that every daemon has; no plugin makes their interfaces."""
@@ -24,17 +22,13 @@ def write_resolver(found: Mapping[str, Any], ours: str, domain: str) -> None:
     has_embedded = any(name not in DOCKERS_OWN for name in found["NetworkSettings"].get("Networks") or ())
     servers = name_servers([EMBEDDED] if has_embedded else servers, ours)
 
-    def change(text: str) -> str:
-        if BEGIN not in text and not has_embedded and has_shim(found) and _is_attached(found["State"]["Pid"]):
-            # An earlier agent has attached it, and its program may have written the file.
+    def change(text: str, is_untouched: bool) -> str:
+        # Docker 20.10 does not update its hash when it switches a container to the embedded server.
+        is_dockers = is_untouched or (has_embedded and servers_of(text) == [EMBEDDED])
+        if not is_dockers and not text.startswith(EMPTY_BLOCK):
+            # The container has written the file, as VPN clients do, and `weave stop` has taken nothing out of it.
             return text
         theirs = search_of(restored(text))
         return pointed(text, servers, theirs if search else searched(found["Config"], domain, theirs))
 
-    change_file(str(found["ResolvConfPath"]), str(found["Id"]), "resolv.conf", change)
-
-
-def _is_attached(pid: int) -> bool:
-    """Say whether a process has a route by our interface, which exists a while before it is up. Raises: OSError."""
-    tables = (Path(f"/proc/{pid}/net/{name}") for name in ("route", "ipv6_route"))
-    return any(IFNAME.encode() in table.read_bytes().split() for table in tables if table.exists())
+    change_resolv_conf(found, change)

@@ -15,11 +15,10 @@ from typing import Any
 
 from adapters.docker_proxy.json_edit import JsonEdit
 from adapters.shared.container_ids import SHOWN_ID
+from adapters.shared.docker.dns_names import MARK
 from adapters.shared.docker.proxy import MOUNT, SHIM, SHIM_KINDS
 from adapters.shared.docker.workload import CHANGES
 
-MARK = "works.weave.hostname"
-"""Label of a container whose host name was made of its name: what its names are after `docker rename` depends on it."""
 PROGRAM, NAMES, RESOLVER = ("Entrypoint", "Cmd"), ("Hostname", "Domainname"), ("Dns", "DnsSearch")
 _BIND = re.compile(f".*/({'|'.join(SHIM_KINDS)}):{MOUNT}(:.*)?")
 

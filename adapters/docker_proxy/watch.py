@@ -62,8 +62,11 @@ class Watch(EventWatcher):
     def on_event(self, event: DockerEvent) -> None:
         """Begin the work that belongs to an event."""
         if event.kind == "network":
-            if event.action == "connect" and event.attributes.get("name") not in DOCKERS_OWN:
-                self.begin(self._attacher.connected, event.attributes.get("container", ""))
+            container = event.attributes.get("container", "")
+            # Every start connects one of Docker's own networks, and the attachment that follows covers that.
+            is_at_start = event.attributes.get("name") in DOCKERS_OWN and not self._attacher.is_attached(container)
+            if event.action == "connect" and not is_at_start:
+                self.begin(self._attacher.connected, container)
             return
         work = self._works.get(event.action)
         if work is not None:

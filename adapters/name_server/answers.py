@@ -145,8 +145,18 @@ class Table:
         self.left_out = 0
         """Names that were ignored because of `RECORDS_MAX`."""
 
-    def set(self, key: str, hosts: Sequence[HostRow], services: Sequence[ServiceRow], texts: Sequence[TextRow]) -> None:
-        """Set all records of a name; without records the name is removed. `key` is the name in lower case."""
+    def set(
+        self,
+        key: str,
+        hosts: Sequence[HostRow],
+        services: Sequence[ServiceRow],
+        texts: Sequence[TextRow],
+        aliased: Sequence[bytes] = (),
+    ) -> None:
+        """Set all records of a name; without records the name is removed. `key` is the name in lower case.
+
+        For the addresses in `aliased` the name is only an alias: reverse lookups prefer their other names.
+        """
         name = name_bytes(key)
         self._remove(name, key)
         count = len(hosts) + len(services) + len(texts)
@@ -169,9 +179,10 @@ class Table:
         if hosts:
             self._addresses[name] = tuple(dict.fromkeys(address for _, address, _, _ in hosts))
             named: dict[bytes, Entry] = {}
+            aliases = frozenset(aliased)
             for host, address, ttl_s, rank in hosts:
                 # Most names are in lower case. Then the same string object is used twice, to save memory.
-                named.setdefault(address, (rank, key, key if host == key else host, ttl_s))
+                named.setdefault(address, (2 * rank + (address in aliases), key, key if host == key else host, ttl_s))
             for address, entry in named.items():
                 self._set_reverse(address, self._reverse.add(address, entry))
 

@@ -23,6 +23,8 @@ class HostAnswer:
     """How long resolvers may keep it."""
     rank: int
     """0 if this host has registered it, else 1. The lowest rank comes first; answers of equal rank are shuffled."""
+    is_alias: bool = False
+    """Reverse lookups prefer the other names of this address."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,7 +17,7 @@ from core.component import Component
 from core.context import Context
 from core.effects import Answer, Ok
 from core.events import NameAdd, NameLookup, NameRemove, NamesAre, NamesBack, RequestCancelled
-from core.facts.causes import Cause, Reason
+from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import name_key, port_key, text_key
 from core.facts.types import NameRecord, PortRecord, TextRecord, gone, put
 from core.kept_for_restart import DOCKER_ID, ENDED_MAX, KeptForRestart
@@ -32,6 +32,8 @@ from core.types import CONTAINER_SIZE_MAX, Address, RequestId, address_of, addre
 from crdt.fact import FACT_BODY_SIZE_MAX
 
 ATTACH, EXPOSE, DNS_ADD = Reason(Cause.ATTACH), Reason(Cause.EXPOSE), Reason(Cause.DNS_ADD)
+ALIAS = ATTACH.marked(Mark.ALIAS)
+"""For all names of a container but the first, which is the one that reverse lookups return."""
 EXTERN = "weave:extern"
 """The `container` of names that were given without one."""
 NAMES_MAX = 4096
@@ -121,15 +123,15 @@ class Registry(Component):
         Names that were given by hand stay. Names outside the weave domain are left out.
         """
         container, wanted = command.container, dict[str, NameRecord]()
-        for text in command.names:
+        for index, text in enumerate(command.names):
             try:
                 name = absolute(text, self._context.config.domain)
             except BadName as error:
                 self._context.note("DEBU", f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
             for address in addresses:
-                record = NameRecord(container, name, address, -1, ATTACH, self._context.at.wall_ms)
-                wanted[name_key(container, name, address)] = record
+                record = NameRecord(container, name, address, -1, ALIAS if index else ATTACH, self._context.at.wall_ms)
+                wanted.setdefault(name_key(container, name, address), record)
         excess = self._excess(tuple(wanted.items()))
         if excess:
             self._context.refuse(request, f"Unable to name {container}: {excess}")
@@ -197,13 +199,14 @@ class Registry(Component):
         Names outside the weave domain are left out, with a line in the log.
         """
         keys = []
-        for text in names:
+        for index, text in enumerate(names):
             try:
                 name = absolute(text, self._context.config.domain)
             except BadName as error:
                 self._context.note("INFO", f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
-            why, at_ms = EXPOSE if container == EXPOSED[0] else ATTACH, self._context.at.wall_ms
+            why = EXPOSE if container == EXPOSED[0] else ALIAS if index else ATTACH
+            at_ms = self._context.at.wall_ms
             wanted = tuple(
                 (name_key(container, name, address), NameRecord(container, name, address, -1, why, at_ms))
                 for address in addresses
@@ -243,7 +246,7 @@ class Registry(Component):
             for key, record in self._local_names.find(Selection(container))[:ENDED_MAX]:
                 if not isinstance(record, NameRecord):
                     self._kept.keep_name(container, key, record, is_own=False)
-                elif record.why != ATTACH or record.address in by_hand:
+                elif record.why.cause is not Cause.ATTACH or record.address in by_hand:
                     self._kept.keep_name(container, key, record, is_own=record.address in had)
             self._kept.ended(container)
         self._withdraw(Selection(container))

@@ -17,6 +17,7 @@ from core.component import Component
 from core.context import Context
 from core.effects import ServeNames
 from core.events import NamesAsked
+from core.facts.causes import Mark
 from core.facts.types import LinkRecord, NameRecord, PortRecord, TextRecord
 from core.naming.answer_types import HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
 from core.naming.fqdn import TTL_MAX_S, is_within, key_of, problem_of
@@ -180,7 +181,7 @@ class Zone(Component):
             rank, ttl_s = int(peer != self._context.me), self._ttl_s(record)
             match record:
                 case NameRecord():
-                    host = HostAnswer(record.name, Address(record.address), ttl_s, rank)
+                    host = HostAnswer(record.name, Address(record.address), ttl_s, rank, Mark.ALIAS in record.why.marks)
                     hosts[rank, record.name, record.address] = host
                 case PortRecord():
                     service = ServiceAnswer(record.name, record.port, record.priority, record.weight, ttl_s, rank)

@@ -70,6 +70,7 @@ class StatusRoutes(AgentPart):
             ],
         )
         yield Route("GET", "/hosts", self._show_hosts, Audience.ROOT)
+        yield Route("GET", "/shared-names", self._show_shared_names, Audience.ROOT)
         yield Route("GET", "/holders", self._show_holders, Audience.ROOT)
 
     async def run(self) -> None:
@@ -163,6 +164,9 @@ class StatusRoutes(AgentPart):
 
     async def _show_hosts(self, _request: web.Request) -> web.Response:
         return web.json_response(self._status.hosts())
+
+    async def _show_shared_names(self, _request: web.Request) -> web.Response:
+        return web.json_response(self._status.shared_names())
 
     async def _show_holders(self, _request: web.Request) -> web.Response:
         return web.Response(text=holders_text((await self._status.snapshot()).status))

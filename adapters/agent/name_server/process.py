@@ -338,4 +338,5 @@ def _row(answers: NameAnswers) -> tuple[object, ...]:
     hosts = [(host.name, host.address.to_bytes(16), host.ttl_s, host.rank) for host in answers.hosts]
     services = [(one.target, one.port, one.priority, one.weight, one.ttl_s, one.rank) for one in answers.services]
     texts = [(text.text, text.ttl_s) for text in answers.texts]
-    return answers.key, hosts, services, texts
+    aliased = [host.address.to_bytes(16) for host in answers.hosts if host.is_alias]
+    return answers.key, hosts, services, texts, aliased

@@ -10,9 +10,10 @@ from typing import Any
 from adapters.agent.children.docker_proxy import place_shims
 from adapters.shared.command_line import Failure, tell
 from adapters.shared.docker.client import Docker, DockerError, Missing
-from adapters.shared.docker.hosts import BEGIN, HostsError, change_file, hosts_text, merged
+from adapters.shared.docker.hosts import BEGIN, HostsError, change_file, hosts_text, merged, without_dns
 from adapters.shared.docker.proxy import SHIM, ProxyError, tls_contexts
-from adapters.shared.docker.resolv_conf import restored
+from adapters.shared.docker.resolv_conf import is_pointed, restored
+from adapters.shared.docker.resolv_conf_file import change_resolv_conf
 from adapters.shared.options.settings import Settings
 from core.defaults import NAME_SERVER
 
@@ -26,7 +27,7 @@ Description = Mapping[str, Any]
 
 
 def restore_name_servers(settings: Settings) -> None:
-    """Give running containers back the name servers that Docker gave them."""
+    """Give running containers back Docker's DNS servers, and let each resolve its own hostname without ours."""
     for found in asyncio.run(_containers(settings, only_running=True)):
         _restore(found, is_for_good=False)
 
@@ -48,15 +49,20 @@ def release(settings: Settings) -> None:
 
 def _restore(found: Description, *, is_for_good: bool) -> None:
     container, config = found["Id"], found["Config"]
-    # The file may be the user's own, or that of another container.
-    if not found["State"]["Pid"] or container not in found["ResolvConfPath"]:
+    if not found["State"]["Pid"]:
         return
     bridge = (found["NetworkSettings"].get("Networks") or {}).get("bridge") or {}
     own = hosts_text(config["Hostname"], config.get("Domainname") or "", [bridge.get("IPAddress") or "127.0.1.1"])
+
+    def change_hosts(text: str) -> str:
+        return merged(text, own) if is_for_good and BEGIN in text else without_dns(text)
+
     try:
-        change_file(found["ResolvConfPath"], container, "resolv.conf", restored)
-        if is_for_good and (config.get("Entrypoint") or [""])[0] == SHIM:
-            change_file(found["HostsPath"], container, "hosts", lambda old: merged(old, own) if BEGIN in old else old)
+        # Either file may be the user's own, or that of another container.
+        if container in found["ResolvConfPath"]:
+            change_resolv_conf(found, lambda text, _: restored(text) if is_pointed(text) else text)
+        if container in found["HostsPath"] and (config.get("Entrypoint") or [""])[0] == SHIM:
+            change_file(found["HostsPath"], container, "hosts", change_hosts)
     except HostsError as error:
         tell(f"WARNING: container {found['Name'][1:]} may find no names until it is restarted: {error}")
 

@@ -22,6 +22,7 @@ from pathlib import Path
 BEGIN = "# created by Weave - BEGIN"
 END = "# created by Weave - END"
 OWN_NAME = "# container hostname "
+LEFT_TO_DNS = "# resolved through DNS: "
 BLOCK = re.compile(f"^{BEGIN}\n(?:(?!{BEGIN}).*\n)*?{END}\n", re.MULTILINE)
 SIZE_MAX = 1024 * 1024
 """Bytes; the container may write the file, too."""
@@ -31,19 +32,27 @@ class HostsError(Exception):
     """The file cannot be written; the text says which and why."""
 
 
-def hosts_text(hostname: str, domain: str, addresses: Sequence[str], extra: Sequence[str] = ()) -> str:
+def hosts_text(
+    hostname: str, domain: str, addresses: Sequence[str], extra: Sequence[str] = (), *, is_left_to_dns: bool = False
+) -> str:
     """Return our block: `addresses` are bare, `extra` is `NAME:ADDRESS` as in `--add-host`.
 
-    Without addresses, the name is left to the name server, which also knows those of other containers with this name.
+    `is_left_to_dns` comments out the container's own lines, so that its hostname resolves to all who share it.
     """
     full = f"{hostname}.{domain}" if domain else hostname
     names = " ".join(dict.fromkeys((full, hostname, full.partition(".")[0])))
-    lines = [BEGIN, f"{OWN_NAME}{full}", *(f"{address:<15} {names}" for address in addresses)]
+    prefix = LEFT_TO_DNS if is_left_to_dns else ""
+    lines = [BEGIN, f"{OWN_NAME}{full}", *(f"{prefix}{address:<15} {names}" for address in addresses)]
     if extra:
         lines.append("# static names added with --add-host")
         lines += [f"{item.partition(':')[2]:<15} {item.partition(':')[0]}" for item in extra]
     # Nothing that Docker lets into a name can begin a line of its own.
     return "\n".join((*(line.replace("\n", " ") for line in lines), END, ""))
+
+
+def without_dns(text: str) -> str:
+    """Return a hosts file in which the container's own lines are in force, for when our DNS server is gone."""
+    return text.replace(f"\n{LEFT_TO_DNS}", "\n")
 
 
 def write_hosts(path: str, container: str, text: str) -> None:

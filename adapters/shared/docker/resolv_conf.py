@@ -1,7 +1,7 @@
-"""Points a container's /etc/resolv.conf at our name server, and back. Pure functions from text to text.
+"""Points a container's /etc/resolv.conf at our DNS server, and back. Pure functions from text to text.
 
-Docker writes the file anew at each start, so nothing of this outlasts the container's run. Our lines come first, and
-Docker's become comments, from which `restored` gets them back when weavenet stops.
+Docker rewrites the file at each start, so no change outlasts the container's run. Our lines come first, and Docker's
+become comments, from which `restored` recovers them when weavenet stops.
 """
 
 from __future__ import annotations
@@ -9,21 +9,38 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from adapters.shared.docker.hosts import BEGIN, BLOCK, END
+from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAMES_ONLY
 
 REPLACED = "# replaced by Weave: "
+EMPTY_BLOCK = f"{BEGIN}\n{END}\n"
 
 
 def pointed(text: str, servers: Sequence[str], search: Sequence[str]) -> str:
     """Return a file with other name servers and search domains. Its options stay."""
     ours = [f"nameserver {server}" for server in servers] + ([f"search {' '.join(search)}"] if search else [])
-    lines = BLOCK.sub("", restored(text)).splitlines()
+    lines = original(text).splitlines()
     theirs = [REPLACED + line if line.startswith(("nameserver", "search", "domain")) else line for line in lines]
     return "\n".join((BEGIN, *ours, END, *theirs, ""))
 
 
 def restored(text: str) -> str:
     """Return a file with Docker's lines in force. An empty block stays, for the next agent to fill."""
-    return BLOCK.sub(f"{BEGIN}\n{END}\n", text).replace(REPLACED, "")
+    return BLOCK.sub(EMPTY_BLOCK, text).replace(REPLACED, "")
+
+
+def original(text: str) -> str:
+    """Return a file without any of our changes."""
+    return BLOCK.sub("", restored(text))
+
+
+def is_pointed(text: str) -> bool:
+    """Return whether our DNS server is the first one in a file."""
+    return any(server in (NAME_SERVER, NAMES_ONLY, NAME_SERVER_IPV6) for server in servers_of(text)[:1])
+
+
+def servers_of(text: str) -> list[str]:
+    """Return the DNS servers in a file."""
+    return [words[1] for words in map(str.split, text.splitlines()) if words[:1] == ["nameserver"] and words[1:]]
 
 
 def search_of(text: str) -> tuple[str, ...]:

@@ -11,11 +11,12 @@ src/network/types.rs of netavark.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, Wanted, part
 from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, CniError
+from adapters.shared.docker.dns_names import dns_names
 from core.attach.interface_settings import NUMBER_MAX
 from core.config import Config
 from core.ipam.universe import why_out_of
@@ -27,8 +28,6 @@ OPTIONS = (MTU, NO_DEFAULT_ROUTE, DNS, RUNTIME)
 TRUTH = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 COMPOSE = "com.docker.compose.network"
 """Label of networks that Compose creates."""
-SHORT_ID = 12
-"""Characters of a container's identity that Podman adds to its aliases."""
 NO_IPAM = {"driver": "none"}
 """With this, Podman gives no addresses itself."""
 Json = Mapping[str, Any]  # whatever Podman wrote; each part is checked where it is read
@@ -77,7 +76,7 @@ def wanted(given: Json, config: Config) -> Wanted:
         mtu=_mtu(options),
         limits=(),
         dns={},
-        names=tuple(_names(given, config.domain)) if has_names(given) else (),
+        names=_names(given, config.domain) if has_names(given) else (),
     )
 
 
@@ -168,11 +167,7 @@ def _routes(network: Json, options: Json, subnets: Sequence[Subnet]) -> tuple[tu
     return tuple(found)
 
 
-def _names(given: Json, domain: str) -> Iterator[str]:
-    """Yield the names of a container: its own, which may have dots, and its aliases. Those elsewhere are left out."""
-    name = str(given.get("container_name") or "")
-    if name:
-        yield name if f"{name}.".lower().endswith(f".{domain}") else f"{name}.{domain}"
-    aliases = _list(part(given, "network_options"), "aliases")
-    short = str(given.get("container_id") or "")[:SHORT_ID]
-    yield from (str(alias) for alias in aliases if alias not in (short, name))
+def _names(given: Json, domain: str) -> tuple[str, ...]:
+    """Return the DNS names of a container. Podman passes its hostname and its Compose service as aliases."""
+    container = {"Id": given.get("container_id"), "Name": given.get("container_name")}
+    return dns_names(container, domain, aliases=map(str, _list(part(given, "network_options"), "aliases")))

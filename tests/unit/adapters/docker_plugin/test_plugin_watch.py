@@ -189,10 +189,12 @@ def test_trouble_of_docker_is_told(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "host", "domain", "aliases", "names"),
     [
-        ("/web", "abc", "", None, ["web.weave.local."]),
+        ("/web", "0123456789ab", "", None, ["web.weave.local."]),
+        ("/web", "abc", "", ["abc", "01"], ["abc.weave.local.", "web.weave.local.", "01.weave.local."]),
+        ("/web", "h", "a.weave.local", ["api"], ["h.a.weave.local.", "web.weave.local.", "api.a.weave.local."]),
         ("/web", "h", "weave.local", [], ["h.weave.local.", "web.weave.local."]),
         ("/web", "h.weave.local", "", ["api.weave.local"], ["h.weave.local.", "web.weave.local.", "api.weave.local."]),
-        ("/p_web_1", "abc", "", ["web", "0123456789ab"], ["p_web_1.weave.local.", "web.weave.local."]),
+        ("/p_web_1", "0123456789ab", "", ["web", "0123456789ab"], ["p_web_1.weave.local.", "web.weave.local."]),
         ("/web", "h", "elsewhere", ["api.weave.local."], ["web.weave.local.", "api.weave.local."]),
     ],
 )

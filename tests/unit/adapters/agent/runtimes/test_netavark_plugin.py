@@ -36,6 +36,7 @@ NETWORK = {
 """As Podman 5.8 writes it for `podman network create --driver weave-net weave`."""
 OPTIONS = {"aliases": ["www", ID[:12]], "interface_name": "eth0", "static_ips": None, "static_mac": None}
 GATEWAY = "10.32.0.1"
+WWW = "www.weave.local."
 
 
 class Agent:
@@ -130,12 +131,12 @@ def test_podman_learns_interface_gateway_and_name_server() -> None:
     assert agent.did == [f"connect e3e3 eth0 {NETNS} netavark/weave"]
     (asked,) = agent.asked
     assert (asked.addresses, asked.routes) == ((), (("0.0.0.0/0", ""),))
-    assert asked.names == ("web.weave.local.", "www"), "and no short identity"
+    assert asked.names == ("web.weave.local.", WWW), "and no short identity"
 
 
 @pytest.mark.parametrize(
     ("name", "names"),
-    [("web.1", ("web.1.weave.local.", "www")), ("web.weave.local", ("web.weave.local", "www")), ("", ("www",))],
+    [("web.1", ("web.1.weave.local.", WWW)), ("web.weave.local", ("web.weave.local.", WWW)), ("", (WWW,))],
 )
 def test_names_are_in_the_weave_domain(name: str, names: tuple[str, ...]) -> None:
     agent = Agent()

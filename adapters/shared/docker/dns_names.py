@@ -1,0 +1,113 @@
+"""The naming rule: which DNS names a container gets through the proxy, a plugin or `--all-containers`. Pure functions.
+
+It follows Docker's own networks, where a container is found by its name, hostname, Compose service and aliases. A
+container whose domain is below ours, such as `shop.weave.local`, is in the group `shop`. Only its name is registered
+outside of the group, so that a lookup of `db` never falls through to another group's database.
+
+`container` is always the daemon's description of a container, and `domain` is our DNS domain.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import socket
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from adapters.shared.container_ids import SHOWN_ID
+from adapters.shared.docker.workload import CHANGES
+
+MARK = "works.weave.hostname"
+"""Label with the hostname that the proxy derived from the container's name. `docker rename` makes it obsolete."""
+SERVICE = "com.docker.compose.service"
+ONE_OFF = "com.docker.compose.oneoff"
+"""Label of a container of `docker compose run`, which has the label of its service but does not serve."""
+GENERATED = re.compile("[0-9a-f]{12}")
+"""A hostname that Docker derived from an id. Tools that recreate a container copy it from the old one."""
+
+Description = Mapping[str, Any]
+
+
+def dns_names(
+    container: Description, domain: str, *, aliases: Iterable[str] = (), derived_name: str | None = None
+) -> tuple[str, ...]:
+    """Return the absolute DNS names of a container. Reverse lookups return the first.
+
+    `aliases` are those on the network. `derived_name` replaces the container's name; it is the result of
+    `--hostname-match` or `--hostname-from-label`.
+    """
+    domain = domain.rstrip(".")
+    config, name = container.get("Config") or {}, name_of(container)
+    short = name if derived_name is None else derived_name
+    hostname, group = _user_hostname(container, domain), _group(container, domain)
+    fqdn = _fqdn(config)
+    names = []
+    if _is_within(fqdn, domain) and not _is_set_by_proxy(config, domain):
+        names.append(fqdn)
+    elif hostname and "." not in fqdn and hostname.lower() != socket.gethostname().partition(".")[0].lower():
+        names.append(f"{hostname}.{domain}")
+    if short and (not hostname or short != name):
+        # It stands in for a hostname, and other groups may have the same.
+        names.append(_completed(short, group, domain))
+    if name and short == name:
+        names.append(_completed(name, domain, domain))
+    labels = config.get("Labels") or {}
+    if labels.get(SERVICE) and labels.get(ONE_OFF) != "True":
+        names.append(f"{labels[SERVICE]}.{group}")
+    # The runtimes add these to the aliases themselves.
+    implied = (name, config.get("Hostname"), str(container.get("Id"))[:SHOWN_ID])
+    names += [alias.rstrip(".") if "." in alias else f"{alias}.{group}" for alias in aliases if alias not in implied]
+    return tuple(dict.fromkeys(f"{one}." for one in names if _is_within(one, domain)))
+
+
+def has_shared_hostname(container: Description, domain: str) -> bool:
+    """Return whether the user has set a hostname in our domain, which several containers may have on purpose."""
+    domain = domain.rstrip(".")
+    return bool(_user_hostname(container, domain)) and _is_within(_fqdn(container["Config"]), domain)
+
+
+def name_of(container: Description) -> str:
+    """Return the name of a container."""
+    return str(container.get("Name") or "").removeprefix("/")
+
+
+def _user_hostname(container: Description, domain: str) -> str:
+    """Return the hostname that the user has set; empty if it comes from Docker, the proxy or the host."""
+    config = container.get("Config") or {}
+    hostname = str(config.get("Hostname") or "")
+    is_of_host = (container.get("HostConfig") or {}).get("UTSMode") == "host"
+    return (
+        "" if is_of_host or GENERATED.fullmatch(hostname) or _is_set_by_proxy(config, domain) else hostname.strip(".")
+    )
+
+
+def _is_set_by_proxy(config: Description, domain: str) -> bool:
+    labels, hostname = config.get("Labels") or {}, config.get("Hostname")
+    if MARK in labels:
+        return hostname in (labels[MARK], f"{labels[MARK]}.{domain}")
+    try:
+        return bool(json.loads(labels[CHANGES])["Hostname"][1] == hostname)
+    except (LookupError, ValueError, TypeError, RecursionError):
+        return False
+
+
+def _group(container: Description, domain: str) -> str:
+    """Return the subdomain that the user has put a container into; `domain` if there is none."""
+    config = container.get("Config") or {}
+    own = str(config.get("Domainname") or "").strip(".")
+    if not _is_within(own, domain) and _user_hostname(container, domain):
+        own = _fqdn(config).partition(".")[2]
+    return own if _is_within(own, domain) else domain
+
+
+def _fqdn(config: Description) -> str:
+    return f"{config.get('Hostname') or ''}.{config.get('Domainname') or ''}".strip(".")
+
+
+def _completed(name: str, suffix: str, domain: str) -> str:
+    return name if _is_within(name, domain) else f"{name}.{suffix}"
+
+
+def _is_within(name: str, domain: str) -> bool:
+    return name.lower().endswith(f".{domain.lower()}")

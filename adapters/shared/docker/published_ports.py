@@ -1,0 +1,71 @@
+"""Finds published ports that refuse connections because the server listens only on its weavenet address.
+
+Docker forwards a published port to the container's address on Docker's bridge. A server that listens on `$HOSTNAME`, as
+Next.js does, binds the address that its hostname resolves to, which is ours. `weave why` and the doctor report this.
+Standard library only, because commands load this module.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import struct
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+LISTENING = {"tcp": "0A", "udp": "07"}
+"""The state of a server's socket in /proc/net. Source: proc_net(5)."""
+REMEDY = (
+    "make the server listen on 0.0.0.0 (for Next.js and others that listen on $HOSTNAME: -e HOSTNAME=0.0.0.0), "
+    "or launch with --no-rewrite-hosts"
+)
+
+Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+
+
+class UnreachablePort(NamedTuple):
+    """A published port whose server does not listen where Docker forwards it."""
+
+    container: str
+    port: str
+    """In the container, as `3000/tcp`."""
+    host_port: str
+    address: str
+    """Where the server listens."""
+
+    def __str__(self) -> str:
+        return (
+            f"published port {self.host_port} of {self.container} refuses connections: its server listens on port "
+            f"{self.port} of {self.address} only, and Docker forwards to the container's address on Docker's bridge"
+        )
+
+
+def unreachable_ports(container: Mapping[str, Any], cidrs: Collection[str]) -> Iterator[UnreachablePort]:
+    """Yield such ports. `container` is the daemon's description, and `cidrs` are its addresses on our network."""
+    network = container.get("NetworkSettings") or {}
+    # Addresses that Docker knows are those of the plugin, which Docker may forward to.
+    dockers = [one.get("IPAddress") for one in (network.get("Networks") or {}).values()]
+    ours = [ipaddress.ip_interface(cidr).ip for cidr in cidrs if cidr.partition("/")[0] not in dockers]
+    for port, bindings in (network.get("Ports") or {}).items():
+        number, _, protocol = port.partition("/")
+        if not bindings or protocol not in LISTENING:
+            continue
+        bound = [one for one in _listeners(container["State"]["Pid"], protocol, int(number)) if not one.is_loopback]
+        if bound and all(address in ours for address in bound):
+            yield UnreachablePort(container["Name"].removeprefix("/"), port, bindings[0]["HostPort"], str(bound[0]))
+
+
+def _listeners(pid: int, protocol: str, port: int) -> Iterator[Address]:
+    """Yield the addresses on which a port is open in the network namespace of a process."""
+    for table in (protocol, f"{protocol}6"):
+        try:
+            lines = Path(f"/proc/{pid}/net/{table}").read_text().splitlines()[1:]
+        except OSError:
+            # The container has exited, or the kernel has no IPv6.
+            continue
+        for fields in map(str.split, lines):
+            digits, _, hex_port = fields[1].partition(":")
+            if fields[3] == LISTENING[protocol] and int(hex_port, 16) == port:
+                words = [int(digits[at : at + 8], 16) for at in range(0, len(digits), 8)]
+                address = ipaddress.ip_address(struct.pack(f"={len(words)}I", *words))
+                yield getattr(address, "ipv4_mapped", None) or address

@@ -1,0 +1,53 @@
+"""Hosts with the oldest and the newest Docker that is tested, behind one interface."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support import debian_root
+from tests.support.docker_host import DockerHost
+from tests.support.download_cache import UnavailableError
+from tests.support.namespace_machine import Machine
+from tests.surroundings import python_packages
+from tests.surroundings.test_newest_docker import python_version
+
+DOCKERS = ("installed", "newest")
+
+
+class InstalledDockerHost(DockerHost):
+    """A host with this machine's own Docker and Compose, which are 20.10 and 1.29 on Debian 12."""
+
+    def __init__(self, folder: Path) -> None:
+        self.name, self._folder = "installed", folder
+
+    def _boot(self) -> None:
+        self._machine = Machine(self._folder / "disk", self.name, str(Path(sys.executable).parent))
+
+    def _halt(self) -> None:
+        self._machine.die()
+
+    def _command(self, words: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(self._machine._command(("env", "-u", "DOCKER_HOST", *words)))
+
+
+@contextmanager
+def docker_host(kind: str, folder: Path) -> Iterator[DockerHost]:
+    """Run a host with one of `DOCKERS`, without an agent; skip the test if that Docker is not available."""
+    if kind == "installed":
+        if not shutil.which("dockerd") or not shutil.which("docker-compose"):
+            pytest.skip("dockerd or docker-compose is not installed")
+        host: DockerHost = InstalledDockerHost(folder)
+    else:
+        try:
+            root = debian_root.newest_docker()
+            host = DockerHost(root, python_packages.newest_for(python_version(root)), folder)
+        except UnavailableError as error:
+            pytest.skip(f"NOTHING IS TESTED WITH THE NEWEST DOCKER: {error}")
+    with host:
+        yield host
