@@ -29,24 +29,45 @@ class RedirectTable:
 
     def __init__(self) -> None:
         self._cache: NftablesCache | None = None
+        self._alarm = ""
 
     def is_supported(self) -> bool:
-        """Say whether the tool `nft` and the kernel take such rules."""
-        return _is_supported()
+        """Return whether these rules can be written. If a failure of `nft` is the reason why not, that is an alarm."""
+        try:
+            return _is_supported()
+        except OSError as error:
+            self._alarm = f"cannot write the nftables table {TABLE}, so the DNS server binds port 53: {error.strerror}"
+            return False
+
+    def alarm(self) -> str:
+        """Return why the table could not be written last time; empty if it could. Any thread may call this."""
+        return self._alarm
 
     def ensure(self, hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> None:
-        """Lead queries for `hosts` to our sockets, and those of Docker's containers to `docker_host`, if there is one.
+        """Redirect queries for `hosts` to our sockets, and those of Docker's containers to `docker_host`, if it is set.
 
         Costs little if nothing has changed. Raises: OSError.
         """
+        if not self.is_supported():
+            return
+        try:
+            self._write("\n".join(_chains(hosts, docker_bridge, docker_host)))
+        except OSError as error:
+            effect = "DNS queries to this host's addresses may go unanswered"
+            self._alarm = f"cannot write the nftables table {TABLE}, so {effect}: {error.strerror}"
+            raise
+        self._alarm = ""
+
+    def _write(self, chains: str) -> None:
         self._cache = self._cache or NftablesCache()
-        chains = "\n".join(_chains(hosts, docker_bridge, docker_host))
-        if self._cache.recall(_unknown_chains, TABLE) != chains and _is_supported():
-            table = f"table {FAMILY} {TABLE}"
-            nftables.run(
-                "-f", "-", script=f"add {table}\ndelete {table}\n" + (chains and f"{table} {{\n{chains}\n}}\n")
-            )
-            self._cache.replaced(chains, TABLE)
+        if self._cache.recall(_unknown_chains, TABLE) == chains:
+            return
+        table = f"table {FAMILY} {TABLE}"
+        if chains:
+            nftables.define_table(TABLE, f"add {table}\ndelete {table}\n{table} {{\n{chains}\n}}\n")
+        elif not nftables.remove_table(FAMILY, TABLE):
+            return
+        self._cache.replaced(chains, TABLE)
 
 
 def remove() -> None:
@@ -61,8 +82,9 @@ def _unknown_chains() -> str | None:
 
 @functools.cache
 def _is_supported() -> bool:
+    """Raises: OSError, which is not cached."""
     chains = "\n".join(_chains((NAME_SERVER,), "lo", NAME_SERVER))
-    return nftables.accepts(f"table {FAMILY} {TABLE} {{\n{chains}\n}}\n")
+    return nftables.is_supported(f"table {FAMILY} {TABLE} {{\n{chains}\n}}\n")
 
 
 def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Iterator[str]:
