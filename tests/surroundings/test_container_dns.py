@@ -171,7 +171,7 @@ def test_a_container_keeps_all_its_dns_when_networks_are_connected(host: DockerH
 
 
 def test_why_and_the_doctor_name_a_published_port_whose_server_listens_on_the_hostname(host: DockerHost) -> None:
-    for name, port, listen in (("next", 8080, "$HOSTNAME"), ("fine", 8081, "0.0.0.0")):
+    for name, port, listen in (("next", 8080, "$(hostname -i)"), ("fine", 8081, "0.0.0.0")):
         script = f"exec /bin/busybox httpd -f -p {listen}:3000"
         host.proxied("run", "-d", f"--name={name}", f"-p{port}:3000", IMAGE, "sh", "-c", script)
     eventually(lambda: "published port 8080 of next refuses connections" in host("weave", "why", "next"))
