@@ -20,7 +20,9 @@ from adapters.agent.runtimes.cni.install import NETWORKS, PLUGINS
 PROCESSES = Path("/proc")
 CONTAINERD_SOCKET = "/run/containerd/containerd.sock"
 CRI_PLUGINS = ("cri", "io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime")
-"""What has the table `cni`, in the versions 1 to 3 of containerd's configuration."""
+"""What has the table `cni`, in the versions 1 to 4 of containerd's configuration."""
+GRPC_PLUGIN = "io.containerd.server.v1.grpc"
+"""Has the address of the socket since version 4 of the configuration (containerd 2.3), instead of the table `grpc`."""
 STEPS_MAX = 256
 """Parts of a path, with those of its symbolic links."""
 
@@ -84,12 +86,18 @@ def _containerd(process: Path, socket: str) -> Runtime | None:
     file = PurePath(_option(words, "--config", "-config", "-c") or "/etc/containerd/config.toml")
     tables = _tables([file])
     tables += _tables(file.parent / pattern for table in tables for pattern in table.get("imports", ()))
-    address = _option(words, "--address", "-a") or _merged(table.get("grpc", {}) for table in tables).get("address")
+    address = _option(words, "--address", "-a") or _grpc_address(tables)
     if socket != (address or CONTAINERD_SOCKET):
         return None
     cni = _merged(table.get("plugins", {}).get(name, {}).get("cni", {}) for table in tables for name in CRI_PLUGINS)
     plugins = [cni["bin_dir"]] if cni.get("bin_dir") else cni.get("bin_dirs") or [PLUGINS]
     return Runtime("containerd", process, tuple(map(str, plugins)), str(cni.get("conf_dir") or NETWORKS))
+
+
+def _grpc_address(tables: Sequence[Table]) -> str:
+    """Return the socket in containerd's configuration; empty for the default. Later files override earlier ones."""
+    places = ((table.get("grpc", {}), table.get("plugins", {}).get(GRPC_PLUGIN, {})) for table in tables)
+    return str(_merged(place for pair in places for place in pair).get("address") or "")
 
 
 def _crio(process: Path, socket: str) -> Runtime | None:

@@ -69,6 +69,14 @@ def test_another_containerd_and_a_broken_file_say_nothing(root: Path, text: str)
     assert alarm(root) == ""
 
 
+def test_the_socket_of_containerd_is_found_in_version_4_of_its_configuration(root: Path, tmp_path: Path) -> None:
+    grpc = "version = 4\n[plugins.'io.containerd.server.v1.grpc']\naddress = '/run/k3s/containerd.sock'\n"
+    write(root, {CONFIG: f"{grpc}[plugins.'io.containerd.cri.v1.runtime'.cni]\nbin_dirs = ['/srv']"})
+    assert alarm(root) == "", "the agent's pod belongs to another containerd"
+    write(tmp_path, {f"{os.getppid()}/cmdline": "shim\0-address\0/run/k3s/containerd.sock"})
+    assert "looks for plugins in /srv," in alarm(root)
+
+
 def test_cri_o_finds_the_plugin_and_a_link_to_portmap_in_its_own_folder(root: Path, tmp_path: Path) -> None:
     write(tmp_path, {"00/comm": "crio\n", f"{os.getppid()}/cmdline": "conmon"})
     write(root, {"etc/crio/crio.conf.d/a": 'crio.network.plugin_dirs = ["/usr/libexec/cni"]', "srv/all": ""})
