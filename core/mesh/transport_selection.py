@@ -1,26 +1,25 @@
-"""Chooses the transport that carries frames to each neighbour, and keeps the reason why no faster one is used.
+"""Selects the transport that carries frames to each neighbour, and records why no faster one is used.
 
-The prober is part of the sleeve's process. It tests which transports get through, and reports each change (`PathUp`,
-`PathDown`). This file decides what follows and writes it into the fact `link/<peer>`. The order is: the fast datapath,
-the sleeve, a TCP stream. A stream is tried only where no UDP passes. A link without any transport is not established,
-so routes go around it; its session stays up, and the link is back as soon as a transport is. The prober smooths out
-transports that go up and down quickly. Here everything takes effect at once, with two exceptions:
+The prober, which is part of the sleeve's process, tests each transport and reports every change (`PathUp`, `PathDown`).
+This module tracks the states (`core.mesh.path_state` has the transition tables) and publishes the choice in the fact
+`link/<peer>`. The order of preference is the fast datapath, the sleeve, and a TCP stream, which is tried only where UDP
+is blocked. A link without a working transport is not established, so routes avoid it; its session stays up, and the
+link returns with the first transport. The prober dampens flapping, so reports take effect at once, with two exceptions:
 
-**After a restart or with a new session** nothing has been probed yet, while the kernels still forward. So the transport
-in the link's fact is assumed to work until the prober reports on it. The assumption ends after `ASSUMED_MS`, or after
-twice that time if no other transport is known to be up. It also outlasts a first report of silence, because the
+**After a restart or with a new session** nothing has been probed yet, but the kernels still forward. So the transport
+in the link's fact is assumed to work until the prober reports on it. The assumption expires after `ASSUMED_MS`, or
+after twice that time if no other transport is up. It also survives a first report of lost probes, because the
 neighbour's prober may still be starting.
 
-**When a prober is away.** It may die, hang or start late, at either end. Then probes go unanswered, which says nothing
-about the fast datapath, for the kernels carry that. So while the prober of this host is away, the fast datapath keeps
-its state, however long that takes. The agent also tells its neighbours once a second (`Heartbeat.is_unprobed`), so that
-they do not mistake the silence for a failure. Each such message counts for `AWAY_MS`, so a cable that is cut at the
-same time is still noticed. Without such messages, a path that fails is left as soon as the prober says so. The fast
-datapath also keeps its state while there is no session, because then the neighbour's agent is restarting.
+**While a prober is unavailable** (it has died, hangs or starts late, at either end), lost probes say nothing about the
+fast datapath, which the kernels carry. So the fast datapath keeps its state for as long as this host's prober is
+unavailable. The agent also notifies its neighbours once a second (`Heartbeat.is_unprobed`), so that they do not mistake
+the silence for a failure. Each notice is valid for `AWAY_MS`, so a simultaneous link failure is still detected. The
+fast datapath also keeps its state while there is no session, because the neighbour's agent is restarting then.
 
 On a host without a datapath, and with a neighbour that has no session name, a link is established at once.
 
-Source: Weave Net's `router/overlay_switch.go` (all transports start in parallel, the best that is up is taken).
+Source: Weave Net's `router/overlay_switch.go` (all transports start in parallel, and the best that is up is used).
 """
 
 from __future__ import annotations
@@ -35,6 +34,14 @@ from core.facts.types import LinkRecord
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
 from core.mesh.link_policy import CODES, LinkPolicy
 from core.mesh.own_links import OwnLinks
+from core.mesh.path_state import (
+    PATH_TRANSITIONS,
+    PROBER_TRANSITIONS,
+    PathInput,
+    PathState,
+    ProberInput,
+    ProberState,
+)
 from core.problems import Problem
 from core.types import PeerName
 
@@ -45,9 +52,9 @@ ASSUMED_MS = 5_000
 HANDOVER_MS = 60_000
 """On a very busy host, the new sleeve may take this long to start and to take over from the old one."""
 AWAY_TELL_MS = 1_000
-"""The time between two messages that this host's prober is away."""
+"""The interval between notices that this host's prober is unavailable."""
 AWAY_MS = 3_000
-"""How long such a message counts: two in a row may be late."""
+"""How long such a notice is valid: two in a row may be late."""
 PROBER = "prober"
 """A value of `PathDown.transport`: no transport is down, but the prober's process has ended."""
 TIMER = "mesh/path/"
@@ -60,14 +67,18 @@ CHANGING = "encryption is being switched on or off; packets pass meanwhile"
 class _Path:
     """The state of one transport to one neighbour."""
 
-    state: str = "unknown"
-    """`unknown`, `assumed` (it was in use before and has not been probed since), `up` or `down`."""
+    state: PathState = PathState.UNKNOWN
     why: str = NOT_PROBED
     code: Problem = Problem.NOT_PROBED
     lost_ms: int | None = None
     """When it went from up to down, on the monotonic clock; None if it did not."""
     mtu: int = 0
-    """The largest packet of a container that gets through whole, in bytes; 0 if unknown."""
+    """The largest packet of a container that passes unfragmented, in bytes; 0 if unknown."""
+
+    def apply(self, happened: PathInput) -> bool:
+        """Make the transition for an input; return whether the state has changed."""
+        before, self.state = self.state, PATH_TRANSITIONS.get((self.state, happened), self.state)
+        return self.state is not before
 
 
 @dataclass(slots=True)
@@ -82,20 +93,25 @@ class _Neighbour:
     """When the time for assumptions last began, on the monotonic clock."""
     opened_ms: int
     """When the session came up, on the monotonic clock."""
-    is_unprobed: bool = True
-    """This host's prober is away: it has not reported on this session yet, or has ended."""
-    has_lost_prober: bool = False
-    """This host's prober has died during this session, and with it the sleeve."""
+    prober: ProberState = ProberState.STARTING
     away_until_ms: int = 0
-    """The neighbour's prober counts as away until then, on the monotonic clock."""
+    """The neighbour's prober counts as unavailable until then, on the monotonic clock."""
     is_open: bool = True
     """The session is up. Otherwise the link is held, because the neighbour may come back."""
     keeps_fastdp: bool = False
     """Frames take VXLAN as in the session before, unprobed, until `EncryptionChange` says otherwise."""
 
+    def has_path(self, state: PathState) -> bool:
+        return any(path.state is state for path in self.paths.values())
+
+    def apply(self, happened: ProberInput) -> bool:
+        """Make the prober's transition for an input; return whether it has begun or ceased to report."""
+        before, self.prober = self.prober, PROBER_TRANSITIONS.get((self.prober, happened), self.prober)
+        return self.prober.is_reporting != before.is_reporting
+
 
 class TransportSelection(Component):
-    """The transports to all neighbours. `Sessions` reports sessions, the replica what the prober says."""
+    """The transports to all neighbours. `Sessions` reports sessions, and the replica passes on the prober's reports."""
 
     timers = (TIMER,)
 
@@ -128,14 +144,11 @@ class TransportSelection(Component):
             neighbour.policy, neighbour.keeps_fastdp = replace(policy, is_changing=True), before.transport == FASTDP
         self._peers[policy.session] = peer
         self._link_policies = None
-        fast = paths[FASTDP]
-        if not policy.is_probed and fast.state == "unknown":
-            fast.state = "up"
-        elif before is not None and before.established and before.transport in paths:
-            path = paths[before.transport]
-            if path.state == "unknown":
-                path.state = "assumed"
-                self._context.mark("paths.believed")
+        if not policy.is_probed:
+            paths[FASTDP].apply(PathInput.PROBING_DISABLED)
+        used = paths.get(before.transport) if before is not None and before.established else None
+        if used is not None and used.apply(PathInput.WAS_IN_USE):
+            self._context.mark("paths.believed")
         self._context.timer(TIMER + peer, ASSUMED_MS)
         if self.unprobed == (peer,):
             # With more than one neighbour in this state the timer is set already.
@@ -161,10 +174,9 @@ class TransportSelection(Component):
         """Assume that a transport works, because a previous incarnation used it, unless its state is known."""
         neighbour = self._neighbours.get(peer)
         path = None if neighbour is None else neighbour.paths.get(transport)
-        if neighbour is None or path is None or path.state != "unknown":
+        if neighbour is None or path is None or not path.apply(PathInput.WAS_IN_USE):
             return
-        path.state, neighbour.assumed_since_ms = "assumed", self._context.at.mono_ms
-        self._context.timer(TIMER + peer, ASSUMED_MS)
+        self._restart_assuming(neighbour)
         self._update_link(neighbour)
 
     def leave_fastdp(self, peer: PeerName) -> None:
@@ -181,71 +193,66 @@ class TransportSelection(Component):
         self._update_link(neighbour)
 
     def path_up(self, event: PathUp) -> None:
-        """Take in that a transport gets frames through."""
+        """Handle the prober's report that a transport works."""
         neighbour, path = self._find(event.session, event.transport)
         if neighbour is not None and path is not None:
             self._prober_reported(neighbour)
-            has_lost_frames = path.state == "assumed" and (
+            has_lost_frames = path.state is PathState.ASSUMED and (
                 # A stream first has to be opened. The kernels carry the fast datapath, whatever happens to probers.
                 event.transport == STREAM
-                or (event.transport == SLEEVE and (neighbour.has_lost_prober or path.code is not Problem.NOT_PROBED))
+                or (event.transport == SLEEVE and (neighbour.prober.has_died or path.code is not Problem.NOT_PROBED))
             )
-            path.state, path.why, path.code, path.mtu, path.lost_ms = "up", "", Problem.UNKNOWN, event.mtu, None
+            path.apply(PathInput.PROBES_ANSWERED)
+            path.why, path.code, path.mtu, path.lost_ms = "", Problem.UNKNOWN, event.mtu, None
             self._update_link(neighbour, has_lost_frames=has_lost_frames)
 
     def path_down(self, event: PathDown) -> None:
-        """Take in that a transport does not get frames through, or that the prober has ended."""
+        """Handle the prober's report that a transport does not work, or that the prober has exited."""
         if event.transport == PROBER:
             peer = self._peers.get(event.session)
             if peer is not None:
-                self._neighbours[peer].has_lost_prober = True
-                self.prober_lost(peer)
+                self._prober_stopped(self._neighbours[peer], ProberInput.EXITED)
             return
         neighbour, path = self._find(event.session, event.transport)
         if neighbour is None or path is None:
             return
         self._prober_reported(neighbour)
-        is_excused = self._is_prober_away(neighbour) and path.state in ("up", "assumed")
+        is_excused = self._is_prober_away(neighbour) and path.state in (PathState.UP, PathState.ASSUMED)
         if event.transport == FASTDP and (not neighbour.is_open or is_excused):
             self._context.mark("paths.held-without-prober")
             if neighbour.is_open:
-                path.state, path.why, path.code = "assumed", event.why, event.code
+                path.apply(PathInput.PROBER_UNAVAILABLE)
+                path.why, path.code = event.why, event.code
             return
-        if path.state == "assumed" and self._may_probe_early(neighbour):
+        if path.state is PathState.ASSUMED and self._may_probe_early(neighbour):
             self._context.mark("paths.believed-in-silence")
             path.why, path.code = event.why, event.code
             return
-        if path.state == "up":
+        if path.state is PathState.UP:
             path.lost_ms = self._context.at.mono_ms
-        path.state, path.why, path.code, path.mtu = "down", event.why, event.code, 0
+        path.apply(PathInput.PROBES_LOST)
+        path.why, path.code, path.mtu = event.why, event.code, 0
         self._update_link(neighbour)
 
     def prober_lost(self, peer: PeerName) -> None:
-        """Take in that this host's prober starts again for a neighbour, and so knows nothing yet."""
+        """Record that this host's prober has no tunnel to a neighbour, and so cannot report on it."""
         neighbour = self._neighbours.get(peer)
-        if neighbour is None or not neighbour.policy.is_probed:
-            return
-        if not neighbour.is_unprobed:
-            neighbour.is_unprobed = True
-            self._context.timer(AWAY_TIMER, 0)
-        for path in neighbour.paths.values():
-            if path.state == "up":
-                path.state = "assumed"
-                self._context.mark("paths.prober-lost")
-        self._restart_assuming(neighbour)
+        if neighbour is not None:
+            self._prober_stopped(neighbour, ProberInput.TUNNEL_MISSING)
 
     def neighbour_prober(self, peer: PeerName, *, is_away: bool) -> None:
-        """Take in whether a neighbour's prober is away, as its agent says."""
+        """Handle a neighbour's notice whether its prober is unavailable."""
         neighbour, now_ms = self._neighbours.get(peer), self._context.at.mono_ms
         if neighbour is None or not neighbour.policy.is_probed:
             return
         if is_away:
             neighbour.away_until_ms = now_ms + AWAY_MS
             fast = neighbour.paths[FASTDP]
-            is_silent = not any(path.state == "up" for path in neighbour.paths.values())
+            is_silent = not neighbour.has_path(PathState.UP)
             if fast.lost_ms is not None and now_ms - fast.lost_ms < ASSUMED_MS and is_silent:
                 # This host's prober reported the silence before this message arrived.
-                fast.state, fast.lost_ms = "assumed", None
+                fast.apply(PathInput.LOSS_EXPLAINED)
+                fast.lost_ms = None
                 self._update_link(neighbour)
             self._context.timer(TIMER + peer, AWAY_MS)
         elif self._is_prober_away(neighbour):
@@ -256,18 +263,18 @@ class TransportSelection(Component):
         """End assumptions that no report has confirmed."""
         peer = PeerName(name.removeprefix(TIMER))
         neighbour = self._neighbours.get(peer)
-        if neighbour is None or not any(path.state == "assumed" for path in neighbour.paths.values()):
+        if neighbour is None or not neighbour.has_path(PathState.ASSUMED):
             return
         self._update_link(neighbour)
         age_ms = self._context.at.mono_ms - neighbour.assumed_since_ms
         for transport, path in neighbour.paths.items():
-            if path.state == "assumed" and age_ms >= 2 * ASSUMED_MS and not self._is_held(neighbour, transport):
-                path.state = "unknown"
-        if any(path.state == "assumed" for path in neighbour.paths.values()):
+            if age_ms >= 2 * ASSUMED_MS and not self._is_held(neighbour, transport):
+                path.apply(PathInput.ASSUMPTION_EXPIRED)
+        if neighbour.has_path(PathState.ASSUMED):
             left_ms = next((limit for limit in (ASSUMED_MS, 2 * ASSUMED_MS) if limit > age_ms), age_ms + AWAY_MS)
             self._context.timer(name, left_ms - age_ms)
 
-    # Questions of other parts.
+    # Queries.
 
     @property
     def link_policies(self) -> Mapping[PeerName, LinkPolicy]:
@@ -283,9 +290,9 @@ class TransportSelection(Component):
         return path.mtu if path is not None and path.mtu else self._context.config.mtu
 
     def has_sleeve(self, peer: PeerName) -> bool:
-        """Say whether the sleeve's processes at both ends are known to carry frames, by UDP or by a stream."""
+        """Return whether the sleeve's processes at both ends are known to carry frames, by UDP or by a stream."""
         neighbour = self._neighbours[peer]
-        is_up = any(neighbour.paths[transport].state == "up" for transport in (SLEEVE, STREAM))
+        is_up = any(neighbour.paths[transport].state is PathState.UP for transport in (SLEEVE, STREAM))
         return is_up and neighbour.is_open and not self._is_prober_away(neighbour)
 
     def reasons(self, peer: PeerName) -> list[tuple[Problem, str]]:
@@ -304,11 +311,11 @@ class TransportSelection(Component):
 
     @property
     def unprobed(self) -> tuple[PeerName, ...]:
-        """Neighbours on which this host's prober cannot report, because it is away."""
+        """Neighbours on which this host's prober cannot report, because it is unavailable."""
         return tuple(
             peer
             for peer, neighbour in sorted(self._neighbours.items())
-            if neighbour.is_unprobed and neighbour.policy.is_probed
+            if not neighbour.prober.is_reporting and neighbour.policy.is_probed
         )
 
     # Helpers.
@@ -319,10 +326,20 @@ class TransportSelection(Component):
         self._context.timer(TIMER + self._peers[neighbour.policy.session], ASSUMED_MS)
 
     def _prober_reported(self, neighbour: _Neighbour) -> None:
-        """Take in that this host's prober has reported on a neighbour."""
-        if neighbour.is_unprobed:
-            neighbour.is_unprobed = False
+        """Record that this host's prober has reported on a neighbour."""
+        if neighbour.apply(ProberInput.REPORTED):
             self._restart_assuming(neighbour)
+
+    def _prober_stopped(self, neighbour: _Neighbour, cause: ProberInput) -> None:
+        """Assume that the working transports keep working, and have the neighbour notified."""
+        if not neighbour.policy.is_probed:
+            return
+        if neighbour.apply(cause):
+            self._context.timer(AWAY_TIMER, 0)
+        for path in neighbour.paths.values():
+            if path.apply(PathInput.PROBER_UNAVAILABLE):
+                self._context.mark("paths.prober-lost")
+        self._restart_assuming(neighbour)
 
     def _find(self, session: str, transport: str) -> tuple[_Neighbour, _Path] | tuple[None, None]:
         """Return what a report is about; None if its session is over, or if this transport is not probed."""
@@ -341,31 +358,32 @@ class TransportSelection(Component):
             return FASTDP
         may_assume = self._may_assume(neighbour)
         for transport, path in neighbour.paths.items():
-            if path.state == "up" or (path.state == "assumed" and (may_assume or self._is_held(neighbour, transport))):
+            is_assumed = path.state is PathState.ASSUMED and (may_assume or self._is_held(neighbour, transport))
+            if path.state is PathState.UP or is_assumed:
                 return transport
         return ""
 
     def _is_prober_away(self, neighbour: _Neighbour) -> bool:
-        """Say whether the neighbour's prober counts as away."""
+        """Return whether the neighbour's prober counts as unavailable."""
         return self._context.at.mono_ms < neighbour.away_until_ms
 
     def _is_held(self, neighbour: _Neighbour, transport: str) -> bool:
-        """Say whether a transport stays assumed, however long it takes, because a prober or an agent is away."""
+        """Return whether a transport stays assumed, however long it takes, because a prober or an agent is down."""
         if transport == FASTDP:
             # The kernels forward without prober and agent.
-            return neighbour.is_unprobed or not neighbour.is_open or self._is_prober_away(neighbour)
+            return not neighbour.prober.is_reporting or not neighbour.is_open or self._is_prober_away(neighbour)
         # The previous agent's sleeve keeps forwarding until the new one takes over.
         age_ms = self._context.at.mono_ms - neighbour.opened_ms
-        return neighbour.is_unprobed and not neighbour.has_lost_prober and age_ms < HANDOVER_MS
+        return neighbour.prober is ProberState.STARTING and age_ms < HANDOVER_MS
 
     def _may_assume(self, neighbour: _Neighbour) -> bool:
-        """Say whether assumptions still count."""
-        is_sole = not any(path.state == "up" for path in neighbour.paths.values())
+        """Return whether assumptions still count."""
+        is_sole = not neighbour.has_path(PathState.UP)
         return self._context.at.mono_ms - neighbour.assumed_since_ms < (2 * ASSUMED_MS if is_sole else ASSUMED_MS)
 
     def _may_probe_early(self, neighbour: _Neighbour) -> bool:
-        """Say whether silence may only mean that the neighbour's prober has not started yet."""
-        return self._may_assume(neighbour) and not any(path.state == "up" for path in neighbour.paths.values())
+        """Return whether silence may only mean that the neighbour's prober has not started yet."""
+        return self._may_assume(neighbour) and not neighbour.has_path(PathState.UP)
 
     def _update_link(self, neighbour: _Neighbour, *, has_lost_frames: bool = False) -> None:
         """Write the chosen transport into the link's fact, if it has changed.
@@ -391,4 +409,4 @@ class TransportSelection(Component):
 
 
 def _path_of(why: str) -> _Path:
-    return _Path("down", why, CODES[why]) if why else _Path()
+    return _Path(PathState.DOWN, why, CODES[why]) if why else _Path()
