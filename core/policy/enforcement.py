@@ -74,6 +74,14 @@ class Enforcement(Component):
         failure = self._reconciler.policy_failure
         return "" if failure is None else failure.result.why
 
+    def is_writer(self) -> bool:
+        """Return whether this host copies the policies of its Kubernetes cluster into facts. O(nodes) after changes."""
+        context = self._context
+        state = (context.nodes, context.network.reached, context.facts.version(NodeRecord))
+        if state != self._writer_state:
+            self._writer_state, self._writes = state, self._is_first()
+        return self._writes
+
     def take_change(self) -> PolicyChange | None:
         """Return what has changed in the tables since the last call; None if nothing has."""
         change = self.tables.take_change() if self.tables.has_changed else PolicyChange((), ())
@@ -81,7 +89,7 @@ class Enforcement(Component):
 
     def facts_changed(self) -> None:
         """Take in changed facts. Cheap if there are none that concern policy."""
-        if self.registry.has_to_copy and self._is_writer():
+        if self.registry.has_to_copy and self.is_writer():
             self.registry.copy_listed()
         changed = self.registry.take_changed()
         if self._containers is None:
@@ -173,15 +181,6 @@ class Enforcement(Component):
     def _reported(self) -> str:
         record = self._context.facts.get(self._context.me, enforced_key(), EnforcedRecord)
         return "" if record is None else record.digest
-
-    def _is_writer(self) -> bool:
-        """Say whether this host copies the policies of its Kubernetes cluster into facts. O(nodes) if nodes have
-        changed."""
-        context = self._context
-        state = (context.nodes, context.network.reached, context.facts.version(NodeRecord))
-        if state != self._writer_state:
-            self._writer_state, self._writes = state, self._is_first()
-        return self._writes
 
     def _is_first(self) -> bool:
         """Say whether this host has the lowest name of the nodes that can be reached."""

@@ -1,4 +1,4 @@
-"""Reads policies in the form that Kubernetes gives them: NetworkPolicy `v1` and ClusterNetworkPolicy `v1alpha2`.
+"""Parses Kubernetes policies: NetworkPolicy `v1`, and ClusterNetworkPolicy `v1alpha2` and `v1beta1`.
 
 `policy_of` accepts a policy only if all of it can be enforced; commands use it, and refuse the rest. Policies from an
 API server cannot be refused, because they exist already. `closed_policy_of` therefore replaces what cannot be enforced
@@ -37,6 +37,12 @@ from core.types import PORT_MAX, Subnet, cidr_of
 
 NETWORK_POLICY, CLUSTER_POLICY = "NetworkPolicy", "ClusterNetworkPolicy"
 API_VERSIONS = {NETWORK_POLICY: "networking.k8s.io/v1", CLUSTER_POLICY: "policy.networking.k8s.io/v1alpha2"}
+"""The versions with which policies are stored in facts, so that older agents can read them."""
+ACCEPTED_VERSIONS = {
+    NETWORK_POLICY: (API_VERSIONS[NETWORK_POLICY],),
+    CLUSTER_POLICY: (API_VERSIONS[CLUSTER_POLICY], "policy.networking.k8s.io/v1beta1"),
+}
+"""All versions of a kind have the same schema."""
 DEFAULT_NAMESPACE = "default"
 NAME_MAX = 253
 """Characters of a name in Kubernetes."""
@@ -51,10 +57,9 @@ LEADING_ZEROS = re.compile(r"(?<![0-9a-fA-F])0+(?=[0-9])")
 def policy_of(document: Any) -> Policy:
     """Read a policy. Raises: PolicyError if it cannot be enforced completely."""
     kind, namespace, name = identity_of(document)
-    if document.get("apiVersion") != API_VERSIONS[kind]:
-        raise PolicyError(
-            f"{kind} {name}: apiVersion must be {API_VERSIONS[kind]}, not {shown(document.get('apiVersion'))}"
-        )
+    if document.get("apiVersion") not in ACCEPTED_VERSIONS[kind]:
+        accepted = " or ".join(ACCEPTED_VERSIONS[kind])
+        raise PolicyError(f"{kind} {name}: apiVersion must be {accepted}, not {shown(document.get('apiVersion'))}")
     where, spec = f"{kind} {name}: spec", document.get("spec")
     policy = (
         _cluster_policy(spec, where, name) if kind == CLUSTER_POLICY else _network_policy(spec, where, namespace, name)

@@ -134,6 +134,12 @@ class PolicyRegistry:
         said = self._said(key, cluster)
         return None if not said else max(said, key=lambda item: (item[1].revision, item[0]))[1]
 
+    def cluster_policy_copies(self) -> tuple[str, ...]:
+        """Return the keys of the ClusterNetworkPolicies that nodes have copied from our API server. O(policies)."""
+        prefix = policy_key("", "")
+        copies = ((key, self.newest(key, self._cluster)) for key in self._records if key.startswith(prefix))
+        return tuple(key for key, copy in copies if copy is not None and copy.author == KUBERNETES and copy.document)
+
     def _said(self, key: str, cluster: str) -> list[tuple[PeerName, PolicyRecord]]:
         """Return what counts in a cluster: its own records, and those of people."""
         said = self._records.get(key, {}).items()

@@ -253,7 +253,7 @@ def cluster_policy_kind(served: str) -> dict[str, Any]:
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     versions = [
         {"name": name, "served": name == served, "storage": name == served, "schema": schema}
-        for name in ("v1alpha2", "v1beta1")
+        for name in ("v1alpha2", "v2")
     ]
     group, names = "policy.networking.k8s.io", {"kind": "ClusterNetworkPolicy", "plural": "clusternetworkpolicies"}
     return {
@@ -275,11 +275,11 @@ def test_a_cluster_policy_holds_once_its_kind_is_installed_and_in_a_newer_versio
         eventually(lambda: head["kind"] in network.kubectl("api-resources", is_sure=False), "the kind")
         network.apply({**head, "metadata": {"name": "not-a"}, "spec": spec})
         eventually(lambda: not is_open(pods["a"].namespace, pods["c"].ip, PORT), "the policy holds")
-        network.apply(cluster_policy_kind("v1beta1"))
-        eventually(lambda: "ClusterNetworkPolicy as v1beta1" in network.weave(TWO, "status"), "the alarm")
+        network.apply(cluster_policy_kind("v2"))
+        eventually(lambda: "ClusterNetworkPolicy as v2" in network.weave(TWO, "status"), "the alarm")
         assert not is_open(pods["a"].namespace, pods["c"].ip, PORT)
     finally:
-        path = "/apis/policy.networking.k8s.io/v1beta1/clusternetworkpolicies/not-a"
+        path = "/apis/policy.networking.k8s.io/v2/clusternetworkpolicies/not-a"
         network.kubectl("delete", "--raw", path)
     eventually(lambda: is_open(pods["a"].namespace, pods["c"].ip, PORT), "the policy is gone")
 

@@ -1,18 +1,23 @@
 """Follows the policies and namespaces of a Kubernetes cluster, and reports them to the replica as `PoliciesListed`.
 
 Nothing is reported before all kinds have been listed: half of the policies would be another policy. A cluster without
-ClusterNetworkPolicy, which is an extension, has none of that kind; it is asked again every few seconds.
+ClusterNetworkPolicy, which is an extension, has none of that kind; its API server is polled until it has.
+
+The total rate of these requests does not grow with the cluster. Only the node that copies policies into facts polls
+every few seconds. The others poll less often the more nodes there are, and at once when such a copy appears.
 
 A cluster may serve that kind only in a version that is unknown here. Then an alarm says so, and its policies are read
-as those of the known version. One that cannot be read so stays as it was last known, or else becomes stricter.
+as those of the known versions. One that cannot be read so stays as it was last known, or else becomes stricter.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import random
 import time
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
 
@@ -21,11 +26,12 @@ from adapters.agent.kubernetes.objects import texts_in
 from adapters.agent.kubernetes.watcher import Watcher
 from core.events import PoliciesListed
 from core.facts.keys import policy_key
-from core.policy.parse import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY, policy_of
+from core.policy.parse import ACCEPTED_VERSIONS, API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY, policy_of
 from core.policy.reader import PolicyError
 from core.policy.registry import NAMESPACE
 
 GROUP, VERSION = API_VERSIONS[CLUSTER_POLICY].split("/")
+VERSIONS = tuple(version.partition("/")[2] for version in ACCEPTED_VERSIONS[CLUSTER_POLICY])
 RESOURCE = "clusternetworkpolicies"
 PATHS = {
     NETWORK_POLICY: "/apis/networking.k8s.io/{version}/networkpolicies",
@@ -33,12 +39,24 @@ PATHS = {
     NAMESPACE: "/api/{version}/namespaces",
 }
 MISSING_S = 4.0
-"""Until a server that does not know ClusterNetworkPolicy is asked again."""
+"""The shortest interval between polls of a server that does not know ClusterNetworkPolicy."""
+MISSING_PER_NODE_S = 1.0
+"""The interval for each node of the cluster. A poll takes two requests, so all nodes send at most two per second."""
 DOUBT_S = 300.0
 """How long policies outlive their kind: a server that has just started may not know its extensions yet."""
 OTHER_VERSION_S = 60.0
 """Until a server that has only unknown versions is asked for the known one again."""
 VERSIONS_MAX = 16
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterPolicyHints:
+    """What the replica knows that decides when to poll for ClusterNetworkPolicy."""
+
+    is_writer: bool = False
+    """This node copies the policies into facts."""
+    copies: tuple[str, ...] = ()
+    """The keys of the ClusterNetworkPolicies that the facts have."""
 
 
 class PolicyWatch:
@@ -50,6 +68,9 @@ class PolicyWatch:
         report: Callable[[PoliciesListed], None],
         trouble: Callable[[str, str], None],
         copy_of: Callable[[str], str] = lambda _key: "",
+        *,
+        node_count: Callable[[], int] = int,
+        hints: Callable[[], ClusterPolicyHints] = ClusterPolicyHints,
     ) -> None:
         """`trouble` gets a kind and why the server does not answer; an empty text when it does again.
 
@@ -59,6 +80,8 @@ class PolicyWatch:
         self._report = report
         self._trouble = trouble
         self._copy_of = copy_of
+        self._node_count = node_count
+        self._hints = hints
         self._listed: dict[str, dict[str, str]] = {}
         """JSON of all objects by key, for each kind that was listed."""
         self._version = VERSION
@@ -70,11 +93,12 @@ class PolicyWatch:
 
     def alarm(self) -> str:
         """Say that the cluster has an unknown version; empty if it has not."""
-        if self._version == VERSION:
+        if self._version in VERSIONS:
             return ""
+        known = " or ".join(VERSIONS)
         return (
-            f"the cluster serves {CLUSTER_POLICY} as {self._version}, and this agent knows only {VERSION}: policies "
-            f"that it cannot read stay as they were, or become stricter. Upgrade weavenet, or serve {VERSION} again"
+            f"the cluster serves {CLUSTER_POLICY} as {self._version}, and this agent knows only {known}: policies "
+            f"that it cannot read stay as they were, or become stricter. Upgrade weavenet, or serve {known} again"
         )
 
     async def run(self) -> None:
@@ -97,7 +121,7 @@ class PolicyWatch:
     async def _follow_extension(self) -> None:
         """Follow ClusterNetworkPolicy in the version that the server has, if it has any."""
         while True:
-            followed = self._version
+            followed, copies = self._version, self._hints().copies
             await self._follow_version()
             try:
                 served = await self._served_version()
@@ -108,13 +132,25 @@ class PolicyWatch:
                 if not served:
                     self._kind_missing()
             if self._version in (followed, VERSION):
-                await asyncio.sleep(MISSING_S)
+                await self._wait_for_next_poll(copies)
+
+    async def _wait_for_next_poll(self, copies: tuple[str, ...]) -> None:
+        """Wait for this node's turn, or until the facts have other copies than before the last poll."""
+        waited_s, jitter = 0.0, random.uniform(1, 2)
+        while True:
+            await asyncio.sleep(MISSING_S)
+            waited_s += MISSING_S
+            hints = self._hints()
+            # Without a list no policy is enforced yet, and with policies in it the kind is only missing briefly.
+            is_urgent = self._listed.get(CLUSTER_POLICY) != {} or hints.is_writer or hints.copies != copies
+            if is_urgent or waited_s >= jitter * MISSING_PER_NODE_S * self._node_count():
+                return
 
     async def _follow_version(self) -> None:
         """Follow the present version until the server does not know it; an unknown one only for a while."""
         watcher = self._watcher(CLUSTER_POLICY, self._version)
         following, missing = asyncio.create_task(watcher.run()), asyncio.create_task(self._is_missing.wait())
-        limit_s = None if self._version == VERSION else OTHER_VERSION_S
+        limit_s = None if self._version in VERSIONS else OTHER_VERSION_S
         try:
             done, _ = await asyncio.wait([following, missing], timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -128,9 +164,9 @@ class PolicyWatch:
         watcher.ask_again()
 
     async def _served_version(self) -> str:
-        """Return a version in which the server has the kind, ours if possible; empty for none. Raises: ApiError."""
+        """Return a version that has the kind, a known one if possible; empty for none. Raises: ApiError."""
         versions = await self._discovered(f"/apis/{GROUP}", "versions", "version")
-        for version in sorted(filter(str.isalnum, versions), key=lambda one: one != VERSION)[:VERSIONS_MAX]:
+        for version in sorted(filter(str.isalnum, versions), key=lambda one: one not in VERSIONS)[:VERSIONS_MAX]:
             # The group has other kinds, too, in other versions.
             if RESOURCE in await self._discovered(f"/apis/{GROUP}/{version}", "resources", "name"):
                 return version
@@ -153,7 +189,7 @@ class PolicyWatch:
     def _text(self, kind: str, item: Json) -> str:
         """Return the JSON that counts for an object."""
         key, text = key_of(kind, item), text_of(kind, item)
-        if kind == CLUSTER_POLICY and self._version != VERSION:
+        if kind == CLUSTER_POLICY and self._version not in VERSIONS:
             try:
                 policy_of(json.loads(text))
             except PolicyError:

@@ -57,3 +57,14 @@ def test_a_rule_that_accepts_an_unknown_peer_matches_nothing() -> None:
     rule = {"action": "Accept", "from": [{"namespaces": {}}, {"serviceAccounts": {}}]}
     spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}, "ingress": [rule]}
     assert closed_policy_of({**HEAD, "kind": "ClusterNetworkPolicy", "spec": spec}).ingress[0].peers == ()
+
+
+def test_both_versions_of_a_cluster_policy_mean_the_same_and_others_are_refused() -> None:
+    spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}}
+    alpha, beta, unknown = (
+        {**HEAD, "kind": "ClusterNetworkPolicy", "apiVersion": f"policy.networking.k8s.io/{version}", "spec": spec}
+        for version in ("v1alpha2", "v1beta1", "v2")
+    )
+    assert policy_of(beta) == policy_of(alpha)
+    with pytest.raises(PolicyError, match=r"must be .*v1alpha2 or .*v1beta1"):
+        policy_of(unknown)

@@ -11,7 +11,7 @@ import pytest
 from adapters.agent.kubernetes import policies, watcher
 from adapters.agent.kubernetes.access import Access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
-from adapters.agent.kubernetes.policies import PolicyWatch
+from adapters.agent.kubernetes.policies import ClusterPolicyHints, PolicyWatch
 from core.events import PoliciesListed
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
@@ -112,6 +112,56 @@ def test_a_new_agent_keeps_the_copies_of_policies_that_it_cannot_read_in_a_newer
         following = asyncio.create_task(watch.run())
         assert (await asyncio.wait_for(told.get(), UNIT_TIMEOUT_S)).documents == ("copy of policy//p",)
         assert "ClusterNetworkPolicy as v2" in watch.alarm()
+        following.cancel()
+
+    asyncio.run(run())
+
+
+class BetaServer(Server):
+    """Has the kind only as v1beta1."""
+
+    async def read(self, path: str) -> Json:
+        return {"versions": [{"version": "v1beta1"}], "resources": [{"name": CLUSTER}]}
+
+    async def items(self, path: str, selector: str = "") -> tuple[list[Json], str]:
+        if "v1alpha" in path:
+            raise UNKNOWN
+        return await super().items(path)
+
+
+def test_v1beta1_is_followed_without_an_alarm() -> None:
+    async def run() -> None:
+        told = asyncio.Queue[PoliciesListed]()
+        watch = PolicyWatch(BetaServer(), told.put_nowait, lambda *_: None, lambda _key: "a copy")
+        following = asyncio.create_task(watch.run())
+        assert names(await asyncio.wait_for(told.get(), UNIT_TIMEOUT_S)) == ["p"]
+        assert watch.alarm() == ""
+        following.cancel()
+
+    asyncio.run(run())
+
+
+@pytest.mark.parametrize("hint", [ClusterPolicyHints(is_writer=True), ClusterPolicyHints(copies=("policy//p",))])
+def test_a_node_of_a_large_cluster_polls_again_only_as_the_writer_or_when_a_copy_appears(
+    hint: ClusterPolicyHints,
+) -> None:
+    async def run() -> None:
+        server, told, checks = Server(UNKNOWN, UNKNOWN), asyncio.Queue[PoliciesListed](), asyncio.Queue[None]()
+        current = ClusterPolicyHints()
+
+        def hints() -> ClusterPolicyHints:
+            checks.put_nowait(None)
+            return current
+
+        watch = PolicyWatch(server, told.put_nowait, lambda *_: None, node_count=lambda: 1000, hints=hints)
+        following = asyncio.create_task(watch.run())
+        async with asyncio.timeout(UNIT_TIMEOUT_S):
+            assert names(await told.get()) == []
+            for _ in range(100):
+                await checks.get()
+            assert len(server.errors) == 1, "a hundred of the shortest intervals have passed without a poll"
+            server.errors, current = [], hint
+            assert names(await told.get()) == ["p"]
         following.cancel()
 
     asyncio.run(run())
