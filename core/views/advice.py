@@ -25,7 +25,7 @@ ADVICE = {
     Problem.NOT_A_PEER: "the other end is not a weavenet agent: check the address and the port",
     Problem.VERSION_MISMATCH: "upgrade the older host; a Weave Net router cannot connect to weavenet",
     Problem.PASSWORD_MISSING: SAME_PASSWORD,
-    Problem.WRONG_PASSWORD: SAME_PASSWORD,
+    Problem.WRONG_PASSWORD: f"{SAME_PASSWORD}; a trailing newline is part of the password",
     Problem.THROTTLED: (
         "wait a minute, the connection is retried; if this persists, 'weave status connections' on the accepting "
         "host shows which handshakes fail"

@@ -83,13 +83,13 @@ def test_those_with_the_password_come_together_and_say_so(lab: Lab) -> None:
 
 def test_the_others_are_refused_and_both_sides_can_see_why(lab: Lab) -> None:
     words = {
-        "C": "the peer has not accepted our proof: its password is another one",
+        "C": "authentication failed: the peer rejected this host's password",
         "D": "no password specified, but peer requested an encrypted connection",
     }
     for host, why in words.items():
         eventually(lambda host=host, why=why: why in weave(lab, host, "status", "connections"))  # type: ignore[misc]
     seen = weave(lab, "A", "status", "connections")
-    assert "failed      the peer's proof is wrong: its password is another one" in seen
+    assert "failed      authentication failed: the peer has a different password" in seen
     assert "failed      password specified, but peer requested an unencrypted connection" in seen
     eventually(lambda: weave(lab, "A", "status", "connections").count("established") == 1)
 

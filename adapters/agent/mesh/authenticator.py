@@ -27,7 +27,7 @@ from core.problems import Problem, socket_problem
 
 HANDSHAKE_TIMEOUT_S = 10.0
 """For two round trips. Weave Net has the same limit."""
-OUR_LINE_END = "this host's password ends with a line end, which counts"
+OUR_LINE_END = "this host's password ends with a newline, which is part of the password"
 BURST = 5
 """Guesses that one address may make in a row or simultaneously. Several hosts may share the address."""
 INTERVAL_S = 10.0

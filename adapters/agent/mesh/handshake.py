@@ -71,8 +71,8 @@ ACCEPTOR = b"weavenet control 3, acceptor"
 ONLY_WE = "password specified, but peer requested an unencrypted connection"
 ONLY_THEY = "no password specified, but peer requested an encrypted connection"
 """The messages of Weave Net."""
-NOT_ACCEPTED = "the peer has not accepted our proof: its password is another one, if only by a line end"
-WRONG = "the peer's proof is wrong: its password is another one, if only by a line end"
+NOT_ACCEPTED = "authentication failed: the peer rejected this host's password"
+WRONG = "authentication failed: the peer has a different password"
 TOO_MANY = "rate limited: too many failed handshakes with this address"
 PEER_THROTTLES = "rate limited by the peer: too many failed handshakes from this host's address"
 
@@ -182,7 +182,7 @@ class Handshake:
         if self._has_tried_password and self._is_dialler and code is Problem.CONNECTION_CLOSED:
             # An acceptor rejects a proof by closing the connection. Silence says nothing about the password.
             return self._refuse(Problem.WRONG_PASSWORD, f"{NOT_ACCEPTED} ({why})")
-        return self._refuse(code, f"{why} in the handshake" if self._transcript else f"{why} before it has greeted us")
+        return self._refuse(code, f"{why} in the handshake" if self._transcript else f"{why} before the handshake")
 
     def throttle(self) -> bytes:
         """End the handshake of an acceptor without looking at the share; return the bytes that tell the dialler why."""
@@ -203,7 +203,7 @@ class Handshake:
         elif data == ASKS_FOR_STREAM and not self._is_dialler:
             self.wants, self._next = STREAM_TAG_SIZE, self._on_stream_tag
         else:
-            self._refuse(Problem.NOT_A_PEER, "it does not begin as a peer does")
+            self._refuse(Problem.NOT_A_PEER, "handshake failed: not the weavenet protocol")
         return b""
 
     def _on_stream_tag(self, data: bytes) -> bytes:
@@ -219,14 +219,14 @@ class Handshake:
         reply = b"" if self._is_dialler else self._preamble
         if max(least, VERSION_MIN) > min(greatest, VERSION_MAX):
             ours = f"{VERSION_MIN}..{VERSION_MAX}"
-            reason = f"it speaks versions {least}..{greatest} of the handshake, we speak {ours}: upgrade one"
+            reason = f"incompatible handshake versions: the peer supports {least}..{greatest}, this host {ours}"
             self._refuse(Problem.VERSION_MISMATCH, reason)
         elif self._is_dialler and flags & THROTTLED:
             self._refuse(Problem.THROTTLED, PEER_THROTTLES)
         elif has_password != (self._spake is not None):
             self._refuse(Problem.PASSWORD_MISSING, ONLY_THEY if has_password else ONLY_WE)
         elif data[-RANDOM_SIZE:] == self._preamble[-RANDOM_SIZE:]:
-            self._refuse(Problem.NOT_A_PEER, "it sends our own words back")
+            self._refuse(Problem.NOT_A_PEER, "handshake failed: the peer reflected our own message")
         else:
             self._version = min(greatest, VERSION_MAX)
             first, second = (self._preamble, MAGIC + data) if self._is_dialler else (MAGIC + data, self._preamble)
@@ -246,7 +246,7 @@ class Handshake:
             self._share = self._spake.start()[1:]
         key = self._shared_key(data) if is_element(data) else None
         if key is None:
-            self._refuse(Problem.NOT_A_PEER, "its share is not one that the handshake makes")
+            self._refuse(Problem.NOT_A_PEER, "handshake failed: invalid SPAKE2 share")
             return b""
         first, second = (self._share, data) if self._is_dialler else (data, self._share)
         self._transcript += first + second

@@ -170,7 +170,7 @@ def test_weave_net_s_own_peers_learn_that_they_are_too_old() -> None:
     assert acceptor.hear(b"weave\1\2" + bytes(33)).startswith(b"weave")
     refused = acceptor.end()
     assert isinstance(refused, Refused)
-    assert "it speaks versions 1..2 of the handshake, we speak 3..3" in refused.reason
+    assert "incompatible handshake versions: the peer supports 1..2, this host 3..3" in refused.reason
 
 
 def test_a_recorded_session_opens_nothing_in_either_role() -> None:
@@ -190,13 +190,13 @@ def test_own_words_sent_back_are_refused() -> None:
     for key in (None, KEY):
         caller = Side(Handshake(is_dialler=True, key=key))
         caller.hear(caller.machine.begin())
-        assert caller.end() == Refused("it sends our own words back")
+        assert caller.end() == Refused("handshake failed: the peer reflected our own message")
     caller = Side(Handshake(is_dialler=True, key=KEY))
     begun = caller.machine.begin()
     caller.hear(begun[:8] + bytes(32) + begun[PREAMBLE_SIZE:])
     refused = caller.end()
     assert isinstance(refused, Refused)
-    assert "its share" in refused.reason
+    assert "invalid SPAKE2 share" in refused.reason
 
 
 def test_a_share_made_from_the_right_guess_alone_counts_as_an_attempt() -> None:

@@ -257,10 +257,10 @@ def test_nothing_can_be_put_into_a_sealed_connection() -> None:
 @pytest.mark.parametrize(
     ("said", "reason"),
     [
-        (b"GET / HTTP/1.1\r\n\r\n", "it does not begin as a peer does"),
-        (b"weave\1\2" + bytes(40), "it speaks versions 1..2 of the handshake, we speak 3..3: upgrade one"),
-        (b"weave\3\3\0", "EOF before it has greeted us"),
-        (b"", "EOF before it has greeted us"),
+        (b"GET / HTTP/1.1\r\n\r\n", "handshake failed: not the weavenet protocol"),
+        (b"weave\1\2" + bytes(40), "incompatible handshake versions: the peer supports 1..2, this host 3..3"),
+        (b"weave\3\3\0", "EOF before the handshake"),
+        (b"", "EOF before the handshake"),
         (b"weave\3\3\1" + bytes(50), "EOF in the handshake"),
     ],
 )
@@ -283,7 +283,7 @@ def test_a_stranger_that_says_nothing_is_hung_up_on(monkeypatch: pytest.MonkeyPa
         monkeypatch.setattr(authenticator, "HANDSHAKE_TIMEOUT_S", 0.05)
         async with listening(KEY) as (one, one_saw, _), listening(KEY) as (transport, saw, _):
             reader, _ = await asyncio.open_connection(LOOPBACK, transport.port)
-            assert (await saw.next(LinkDown)).reason == "nothing heard for 0.05 seconds before it has greeted us"
+            assert (await saw.next(LinkDown)).reason == "nothing heard for 0.05 seconds before the handshake"
             assert await reader.read() == b""
 
             # The other way round: somebody takes our call and is silent.
