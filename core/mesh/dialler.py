@@ -1,27 +1,25 @@
-"""Decides whom to dial, and when again: targets that the operator has named, and peers to which other peers have links.
+"""Decides which targets to dial and when to retry: those that the operator has named, and peers found by discovery.
 
-A target is dialled as long as it is wanted and no peer known to be there has a session with this host.
+A target is dialled for as long as it is wanted and the peer at that address has no session with this host.
 
-**Waits.** Each failure makes the wait half as long again, from 2 seconds up to 15 seconds for every target that is
-waited for. So a host with one lost peer dials it every 15 seconds, and a host with many lost peers dials one of them as
-often; but each is dialled at least every 6 minutes. All waits are random, from half to one and a half times the value,
-so that the hosts of a cluster do not dial at the same moment. A peer that was lost lately is dialled about once a
-second.
+**Backoff.** Each failure multiplies the delay by 1.5, from 2 seconds up to 15 seconds times the number of targets that
+are down. So a host dials one unreachable target every 15 seconds, however many there are, but each at least every 6
+minutes. Delays are jittered from half to one and a half times their value, so that the hosts of a cluster do not dial
+simultaneously. A peer that was lost recently is dialled about once a second.
 
-**Signs of life.** A new session may mean that a partition has healed, so all waits start again at the minimum. New
-facts of the very peer that could not be reached prove that it lives and that some path leads to it, so it is dialled at
-once. That happens only once in a row, because the direct path may be the broken one.
+**Fast retry.** A new session may mean that a partition has healed, so it resets all backoffs. New facts from an
+unreachable peer prove that it is up and has some path to this host, so it is dialled at once. That happens only once in
+a row, because the direct path may be the broken one.
 
-**Forgotten peers.** When the operator has a peer forgotten (`weave forget`), and no path leads to it any more, neither
-it nor any peer on its side is dialled. Otherwise two networks that were separated on purpose would find each other
-again. The order to forget is a fact, so that the other side knows it, too. It ends when somebody names the same peer
-again.
+**Forgotten peers.** After `weave forget`, once the peer is unreachable, neither it nor any peer on its side of the
+partition is dialled. Otherwise two networks that were split on purpose would merge again. The request to forget is a
+fact, so the other side observes it, too. It is withdrawn when the operator names that peer again.
 
-**Large networks.** There `core.mesh.sparse_graph` selects the peers to discover. Named and listed targets are only ways
-into the network: one whose peer is within reach is not dialled, and of many only a few at a time.
+**Large networks.** There `core.mesh.sparse_graph` selects the peers to discover. Named and listed targets serve only as
+seeds: one whose peer is reachable is not dialled, and of a long list only a few are dialled at a time.
 
-**IPv6.** If others see a peer at IPv4 and IPv6 addresses, its IPv6 addresses are dialled only when no IPv4 address
-answers. The header of IPv4 is smaller, and version 0.1.0 sends VXLAN by IPv4 only.
+**IPv6.** If others see a peer at IPv4 and IPv6 addresses, the IPv6 addresses are dialled only when no IPv4 address
+responds. The IPv4 header is smaller, and version 0.1.0 sends VXLAN over IPv4 only.
 
 Source: Weave Net's `mesh/connection_maker.go`.
 """

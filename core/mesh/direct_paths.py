@@ -1,9 +1,9 @@
-"""Knows to which hosts this one wants a direct path: those to which its containers keep sending frames.
+"""Tracks the hosts to which local containers keep sending frames, and which therefore get a direct path.
 
-A direct path is a connection like any other, but no fact names it. Frames take the graph until it works, and again when
-it fails or is closed, so nothing waits for it.
+A direct path is an ordinary connection that is not published as a fact. Frames are routed over the published graph
+until it is up, and again when it fails or is closed, so traffic never waits for it.
 
-Source: Tailscale, whose packets take a relay until a direct path is found.
+Source: Tailscale, whose packets use a relay until a direct path is found.
 """
 
 from __future__ import annotations

@@ -1,17 +1,17 @@
-"""Detects two hosts with one peer name. This happens when a machine is a copy of another one's disk, name and journal.
+"""Detects two hosts with the same peer name, which happens when a machine is cloned with its name and journal.
 
-A restarted host and a copy look alike: both appear under a known name, with another agent than before. The older
-connection tells them apart. If the host was restarted, the older connection is dead; if it was copied, the original
-still answers there when asked. Then the newcomer is refused. So it never gets in sync and assigns no addresses. While
-the original is away for a moment, its name stays reserved for it.
+A restarted host and a clone look alike: both connect under a known name with a new agent UID. The existing connection
+tells them apart. After a restart it is dead; with a clone, the original still responds to a heartbeat on it. Then the
+newcomer is refused, so it never gets in sync and allocates no addresses. While the original is briefly down, its name
+stays reserved for it.
 
-If two copies meet each other, neither can tell which of them is the older. Both report it, and neither talks to the
-other. A copy that has a ring continues with the remaining hosts.
+If two clones connect to each other, neither can tell which is the original. Both raise an alarm and close the
+connection. A clone that has a ring continues with the remaining hosts.
 
-A host that the others refuse receives nothing from them. It says so at once to anybody who asks it for an address
+A host that the others refuse receives no facts from them. It rejects address requests at once with that reason
 (`Context.barred`).
 
-`Sessions` calls this file when a Hello arrives, when a session ends, and when a neighbour refuses this host.
+`Sessions` calls this module when a Hello arrives, when a session ends, and when a neighbour refuses this host.
 """
 
 from __future__ import annotations

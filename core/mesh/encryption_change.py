@@ -1,14 +1,14 @@
-"""Begins or ends the encryption of VXLAN with a neighbour without losing a frame, while one of two passwords is none.
+"""Turns ESP for VXLAN on or off for a neighbour without packet loss, while a password is added or removed.
 
-A kernel takes VXLAN from a neighbour either inside ESP or unencrypted, and two kernels cannot switch at one moment. The
-sleeve can, because it has an old and a new tunnel for a while. So if a new session wants other protection than the
-kernel gives, the frames make a detour (`LinkPolicy.is_changing`):
+A kernel accepts VXLAN from a neighbour either inside ESP or in plaintext, and two kernels cannot switch atomically. The
+sleeve can, because it keeps the old and the new tunnel for a while. So if a new session needs other protection than the
+kernel provides, frames take a detour (`LinkPolicy.is_changing`):
 
-1. VXLAN goes on as before, until the sleeve has worked for `STEADY_MS`.
-2. Frames take the sleeve, until the links of both ends have said so for `STEADY_MS`.
-3. The kernel gets the new protection. Frames return to VXLAN when probes pass.
+1. VXLAN continues unchanged until the sleeve has been up for `STEADY_MS`.
+2. Frames use the sleeve until both ends have published that for `STEADY_MS`.
+3. The kernel gets the new IPsec policy. Frames return to VXLAN when its probes succeed.
 
-A host that accepts only passwords makes no detour: it would rather lose frames than send them unencrypted.
+A host that requires a password takes no detour: it drops frames rather than send them in plaintext.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Makes the stores of all hosts equal: each host sends its neighbours the facts that they lack.
+"""Replicates the store between hosts: each host sends its neighbours the facts that they lack.
 
-A host announces a new fact by its number (`Have`); a neighbour that lacks it asks for it (`Need`) and receives it
-(`Deltas`). So each change is sent to each peer once. It costs about one announcement per link: each side waits for a
-short random time before it announces, and leaves out what the other has announced meanwhile. Announcements may get
-lost: now and then a host compares digests with one neighbour, which finds whatever was missed. Only facts that are on
-disk are in the store, so only these are announced.
+A host announces a new fact by its sequence number (`Have`); a neighbour that lacks it requests it (`Need`) and receives
+it (`Deltas`). So each change is sent to each peer once. It costs about one announcement per link: each side delays its
+announcement by a short random time, and omits what the other side has announced meanwhile. Announcements may be lost,
+so a host periodically compares digests with one neighbour (anti-entropy). The store holds only facts that are on disk,
+so only durable facts are announced.
 
-Besides joined facts there are two results:
-- `has_caught_up`: this host holds all that one neighbour held when they met.
-- `rolled_back_to`: others hold more of this host's own stream than it does. So its journal has lost commits, and it
-  must not write under that incarnation any more.
+Besides the merged facts there are two results:
+- `has_caught_up`: this host holds everything that one neighbour held when their session came up.
+- `rolled_back_to`: other hosts hold more of this host's own stream than it does. Its journal has lost commits, so it
+  must stop writing under that incarnation.
 
 Source: Scuttlebutt (van Renesse et al., 2008), push-pull by version; Dynamo's anti-entropy.
 """

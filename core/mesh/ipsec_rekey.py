@@ -1,25 +1,24 @@
-"""Decides which IPsec keys encrypt VXLAN between two neighbours, and replaces them in time without losing a frame.
+"""Manages the IPsec security associations (SAs) that encrypt VXLAN between two neighbours, and rekeys without loss.
 
-Each end owns the security associations by which it receives. A new one is put to use in this order:
-1. The receiver draws an SPI, has its association installed in the kernel, and only then offers it (`EspOffer`).
-2. The sender installs its half, sends by it, and says so (`EspTaken`).
-3. The receiver retires its old association.
+Each end owns its inbound SAs. A new one is put into use in this order:
+1. The receiver chooses an SPI, installs the inbound SA, and only then offers it (`EspOffer`).
+2. The sender installs the outbound SA, switches to it, and confirms that (`EspTaken`).
+3. The receiver deletes its old SA.
 
-So nothing is removed before its replacement works. Until the first association is ready, the kernel's `Seal` has no
-SPI, and no frame leaves the host.
+So no SA is deleted before its replacement works. Until the first SA is ready, the kernel's IPsec policy has no SPI, and
+no frame leaves the host.
 
-A key is replaced when it has been in use for long, or has carried much. Both ends count, because what is lost on the
-way is counted only by the sender: the receiver begins the next epoch, and the sender asks for it. A key is identified
-by session and epoch; the secrets themselves are not known here.
+A key has a lifetime in time and in bytes. Both ends count, because only the sender counts packets that are lost in
+transit: the receiver starts the next epoch, and the sender can request that. A key is identified by session and epoch;
+this module never sees the secrets.
 
-An association that was installed once and has vanished is never installed again, because its counter would start again
-under a used key. The next epoch replaces it. Associations of an earlier session, or of an earlier run of the agent,
-stay in use until the new session has its own.
+An SA that was installed and has disappeared is never installed again, because its sequence number would restart under a
+used key. The next epoch replaces it. SAs of an earlier session, or of an earlier run of the agent, stay in use until
+the new session has its own.
 
-`Replica` reports new sessions, messages, finished kernel operations and kernel dumps, and asks for
-`desired_objects`, which the kernel should hold.
+`Replica` reports new sessions, messages, completed kernel operations and kernel dumps, and reads `desired_objects`.
 
-Source: IKEv2's rekeying (RFC 7296, 2.8): new first, old deleted after.
+Source: rekeying in IKEv2 (RFC 7296, 2.8): make before break.
 """
 
 from __future__ import annotations

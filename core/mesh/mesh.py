@@ -1,8 +1,8 @@
-"""The mesh of one host: joins sessions, gossip, dialling, routes and short ids, and answers `Context.network`.
+"""The mesh of one host: combines sessions, gossip, dialling, routes and short ids, and implements `Context.network`.
 
-Events and timers go to these parts directly (`core/replica.py`). What is decided here concerns all of them: whether
-this host is in sync, which means that it knows what others know, and with which neighbours of its previous incarnations
-it goes on.
+Events and timers go directly to these parts (`core/replica.py`). This module decides what concerns all of them: whether
+this host is in sync, which means that it has caught up with its peers, and which links of its previous incarnations it
+resumes.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
-"""Which links a large network needs: pure functions of the graph, which all hosts compute alike.
+"""Chooses the links of a large network: pure functions of the graph, with the same result on every host.
 
-All hosts stand on several circles, on each at a place that follows from a hash of their name. A host wants a link to
-the next host before and behind it on each circle. So both ends choose the same links, and one host more or less changes
-only those around it. Such a graph is an expander: it stays in one piece when any third of the hosts goes.
+All hosts are placed on several hash rings ("circles") by their peer names. A host wants a link to its predecessor and
+its successor on each circle. So both ends choose the same links, and adding or removing a host changes only the links
+around it. Such a graph is an expander: it stays connected when any third of the hosts fails.
 
-Not every host can call every other, so a link that nobody has chosen may be all that joins two sites. The length of a
-link is the least distance of its ends on any circle. A link may go only if shorter ones join its ends. Those in turn go
-only for still shorter ones, so hosts that decide at the same time, or on old facts, never cut the network.
+Not every host can connect to every other, so a link that nobody has chosen may be the only one between two sites. The
+length of a link is the smallest distance between its ends on any circle. A link may be dropped only if shorter links
+connect its ends. Those are in turn dropped only for still shorter ones, so hosts that decide simultaneously, or on
+stale facts, never partition the network.
 
 Source: Law and Siu, distributed construction of random expander networks (2003); the cycle rule of minimum spanning
 trees.

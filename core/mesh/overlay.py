@@ -1,7 +1,7 @@
-"""What the kernel should hold so that frames find their way: devices, tunnels, next hops and broadcast trees.
+"""Computes the desired forwarding state of the kernel: devices, tunnels, next hops and broadcast trees.
 
-The replica calls `facts_changed` after almost every event. Whenever routes, neighbours or transports differ, the kernel
-has to follow. `overlay_objects` computes the objects; it is a pure function of its arguments.
+The replica calls `facts_changed` after almost every event. When routes, neighbours or transports have changed, the
+kernel is reconciled. `overlay_objects` computes the objects; it is a pure function of its arguments.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The state of this host's connections to its neighbours, and which of them other hosts are told of.
+"""The state of this host's links to its neighbours, and which of them are published to other hosts.
 
-The record of a link is the fact `link/<peer>`, and all hosts route by it. In a large network a connection may be
-private instead: then it carries frames between its two ends only. `core.mesh.sparse_graph` decides which is which.
+A published link is the fact `link/<peer>`, and all hosts route by it. In a large network a link may be private instead:
+then it carries frames between its two ends only. `core.mesh.sparse_graph` decides which links are private.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Knows the IP addresses of other hosts, as the links of all hosts show them.
+"""Collects the underlay IP addresses of other hosts from the links that all hosts publish.
 
-An address stays known when its link ends: its host may be back before any link says so. Containers are kept from the
-agents' ports at these addresses (`AgentPorts`), because whoever reaches one can become a member of the network.
+An address is kept after its link has gone, because the host may return before any link shows it. The firewall blocks
+containers from the agents' ports at these addresses (`AgentPorts`), because anyone who reaches one can join the
+network.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Keeps which neighbour was asked for which origin's new facts, and which other neighbours have them, too.
+"""Tracks outstanding gossip requests: which neighbour was asked for an origin's facts, and which others have them.
 
-Neighbours announce the same news within a moment. The first one is asked. `Gossip` remembers the others here for two
-reasons: they need not be told what they know, and one of them is asked if the first does not answer in time.
+Several neighbours announce the same change almost simultaneously, and it is requested from the first. `Gossip` records
+the others here for two reasons: they need no announcement of what they already have, and one of them is the fallback if
+the request times out.
 """
 
 from __future__ import annotations

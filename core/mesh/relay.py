@@ -1,7 +1,6 @@
-"""Sends messages to peers that are not neighbours, from host to host along next hops.
+"""Forwards messages hop by hop to peers that are not neighbours.
 
-A message may be lost on the way; its sender tries again. Only requests for address space and their refusals are sent
-so.
+Delivery is best effort; the sender retries. Only requests for address space and their refusals are relayed.
 """
 
 from __future__ import annotations

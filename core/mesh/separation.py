@@ -1,8 +1,8 @@
-"""Finds the links that are not worth holding, because the operator has separated their ends (`weave forget`).
+"""Finds the links that must not be held, because the operator has split the network between their ends.
 
-A link without a session is held for a while, since the neighbour probably restarts (`sessions.py`). Targets are what
-keeps a network together: hosts that name each other, directly or by way of others, form a group. If a host was told to
-forget a host of another group, no link between the two groups is held. `Dialler` asks here.
+A link without a session is held for a while, since the neighbour is probably restarting (`sessions.py`). Dial targets
+keep a network together: hosts that have each other as targets, directly or transitively, form a group. After `weave
+forget` of a host in another group, no link between the two groups is held. `Dialler` uses this module.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Assigns short ids: numbers of 12 bits that stand for peers in the datapath. Every peer draws its own.
+"""Assigns short ids: 12-bit numbers that identify peers in the datapath. Every peer chooses its own at random.
 
-If two peers have drawn the same number, the lower name keeps it, and the other one draws again as soon as it learns of
-that. A peer keeps its number over restarts, so that kernels need not change. It does so even if its journal was lost or
-is an old copy: its own kernel still has the number, and other hosts know the facts of its previous incarnations.
+On a collision the lower peer name keeps the id, and the other peer chooses again as soon as it notices. A peer keeps
+its id across restarts, so that no kernel state has to change. That holds even if its journal was lost or rolled back:
+its own kernel still has the id, and other hosts have the facts of its previous incarnations.
 
-`Mesh` calls `settle` whenever facts have changed, once this host knows what others know.
+`Mesh` calls `settle` whenever facts have changed, once this host is in sync.
 """
 
 from __future__ import annotations

@@ -1,18 +1,18 @@
-"""Decides, in a large network, whom this host calls and what each connection is for. In a small one it does nothing.
+"""Decides which peers this host dials in a large network, and what each connection is for. Idle in a small network.
 
-Each end tells the other what it needs a connection for (`Heartbeat.need`), and the greater need counts:
+Each end announces what it needs a connection for (`Heartbeat.need`), and the stronger need applies:
 
 | Need | When | The connection is |
 |---|---|---|
-| `LINK` | the peer was chosen (`neighbour_choice`); nothing else leads to it; this host has too few links | published |
+| `LINK` | the peer was chosen (`neighbour_choice`); there is no other route to it; too few links exist | published |
 | `PATH` | containers send frames to the peer (`direct_paths`) | private |
 | `NOTHING` | otherwise | private, and closed after `UNNEEDED_MS` |
 
-A neighbour that says nothing needs a link. That holds for older versions, for hosts without discovery, and in small
-networks, so all of these get along with a sparse graph.
+A neighbour that announces nothing needs a link. That applies to older versions, to hosts without discovery, and in
+small networks, so all of these interoperate with a sparse graph.
 
-Peers that are cut off are called by their neighbours on the circles, by those that had links to them, and by a few
-others in turn. So two parts find each other again, whichever pair of hosts can connect them.
+Unreachable peers are dialled by their neighbours on the circles, by the hosts that had links to them, and by a few
+others in turn. So a partition heals as long as any pair of hosts can connect across it.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Sorts addresses into classes: whom the policies in force can tell apart.
+"""Groups addresses into equivalence classes: two addresses are in one class if no active policy tells them apart.
 
-A class is the set of all peers of rules that select somebody, and the named ports that egress rules ask for
-(`core.policy.verdicts.Somebody`). Which labels exist does not matter, only what rules ask.
+A class consists of the rule peers that select an address, and of the named ports that egress rules refer to
+(`core.policy.verdicts.Somebody`). Labels matter only as far as rules select by them.
 
-`core/policy/tables.py` reports containers, namespaces, and the rules in force. Then it takes those whose class may have
-changed. A change costs what it may concern: a new container is compared with the rules that can mean its namespace, and
-a new rule with the containers that have one of its labels.
+`core/policy/tables.py` reports containers, namespaces and active rules, and then collects the containers whose class
+may have changed. Updates are incremental: a new container is compared with the selectors that can match its namespace,
+and a new selector with the containers that have one of its labels.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Computes what a set of policies lets containers send to addresses outside the network.
+"""Computes the egress rules of a policy set for destinations outside the container network.
 
-There the kernel has no classes, only blocks of addresses in nftables. So each block that a policy names gets the rules
-of its class, smaller blocks first.
+For those the kernel has no classes, only CIDRs in nftables. So each CIDR that a policy names gets the rules of its
+class, longest prefix first.
 """
 
 from __future__ import annotations

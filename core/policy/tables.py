@@ -1,11 +1,11 @@
-"""Turns policies, labels and addresses into what the kernel holds; pure, and at the cost of what has changed.
+"""Compiles policies, labels and addresses into the kernel's policy tables. Pure and incremental.
 
-`core/policy/enforcement.py` reports policies, namespaces and containers, asks which sets the containers of this host
-have, and takes the difference as a `PolicyChange`. The meaning of sets and classes is described in
-`core/kernel/policy_objects.py`.
+`core/policy/enforcement.py` reports policies, namespaces and containers, looks up the policy sets of local containers,
+and takes the difference as a `PolicyChange`. Sets and classes are described in `core/kernel/policy_objects.py`.
 
-A set stays as long as a container here wants it, or the kernel still has it somewhere (`hold`). So long the policies in
-it stay in force as they were, for this set only. That is why a packet never meets half of a change.
+A set is immutable, and exists for as long as a local container needs it or an interface in the kernel still refers to
+it (`hold`). Until then its policies stay in force unchanged, for that set only. So a policy update is atomic for every
+packet.
 """
 
 from __future__ import annotations

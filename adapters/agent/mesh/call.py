@@ -1,7 +1,7 @@
-"""Opens a TCP connection to a host by name, over IPv4 or IPv6, whichever answers.
+"""Opens a TCP connection to a host name or address, over IPv4 or IPv6, whichever connects first.
 
-IPv4 is tried first, because its header is smaller, and version 0.1.0 sends VXLAN by IPv4 only. Source: RFC 8305 ("happy
-eyeballs"), which prefers IPv6 and waits less before it tries the other family.
+IPv4 is tried first, because its header is smaller, and version 0.1.0 sends VXLAN over IPv4 only. Source: RFC 8305
+("Happy Eyeballs"), which prefers IPv6 and has a shorter delay before it tries the other family.
 """
 
 from __future__ import annotations
