@@ -27,6 +27,7 @@ from adapters.agent.children.docker_plugin import docker_plugin
 from adapters.agent.children.docker_process import NoProcess
 from adapters.agent.children.docker_proxy import docker_proxy
 from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, command_of, end_processes
+from adapters.agent.configuration import Configuration
 from adapters.agent.descriptors import raise_limit
 from adapters.agent.health_checks.checker import Checker
 from adapters.agent.host_watch import UnderlayWatch, Upkeep
@@ -66,16 +67,19 @@ from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
 from adapters.agent.service_managers import tell_manager
 from adapters.agent.sleeve_watch import SleeveWatch
+from adapters.agent.startup import Start
 from adapters.agent.status_reader import StatusReader
 from adapters.agent.traffic_watch import TrafficWatch
+from adapters.shared import saved_config
 from adapters.shared.agent_process import LOG
 from adapters.shared.identity import JOURNAL_FILE, forget_name, keep_name
 from adapters.shared.log import Log
 from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.recording import RecordingOptions
-from adapters.shared.options.settings import FEATURES, MTU_OVERHEAD, Settings
+from adapters.shared.options.settings import FEATURES, Settings
 from adapters.shared.options.values import mtu_min
 from core.config import Config
+from core.defaults import MTU_OVERHEAD
 from core.diagnostic import Finding
 from core.kernel.desired import name_server_addresses
 from core.replica import Replica
@@ -102,28 +106,27 @@ COLLECT_AFTER = 10_000
 Python's default of 700 has searched again and again."""
 
 
-def run(settings: Settings, ready_fd: int | None = None, key: bytes | None = None) -> int:
+def run(start: Start, ready_fd: int | None = None) -> int:
     """Run an agent until it is told to stop; return the exit status.
 
-    The agent writes `ok` to `ready_fd` when everything runs, or the reason why it cannot start. `key` is the key that
-    was derived from the password; None without a password.
+    The agent writes `ok` to `ready_fd` when everything runs, or the reason why it cannot start.
     """
     raise_limit()
     gc.set_threshold(COLLECT_AFTER)
     try:
         # This must come before the event loop starts: netlink sockets cannot be opened inside one.
-        warning = _check_host(settings)
-        settings = _adapted_to_host(settings)
-        asyncio.run(_serve(settings, key, warning, lambda text: _report_to_launcher(ready_fd, text)))
+        warning = _check_host(start.settings)
+        start = replace(start, settings=_adapted_to_host(start.settings))
+        asyncio.run(_serve(start, warning, lambda text: report_to_launcher(ready_fd, text)))
     except StartError as error:
         print(f"FATA: {error}", file=sys.stderr, flush=True)
-        _report_to_launcher(ready_fd, str(error))
+        report_to_launcher(ready_fd, str(error))
         return 1
     return 0
 
 
 def reset(settings: Settings) -> None:
-    """Remove all kernel objects, the journal, the history and the peer name from this host.
+    """Remove all kernel objects, the journal, the history, the peer name and the saved configuration.
 
     No agent may run. Raises: JournalError.
     """
@@ -141,6 +144,7 @@ def reset(settings: Settings) -> None:
         for file_name in (name for feature in FEATURES for name in feature.state_files):
             (settings.data / file_name).unlink(missing_ok=True)
         forget_name(settings.data)
+        saved_config.delete(settings.data)
         (settings.runtime / READY).unlink(missing_ok=True)
 
 
@@ -176,12 +180,12 @@ def examine(settings: Settings) -> Iterator[Finding]:
     yield from host_findings(settings)
 
 
-async def _serve(settings: Settings, key: bytes | None, warning: str, tell: Callable[[str], None]) -> None:
+async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> None:
     """Start all parts, run until the agent is told to stop, then close them. `tell` is for who launches it.
 
     Raises: StartError.
     """
-    config = settings.config
+    settings, config, key = start.settings, start.settings.config, start.key
     assert (key is not None) == config.has_password, "there is a key exactly if there is a password"
     settings.runtime.mkdir(parents=True, exist_ok=True, mode=0o700)
     log = Log(settings.runtime / LOG, sys.stderr, level=settings.level)
@@ -217,6 +221,7 @@ async def _serve(settings: Settings, key: bytes | None, warning: str, tell: Call
         name_server_redirect.remove()
     loop = Loop(state_machine, journal, driver, note=log.write)
     upkeep = [Upkeep(driver.loops.check, 1, log.write), Upkeep(make_room, 5, log.write)]
+    configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
         Transport(
             loop.report,
@@ -235,11 +240,11 @@ async def _serve(settings: Settings, key: bytes | None, warning: str, tell: Call
         Checker(loop.report),
         Housekeeping(replica, log, loop.report),
         UnderlayWatch(replica, read_underlay, loop.report),
-        *parts_for_users(settings, replica, journal, loop, driver, log, *upkeep),
+        *parts_for_users(settings, replica, journal, loop, driver, log, *upkeep, configuration),
         *recording,
     ]
     try:
-        await _run(parts, loop, log, config, tell)
+        await _run(parts, loop, log, config, lambda text: tell(text + configuration.launch_warnings()))
     finally:
         for part in reversed(parts):
             await part.close(is_over=loop.is_over)
@@ -282,7 +287,7 @@ def parts_for_users(
         ServiceRoutes(status, commands),
         PolicyRoutes(status, commands, containers, kernel),
         CniPlugin(containers, requests.ask, connector, node),
-        NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, PortsTable(config.bridge))),
+        NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, PortsTable(config.bridge)), name_server),
         PageRoutes(EventStream(LiveSource(replica, status, kernel)), PictureHistory.of(settings), history.answer),
         *others,
     ]
@@ -413,7 +418,8 @@ def _journal(settings: Settings, post: Callable[..., object]) -> Iterator[Journa
         journal.close()
 
 
-def _report_to_launcher(ready_fd: int | None, text: str) -> None:
+def report_to_launcher(ready_fd: int | None, text: str) -> None:
+    """Send the result of the start to the command that is waiting for it, if there is one."""
     if ready_fd is not None:
         with contextlib.suppress(OSError):
             os.write(ready_fd, f"{text}\n".encode())

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import os
 import sys
-from typing import TYPE_CHECKING
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 from adapters.command.common import Misuse, ask_or_fail, control_socket, no_words, runtime_directory, try_to_ask
 from adapters.shared import agent_process, systemd_unit
@@ -15,28 +17,13 @@ from adapters.shared.command_line import (
     AGENT,
     COMMAND,
     Failure,
-    be_root,
     become,
     is_terminal,
-    protect_files,
-    show,
     tell,
+    warn,
 )
-from adapters.shared.launch_options import last_settings, settings_of
+from adapters.shared.launch_options import data_directory, last_settings, settings_of
 
-if TYPE_CHECKING:
-    from adapters.shared.options.settings import Settings
-
-NO_PLUGIN = """\
-WARNING: 'docker run --net=weave' will not work: the plugin for it asks Docker at a unix socket, not at {}.
-Start dockerd with '-H unix:///var/run/docker.sock', too, or launch with --plugin=false."""
-NO_UNIT = """\
-This agent will not start again when the host boots: systemd does not know it. To change that:
-
-  {}
-  weave stop
-
-and launch again."""
 PROXY_IN_USE = """\
 WARNING: It appears that your environment is configured to use the Weave Docker API proxy.
 Stopping it will break this and subsequent docker invocations. To restore your
@@ -57,87 +44,15 @@ while Weave is not running"""
 
 
 def launch(words: list[str]) -> int:
-    """Start an agent that goes on when this command has ended. Raises: Failure."""
+    """Start an agent that keeps running after this command has exited. Raises: Failure."""
     if words[:1] in (["--help"], ["-h"]):
         return _show_options("launch")
-    from adapters.command.launch import token
+    from adapters.command.launch import start
     from adapters.shared.options.kubernetes import with_environment
 
     password, words = _password("launch", with_environment(words, os.environ))
-    is_secure, words = token.SECURE in words, [word for word in words if word != token.SECURE]
-    settings = settings_of(words, has_password=is_secure or bool(password))
-    be_root()
-    protect_files()
-    if is_secure and not password:
-        password = token.password_for(settings)
-    started, kept = _start(settings, words, password), settings.data / token.FILE
-    if started is None:
-        tell(agent_process.ALREADY_RUNNING + (f" The token is in {kept}." if is_secure and kept.exists() else ""))
-        return agent_process.EXIT_RUNNING
-    line = ""
-    if is_secure:
-        line = token.join_line(token.keep(settings, password), words)
-    else:
-        token.renew(settings, password)
-    if is_terminal():
-        from adapters.command.launch.greeting import greeting
-
-        show(greeting(settings, password, line))
-    else:
-        print(line or started)
-    return 0
-
-
-def _start(settings: Settings, words: list[str], password: str) -> int | str | None:
-    """Start an agent; return the id of its process or container, None if another one runs. Raises: Failure."""
-    from adapters.command import docker_queries
-    from adapters.command.launch import container, daemon, docker_tls, systemd
-    from adapters.shared.docker.client import DockerError
-    from adapters.shared.identity import why_renamed
-    from adapters.shared.options.docker_access import warnings_of
-    from adapters.shared.options.docker_plugin import PluginOptions
-    from adapters.shared.password import stretched, to_pipe, warnings_about
-
-    unit, is_declined = systemd_unit.find(os.environ), systemd.DECLINED in words or container.OPTION in words
-    is_for_unit = unit is not None and unit.file != "" and not is_declined
-    key = stretched(password) if password and (is_for_unit or container.OPTION in words) else None
-    if agent_process.running_pid(settings.runtime) is not None or (unit is not None and unit.is_starting):
-        return systemd.returned_pid(words, os.environ, key) if is_for_unit else None
-    from adapters.shared.peer_address import start_lookups
-
-    unknown_peers = start_lookups(settings.config.targets)
-    for warning in warnings_about(password):
-        print(f"WARNING: {warning}", file=sys.stderr)
-    renamed = why_renamed(settings.data, settings.config.peer)
-    if renamed:
-        print(f"WARNING: {renamed}", file=sys.stderr)
-    try:
-        docker_queries.check_client(os.environ)
-        docker_tls.check_tls(settings.proxy)
-        container.clear(settings.runtime)
-        if container.OPTION in words:
-            words = [word for word in words if word != container.OPTION]
-            started: int | str = container.launch(settings, words, os.environ, key)
-        elif is_for_unit:
-            started = systemd.launch(systemd.describe(settings, words, os.environ), key)
-        else:
-            started = daemon.launch(settings.runtime, words, to_pipe(password) if password else None)
-    except (agent_process.LaunchError, DockerError, OSError) as error:
-        raise Failure(str(error)) from error
-    if unit is not None and is_declined:
-        # It would start another agent when the host boots.
-        systemd.leave(os.environ)
-    elif unit is not None and not unit.file:
-        print(NO_UNIT.format("\n  ".join(systemd_unit.how_to_install())), file=sys.stderr)
-    has_plugin = settings.of(PluginOptions) is not None or any("plugin" in word for word in words)
-    if settings.proxy is not None and not has_plugin:
-        print(NO_PLUGIN.format(settings.proxy.docker), file=sys.stderr)
-    for warning in () if settings.proxy is None else warnings_of(settings.proxy):
-        print(f"WARNING: {warning}", file=sys.stderr)
-    for peer, why in unknown_peers().items():
-        text = f"cannot find peer {peer}: {why}; the agent goes on trying. If the name is wrong"
-        print(f"WARNING: {text}: 'weave forget {peer}', then 'weave connect' with the right one", file=sys.stderr)
-    return started
+    with _as_failure():
+        return start.launch(words, password)
 
 
 def agent(words: list[str]) -> int:
@@ -161,6 +76,7 @@ def stop(words: list[str]) -> int:
     runtime = runtime_directory()
     _warn_of_attached(agent_process.last_options(runtime))
     _remind_of_shells()
+    is_saved = _save_configuration(runtime)
     if not container.end(runtime):
         pid = agent_process.running_pid(runtime)
         if pid is None:
@@ -173,13 +89,13 @@ def stop(words: list[str]) -> int:
             try_to_ask("POST", "/stop")
             agent_process.end(pid)
             agent_process.remove_pid(runtime)
-        systemd.leave(os.environ)
+        systemd.leave(os.environ, keep_launch=not is_saved)
     return become(AGENT, ("stop",))
 
 
 def reset(words: list[str]) -> int:
     """End the agent, and remove all that there is of weave on this host. Raises: Failure."""
-    from adapters.command.launch import container, systemd, token
+    from adapters.command.launch import container, systemd
 
     if words not in ([], ["--force"]):
         raise Misuse
@@ -192,7 +108,6 @@ def reset(words: list[str]) -> int:
     if pid is not None and not words:
         ask_or_fail("DELETE", "/peer")
     _remind_of_shells()
-    (last_settings().data / token.FILE).unlink(missing_ok=True)
     if not container.end(runtime) and pid is not None:
         try_to_ask("POST", "/stop")
         agent_process.end(pid)
@@ -201,29 +116,66 @@ def reset(words: list[str]) -> int:
 
 
 def upgrade(words: list[str]) -> int:
-    """Replace the agent by the version that is installed. Raises: Failure."""
+    """Replace the agent with the installed version. Raises: Failure."""
     from adapters.command.launch import upgrade
-    from adapters.shared.password import to_pipe
 
     password, words = _password("upgrade", words)
     if words not in ([], ["--force"]):
         raise Misuse
-    secret = to_pipe(password) if password else None
-    return upgrade.upgrade(
-        runtime_directory(), words, secret, lambda options: settings_of(options, has_password=bool(password))
-    )
+    with _as_failure():
+        return upgrade.upgrade(runtime_directory(), password, force=bool(words))
 
 
 def set_password(words: list[str]) -> int:
-    """Replace the agent by one with other passwords. Raises: Failure."""
+    """Replace the agent with one that has other passwords. Raises: Failure."""
     from adapters.command.launch.set_password import set_password
+    from adapters.command.launch.token import JOINED
 
     password, words = _password("set-password", words)
-    no_words(words)
-    return set_password(runtime_directory(), password)
+    no_words([word for word in words if word != JOINED])
+    with _as_failure():
+        return set_password(runtime_directory(), password, is_token=JOINED in words)
+
+
+def token(words: list[str]) -> int:
+    """Print the command with which another host joins this one, optionally at a given address. Raises: Failure."""
+    from adapters.command.launch.start import saved_join_line
+
+    if words[1:] or any(word.startswith("-") for word in words):
+        raise Misuse
+    with _as_failure():
+        print(saved_join_line("".join(words)))
+    return 0
 
 
 # Helpers.
+
+
+@contextmanager
+def _as_failure() -> Iterator[None]:
+    from adapters.shared.agent_client import AgentError
+
+    try:
+        yield
+    except (agent_process.LaunchError, AgentError) as error:
+        raise Failure(str(error)) from error
+
+
+def _save_configuration(runtime: Path) -> bool:
+    """Complete the saved configuration with what only the running agent and the unit know; False if that fails."""
+    from adapters.command.launch import running
+    from adapters.shared.saved_config import SavedConfig
+
+    if systemd_unit.is_inside():
+        # The unit's launch file outlasts 'systemctl stop'.
+        return True
+    try:
+        data = data_directory(os.environ)
+        config = running.current_config(runtime, data, agent_process.running_pid(runtime))
+    except (Failure, agent_process.LaunchError) as error:
+        warn(f"the saved configuration was not updated: {error}")
+        return True
+    return config == SavedConfig() or bool(config.damage) or running.save(data, config)
 
 
 def _remind_of_shells() -> None:
@@ -265,7 +217,10 @@ def _without_password(module: str, verb: str, words: list[str]) -> list[str]:
     from adapters.command.launch import token
     from adapters.shared import password
 
-    words = token.expanded(words, os.environ, with_peer=verb in ("launch", "agent"))
+    # The unit's agent must still start with a defaults file that an earlier version accepted. It raises an alarm.
+    is_strict = verb != "agent" or not systemd_unit.is_inside()
+    with_peer, mark = verb in ("launch", "agent"), verb in ("launch", "set-password")
+    words = token.expanded(words, os.environ, with_peer=with_peer, is_strict=is_strict, mark=mark)
     try:
         found, words = password.split(words, os.environ)
         if found:
@@ -283,4 +238,4 @@ def _show_options(verb: str) -> int:
     return 0
 
 
-VERBS = {verb.__name__.replace("_", "-"): verb for verb in (launch, agent, stop, reset, upgrade, set_password)}
+VERBS = {verb.__name__.replace("_", "-"): verb for verb in (launch, agent, stop, reset, upgrade, set_password, token)}

@@ -16,7 +16,7 @@ REMOVED = (
     *("run", "start", "restart", "launch-plugin", "stop-plugin"),
     *("launch-proxy", "stop-proxy", "launch-router", "stop-router"),
 )
-FOR_ROOT = ("stop", "reset", "upgrade", "set-password", "attach", "detach", "expose", "hide", "attach-bridge")
+FOR_ROOT = ("stop", "reset", "upgrade", "set-password", "token", "attach", "detach", "expose", "hide", "attach-bridge")
 """Verbs that are of no use to others, and would say so less clearly. An agent looks at its options first."""
 WITH_PASSWORD = ("launch", "agent", "upgrade", "set-password")
 """Verbs whose words may hold a password, which may be any bytes."""
@@ -203,6 +203,7 @@ _VERBS = {
     "reset": _agent_verb("reset"),
     "upgrade": _agent_verb("upgrade"),
     "set-password": _agent_verb("set-password"),
+    "token": _agent_verb("token"),
     "prime": _verb_of("peers", "prime"),
     "version": _verb_of("inspect", "version"),
     "status": _verb_of("inspect", "status"),

@@ -21,6 +21,7 @@ weave launch        [options] [<peer> ...]
       prime
       upgrade       [--force]
       set-password  [--password <text>] [--old-password <text>]
+      token         [<peer>]
 
 weave ls            [<nickname> | <name> | <ip> ...] [--json]
       status        [targets | connections | peers | dns | ipam | services] [--json]
@@ -99,6 +100,10 @@ VERBS = {
     "set-password": (
         "Give the running agent a password, or two while hosts change it, without interrupting containers.",
         "weave set-password --password NEW --old-password none",
+    ),
+    "token": (
+        "Print the command that joins another host to this one, optionally with another address for this host.",
+        "weave token 203.0.113.7",
     ),
     "prime": ("Wait until this host can give addresses.", "weave prime"),
     "version": ("Show the version of the command and of the running agent.", "weave version"),

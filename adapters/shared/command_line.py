@@ -89,6 +89,11 @@ def tell(text: str) -> None:
         print(terminal_text(text), file=sys.stderr)
 
 
+def warn(text: str) -> None:
+    """Print a warning to standard error, whether or not that is a terminal; nothing if it is empty."""
+    tell(text and f"WARNING: {text}")
+
+
 def be_root() -> None:
     """Raise Failure unless we are root."""
     if os.geteuid() != 0:

@@ -1,23 +1,91 @@
-"""Reads the options of `weave launch` for people: as they were typed, or as the last agent had them."""
+"""Turns launch options into settings, and finds the options and the data directory of the last launch."""
 
 from __future__ import annotations
 
 import os
+import re
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from pathlib import Path
 
-from adapters.shared.agent_process import last_options
+from adapters.shared import saved_config
+from adapters.shared.agent_process import MARKER_VARIABLE, last_options
 from adapters.shared.command_line import Failure
-from adapters.shared.options.settings import Settings, parse, runtime_directory
+from adapters.shared.defaults_file import ARGUMENTS, SECRETS
+from adapters.shared.options.settings import DATA_DIRECTORY, Settings, parse, runtime_directory
 from adapters.shared.options.values import SettingsError
+from adapters.shared.saved_config import Launch
+
+SAVED_VARIABLES = (
+    *("DOCKER_HOST", "ORIG_DOCKER_HOST", "DOCKER_BRIDGE", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"),
+    *("DOCKERHUB_USER", "HOME"),
+)
+"""The variables that a launch reads, in addition to those that start with `WEAVE_`."""
 
 
-def settings_of(words: list[str], *, has_password: bool = False) -> Settings:
-    """Parse the options of an agent. Raises: Failure."""
+def settings_of(words: Sequence[str], env: Mapping[str, str] | None = None) -> Settings:
+    """Parse the options of an agent, by default in the environment of this process. Raises: Failure."""
     try:
-        return parse(words, os.environ, has_password=has_password)
+        return parse(words, os.environ if env is None else env)
     except SettingsError as error:
         raise Failure(f"weave launch: {error}; see 'weave launch --help'") from error
 
 
 def last_settings() -> Settings:
-    """Return those of the agent that runs, or has run last. Raises: Failure."""
-    return settings_of(last_options(runtime_directory(os.environ)))
+    """Return the settings of the agent that is running or ran last, even before a reboot. Raises: Failure."""
+    words, data = last_options(runtime_directory(os.environ)), data_directory(os.environ)
+    launch = saved_config.load(data).launch if saved_config.exists(data) else None
+    variables = launch.variables if launch is not None else {}
+    env = {name: value for name, value in variables.items() if name.startswith("WEAVE_")} | dict(os.environ)
+    words = words or (launch.words if launch is not None else [])
+    # The last value of an option counts, and a relative path would depend on the working directory of the launch.
+    end = words.index("--") if "--" in words else len(words)
+    return settings_of([*words[:end], f"--data-dir={data}", *words[end:]], env)
+
+
+def data_directory(env: Mapping[str, str]) -> Path:
+    """Return the data directory of the last launch."""
+    default = default_data_directory(env)
+    pointed = saved_config.pointed_to(default)
+    if pointed != default:
+        return pointed
+    return Path(option_value(last_options(runtime_directory(env)), "data-dir") or default)
+
+
+def default_data_directory(env: Mapping[str, str]) -> Path:
+    """Return the data directory of a launch without `--data-dir`."""
+    return Path(env.get("WEAVE_DATA_DIR") or DATA_DIRECTORY)
+
+
+def option_value(words: Sequence[str], name: str) -> str | None:
+    """Return the last value of an option, whose name has no dashes; None if it is not set."""
+    value = None
+    for word, following in pairwise((*words, "")):
+        option, equals, attached = word.partition("=")
+        if option in (f"-{name}", f"--{name}"):
+            value = attached if equals else following
+    return value
+
+
+def is_resume(word: str) -> bool:
+    """Return whether a word is the option `--resume`, in any of its spellings."""
+    return re.fullmatch("--?resume(=.*)?", word) is not None
+
+
+def describe(settings: Settings, words: Sequence[str], env: Mapping[str, str]) -> Launch:
+    """Return what is saved of a launch whose words and environment resulted in `settings`."""
+    detected = ["--proxy=true"] if settings.proxy is not None else []
+    detected += [word for feature in settings.features for word in feature.boot_words()]
+    return Launch(
+        words=[word for word in words if not is_resume(word)],
+        found=detected,
+        variables={name: value for name, value in env.items() if is_saved_variable(name)},
+        folder=os.getcwd(),
+        has_key=False,
+        resume=settings.config.resume,
+    )
+
+
+def is_saved_variable(name: str) -> bool:
+    """Return whether an environment variable is part of the saved configuration."""
+    return (name.startswith("WEAVE_") or name in SAVED_VARIABLES) and name not in (*SECRETS, ARGUMENTS, MARKER_VARIABLE)

@@ -11,12 +11,14 @@ attach a debugger nor read its memory through `/proc`. Root always can.
 from __future__ import annotations
 
 import ctypes
+import hashlib
 import os
 import resource
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
 from adapters.shared.command_line import become
+from adapters.shared.join_token import resembles_token
 
 VARIABLE = "WEAVE_PASSWORD"
 OPTION = "--password"
@@ -28,6 +30,8 @@ SEPARATOR = "\0"
 """Stands between two passwords. No option or variable can contain it."""
 FD_OPTION = "--password-fd"
 """Internal option: the descriptor of the pipe that contains the password."""
+KEY_FD_OPTION = "--key-fd"
+"""Internal option: the descriptor of the pipe that contains the derived key. Unlike a password, the agent saves it."""
 KEY_FILE_OPTION = "--key-file"
 """Internal option: a file with the derived key, for agents that Docker starts."""
 KEY_SIZE = 32
@@ -52,6 +56,8 @@ def warnings_about(password: str) -> list[str]:
     """Return what is probably a mistake in a result of `split`, one line each."""
     if password == NONE:
         return [f"the password is the word '{NONE}', which is easy to guess; for no password leave {VARIABLE} out"]
+    if resembles_token(password.partition(SEPARATOR)[0]):
+        return ["the password looks like a join token, and is used literally; to join with it, pass it to --join"]
     ends = zip(("password", "old password"), map(_line_end, password.split(SEPARATOR)), strict=False)
     text = "the {} ends with a line end ({}), which counts: hosts that have it without refuse this one"
     return [text.format(which, end) for which, end in ends if end]
@@ -68,6 +74,11 @@ def keys_of(kept: bytes | None) -> tuple[bytes | None, ...]:
     kept = kept or NO_KEY
     keys = (kept[end - KEY_SIZE : end] for end in range(KEY_SIZE, len(kept) + 1, KEY_SIZE))
     return tuple(None if key == NO_KEY else key for key in keys)
+
+
+def fingerprints(kept: bytes | None) -> list[str]:
+    """Return a one-way hash of each key in a result of `stretched`, to compare keys without revealing them."""
+    return [hashlib.blake2s(key, person=b"weavekey").hexdigest() if key else "" for key in keys_of(kept)]
 
 
 def has_line_end(kept: bytes) -> bool:
@@ -142,9 +153,9 @@ def without_passwords(env: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in env.items() if name not in (VARIABLE, OLD_VARIABLE)}
 
 
-def to_pipe(password: str) -> int:
-    """Write a password into a new pipe; return the descriptor from which it can be read once. Raises: PasswordError."""
-    data = password.encode("utf-8", "surrogateescape")
+def to_pipe(secret: str | bytes) -> int:
+    """Write a password or key to a new pipe, and return the descriptor of its read end. Raises: PasswordError."""
+    data = secret if isinstance(secret, bytes) else secret.encode("utf-8", "surrogateescape")
     if len(data) > SIZE_MAX:
         raise PasswordError(f"a password of {len(data)} bytes; {SIZE_MAX} are the most")
     reading, writing = os.pipe()
@@ -157,6 +168,12 @@ def from_pipe(fd: int) -> str:
     """Read the password from a pipe, and close the pipe. Raises: OSError."""
     with open(fd, "rb") as pipe:
         return pipe.read(SIZE_MAX).decode("utf-8", "surrogateescape")
+
+
+def key_from_pipe(fd: int) -> bytes:
+    """Read the derived key from a pipe, and close the pipe. Raises: OSError."""
+    with open(fd, "rb") as pipe:
+        return pipe.read(SIZE_MAX)
 
 
 def from_key_file(path: str) -> bytes:

@@ -1,20 +1,18 @@
-"""Systemd's unit `weave`: what systemd says of it, and what the last `weave launch` has said for its agent.
+"""The systemd unit `weave`: its state, and how to install it.
 
-`weave launch` writes what it was told into a file for root, starts the unit, and enables it once the agent works. The
-agent of the unit reads that file. What `/etc/default/weave` says, which systemd reads, comes before it and holds for
-every launch. Of the password only the derived key is kept, in a file of its own, as for an agent in a container.
+`weave launch` writes its options to a file (`saved_config.py`), starts the unit, and enables it once the agent works.
+The options in `/etc/default/weave` come before those in that file, and apply to every launch.
 
-The agent answers `weave launch` through a named pipe. An agent that finds none was started again by systemd: its peers
-are those that `weave connect` and `weave forget` have left.
+The agent reports to `weave launch` through a named pipe. An agent that finds no pipe was restarted by systemd, and
+resumes with the peers that `weave connect` and `weave forget` have left.
 
-Only the host's own agent belongs to the unit. A launch in another network namespace or with a runtime directory of its
-own leaves systemd alone, and so does everything that runs inside the unit, as its `ExecStop`.
+Only the host's own agent belongs to the unit. A launch in another network namespace or with its own runtime directory
+leaves systemd alone, and so does everything that runs inside the unit, such as its `ExecStop`.
 """
 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import re
 import shutil
@@ -24,14 +22,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from adapters.shared.agent_process import LaunchError
+from adapters.shared import defaults_file
 from core.defaults import RUNTIME_DIRECTORY
 
 UNIT = "weave.service"
-FILE = Path("/etc/weave/launch")
-"""What the last `weave launch` said. It is where systemd keeps what is enabled, so that one is not lost alone."""
-KEY = Path("/etc/weave/launch.key")
-"""What the password was stretched to."""
+PRESET = "50-weave.preset"
 RUNTIME = Path(RUNTIME_DIRECTORY)
 ANSWER = "launch.answer"
 """The named pipe, in the runtime directory."""
@@ -62,21 +57,6 @@ class Unit(NamedTuple):
     """The agent's; 0 for none."""
 
 
-class Launch(NamedTuple):
-    """What a `weave launch` has said."""
-
-    words: list[str]
-    """Options and peers, without `--resume`."""
-    found: list[str]
-    """Options for what was found on the host and need not be there yet when it boots: Docker."""
-    variables: dict[str, str]
-    folder: str
-    """The current one, for relative paths."""
-    has_key: bool
-    """There was a password."""
-    resume: bool
-
-
 def find(env: Mapping[str, str]) -> Unit | None:
     """Return the unit if the agent that this environment means belongs to it; None if systemd is to be left alone."""
     if env.get("WEAVE_RUNTIME_DIR") or not MANAGER.is_dir() or is_inside():
@@ -92,8 +72,11 @@ def how_to_install() -> list[str]:
     file = next((path for path in SHIPPED if path.exists()), SHIPPED[0])
     weave = Path(sys.executable).with_name("weave")
     lacks_command = shutil.which("weave", path=SEARCHED) is None
-    # A link would be gone when the unit is disabled.
-    return [*([f"ln -s {weave} /usr/local/bin/"] if lacks_command else []), f"cp {file} /etc/systemd/system/"]
+    commands = [f"ln -s {weave} /usr/local/bin/"] if lacks_command else []
+    presets = (file.with_name(PRESET), file.parent.with_name("system-preset") / PRESET)
+    commands += [f"install -D -m 644 -t /etc/systemd/system-preset {path}" for path in presets if path.exists()]
+    # A link would be removed when the unit is disabled.
+    return [*commands, f"cp {file} /etc/systemd/system/"]
 
 
 def how_to_renew(found: Unit) -> str:
@@ -104,14 +87,13 @@ def how_to_renew(found: Unit) -> str:
     return f"rm {found.file}" if own == SHIPPED[-1] else f"cp {own} {found.file}"
 
 
-def read() -> Launch | None:
-    """Return what the last launch has said; None if there was none. Raises: LaunchError."""
-    try:
-        return Launch(**json.loads(FILE.read_text()))
-    except FileNotFoundError:
-        return None
-    except (OSError, ValueError, TypeError) as error:
-        raise LaunchError(f"{FILE} cannot be read: {error}; run 'weave stop', then launch again") from error
+def has_other_environment() -> bool:
+    """Return whether the unit was customised so that a password may come from elsewhere than `/etc/default/weave`."""
+    lines = systemctl("show", "--property=Environment,EnvironmentFiles,ExecStart", UNIT).stdout.splitlines()
+    files = [line.partition("=")[2].split()[:1] for line in lines if line.startswith("EnvironmentFiles=")]
+    has_variables = any(line.startswith("Environment=") and "WEAVE_" in line for line in lines)
+    is_shipped_command = any("weave agent $WEAVE_ARGS ;" in line for line in lines)
+    return files != [[str(defaults_file.FILE)]] or has_variables or not is_shipped_command
 
 
 def is_inside() -> bool:

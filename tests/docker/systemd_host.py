@@ -32,6 +32,7 @@ NEEDS = [
     pytest.mark.skipif(not SYSTEMD.exists(), reason="systemd is not installed: its unit is not tested"),
     pytest.mark.skipif(GROUPS is None, reason="there are no control groups of version 2: systemd's unit is not tested"),
 ]
+WEAVE = str(Path(sys.executable).with_name("weave"))
 UNIT = "system.slice/weave.service"
 TARGETS = ("sysinit", "basic", "shutdown", "network-online", "multi-user")
 ETC = ("alternatives", "docker", "group", "hosts", "ld.so.cache", "nsswitch.conf", "passwd", "ssl")
@@ -86,6 +87,7 @@ class SystemdHost:
             self.add_unit(name, text)
         # There is no journal.
         self.add_unit("service.d/log.conf", f"[Service]\nStandardOutput=append:{folder}/log\nStandardError=inherit\n")
+        self._weave = WEAVE
         self._group = Path(str(GROUPS), f"weavenet-test-{os.getpid()}")
 
     def add_unit(self, name: str, text: str) -> None:
@@ -97,8 +99,7 @@ class SystemdHost:
     def boot(self) -> None:
         """Start systemd; return when it has started what is enabled."""
         self._group.mkdir()
-        weave = Path(sys.executable).with_name("weave")
-        inside = ("unshare", *ENTER, "--fork", "--kill-child", "sh", "-c", START, "sh", str(self.disk), str(weave))
+        inside = ("unshare", *ENTER, "--fork", "--kill-child", "sh", "-c", START, "sh", str(self.disk), self._weave)
         joining = f'echo $$ > {self._group}/cgroup.procs; exec "$@"'
         environment = {name: value for name, value in os.environ.items() if not name.startswith(("WEAVE_", "DOCKER_"))}
         with (self.disk / "console").open("a") as console:
@@ -109,6 +110,22 @@ class SystemdHost:
         eventually(lambda: children.read_text().strip() != "")
         self._pid = int(children.read_text())
         eventually(lambda: self.run("systemctl", "is-active", "multi-user.target") == "active")
+
+    def install(self, weave: str) -> None:
+        """Make another program the command `weave`, now and after a reboot."""
+        self._weave = weave
+        self.run("ln", "-sf", weave, "/usr/local/bin/weave")
+
+    def run_package_script(self, name: str, *words: str) -> subprocess.CompletedProcess[str]:
+        """Run a maintainer script of the Debian package for the command that is installed."""
+        script = (ROOT / "packaging/debian" / name).read_text().replace("home=/usr/lib/weavenet\n", "home=/run/deb\n")
+        assert "/usr/lib" not in script
+        self.run("mkdir", "-p", "/run/deb/bin", "/run/deb/lib/python3/site-packages")
+        self.run("ln", "-sf", "/usr/local/bin/weave", "/run/deb/bin/")
+        self.run(
+            "sh", "-c", f"""echo 'exec {sys.executable} "$@"' > /run/deb/bin/python3; chmod +x /run/deb/bin/python3"""
+        )
+        return self.do("sh", "-c", script, name, *words)
 
     def crash(self) -> None:
         """End all processes at once, and forget what the kernel knows of this host."""

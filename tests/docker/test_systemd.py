@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.systemd_host import DOCKER, NEEDS, ROOT, SystemdHost, eventually
+from tests.docker.systemd_host import DOCKER, NEEDS, SystemdHost, eventually
 from tests.support.docker_daemon import PROGRAMS
 
 pytestmark = NEEDS
@@ -246,15 +246,11 @@ def test_who_has_no_unit_is_told_how_to_get_one(host: SystemdHost) -> None:
 
 
 def test_removing_the_package_leaves_nothing_that_would_start(host: SystemdHost) -> None:
-    script = (ROOT / "packaging/debian/prerm").read_text().replace("home=/usr/lib/weavenet\n", "home=/run/package\n")
-    assert "/usr/lib" not in script
-    host.run("mkdir", "-p", "/run/package/bin")
-    host.run("ln", "-s", "/usr/local/bin/weave", "/run/package/bin/")
     for is_running in (True, False):
         launch(host, *ALONE)
         if not is_running:
             host.run("systemctl", "stop", "weave")
-        done = host.do("sh", "-c", script, "prerm", "remove")
+        done = host.run_package_script("prerm", "remove")
         assert done.returncode == 0, done.stderr
         assert host.agent() == "0"
         assert not is_enabled(host)

@@ -6,19 +6,25 @@ so does the process that follows it.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import shutil
 import socket
+import stat
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 
 from aiohttp import web
 
 from adapters.agent.children.docker_process import ALONE_S, DockerProcess, NoProcess, Note, Sockets
 from adapters.agent.children.handover import PROXY, LastingProcess, command_of
-from adapters.agent.part import AgentPart, Audience, Entry, Route
+from adapters.agent.part import AgentPart, Audience, Entry, Route, StartError
+from adapters.shared import saved_config
+from adapters.shared.agent_process import is_alive
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM_KINDS, ProxyError, remove_path, tls_contexts, tls_files
+from adapters.shared.docker.tls import Tls, running_daemon
 from adapters.shared.options.docker_access import alarm_of
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.options.settings import Settings
@@ -26,23 +32,36 @@ from adapters.shared.options.settings import Settings
 SHIMS = Path(__file__).parents[2] / "shared/docker/shim"
 BACKLOG = 1024
 """Clients that wait while there is no process; the kernel may allow less."""
+POLL_S, SETTLED_POLL_S = 0.25, 2.0
+"""How often to look for the daemon. It takes longer than `POLL_S` to start serving its API."""
 
 
 def docker_proxy(settings: Settings, note: Note) -> AgentPart:
     """Return the agent's part for the proxy."""
     if settings.proxy is None:
         return NoProcess(PROXY, settings.runtime)
-    return DockerProxy(settings.proxy, settings.runtime, note)
+    return DockerProxy(settings.proxy, settings.runtime, settings.data, note)
 
 
 class DockerProxy(DockerProcess):
-    """The process in front of Docker's API."""
+    """The process in front of Docker's API.
 
-    def __init__(self, options: ProxyOptions, runtime: Path, note: Note) -> None:
-        command = command_of("adapters.docker_proxy", options.to_text())
-        process = LastingProcess(PROXY, command, runtime, alone_s=ALONE_S, files=tls_files(options))
-        super().__init__(process, "the proxy for Docker", note)
+    At boot it starts before the daemon, from which it copies the TLS settings and the permissions of the socket.
+    """
+
+    def __init__(self, options: ProxyOptions, runtime: Path, data: Path, note: Note) -> None:
+        super().__init__(_process(options, runtime), "the proxy for Docker", note)
         self._options = options
+        self._runtime = runtime
+        self._data = data
+        self._note = note
+        self._trouble = ""
+
+    async def run(self) -> None:
+        """Follow the settings of the daemon."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._follow_permissions())
+            tasks.create_task(self._follow_tls())
 
     def routes(self) -> Iterable[Route]:
         """Return the route that tells `weave env` where Docker's clients connect."""
@@ -50,7 +69,7 @@ class DockerProxy(DockerProcess):
 
     def alarm(self) -> str:
         """Say at which addresses strangers control Docker."""
-        return alarm_of(self._options)
+        return self._trouble or alarm_of(self._options)
 
     def entry(self) -> Entry | None:
         """Return where Docker's clients connect."""
@@ -76,6 +95,57 @@ class DockerProxy(DockerProcess):
         """Return the proxy's addresses, one per line; 404 if it only watches containers."""
         listen = self._options.listen
         return web.Response(text="".join(f"{item}\n" for item in listen), status=200 if listen else 404)
+
+    async def _follow_permissions(self) -> None:
+        """Copy the permissions of the daemon's socket whenever they change, including when the socket appears."""
+        docker, copied = self._options.docker, None
+        paths = [Path(one.removeprefix("unix://")) for one in self._options.listen if one.startswith("unix://")]
+        while paths and docker.startswith("unix://"):
+            permissions = _permissions(docker)
+            # The daemon sets the group right after it has created the socket.
+            is_settled = permissions is not None and permissions == copied
+            if permissions is not None and not is_settled:
+                try:
+                    for path in paths:
+                        _set_permissions(path, permissions)
+                except OSError as error:
+                    self._note("WARN", f"cannot copy the permissions of {docker} to the proxy's socket: {error}")
+            copied = permissions
+            await asyncio.sleep(SETTLED_POLL_S if is_settled else POLL_S)
+
+    async def _follow_tls(self) -> None:
+        """Save the TLS settings of each daemon that starts, and adopt them if the proxy is running without any."""
+        while self._options.detects_tls:
+            daemon = await asyncio.to_thread(running_daemon)
+            if daemon is not None:
+                await asyncio.to_thread(self._save_tls, daemon.tls)
+            if not self._options.docker.startswith("unix://"):
+                # The daemon may be on another host, and its TCP port demands TLS from the proxy itself.
+                return
+            if daemon is not None and daemon.tls is not None and self._options.tls is None:
+                await self._restart_with(daemon.tls)
+            await asyncio.sleep(POLL_S)
+            while daemon is not None and is_alive(daemon.pid):
+                await asyncio.sleep(POLL_S)
+
+    def _save_tls(self, tls: Tls | None) -> None:
+        try:
+            if tls != saved_config.docker_tls(self._data):
+                saved_config.update(self._data, lambda saved: replace(saved, docker_tls=tls))
+        except OSError as error:
+            self._note("WARN", saved_config.unsaved_warning(self._data, error))
+
+    async def _restart_with(self, tls: Tls) -> None:
+        """Replace the process with one that uses TLS. If that cannot start, there is no proxy."""
+        self._note("INFO", "Docker has started with TLS; restarting the proxy with the same settings")
+        await self.close(is_over=True)
+        self._options = replace(self._options, tls=tls.files, tls_verify=tls.is_verifying)
+        super().__init__(_process(self._options, self._runtime), self.name, self._note)
+        try:
+            await self.start()
+        except StartError as error:
+            self._trouble = f"the proxy for Docker is down: {error}; fix this, then run 'weave upgrade --force'"
+            self._note("ERRO", self._trouble)
 
 
 def place_shims(directory: Path, *, is_waiting: bool) -> None:
@@ -139,12 +209,31 @@ def _listen_unix(path: Path, docker: str, runtime: Path) -> socket.socket:
         listener.bind(str(path))
     finally:
         os.umask(before)
-    if docker.startswith("unix://"):
-        with contextlib.suppress(FileNotFoundError):
-            found = os.stat(docker.removeprefix("unix://"))
-            # In this order: without CAP_FOWNER, only the owner may change the mode.
-            os.chmod(path, found.st_mode & 0o777)
-            os.chown(path, found.st_uid, found.st_gid)
+    if docker.startswith("unix://") and (permissions := _permissions(docker)) is not None:
+        _set_permissions(path, permissions)
     listener.listen(BACKLOG)
     listener.setblocking(False)
     return listener
+
+
+def _process(options: ProxyOptions, runtime: Path) -> LastingProcess:
+    command = command_of("adapters.docker_proxy", options.to_text())
+    return LastingProcess(PROXY, command, runtime, alone_s=ALONE_S, files=tls_files(options))
+
+
+def _permissions(docker: str) -> tuple[int, int, int] | None:
+    """Return the owner, group and mode of the daemon's socket; None if it does not exist."""
+    try:
+        status = os.stat(docker.removeprefix("unix://"))
+    except OSError:
+        return None
+    return (status.st_uid, status.st_gid, status.st_mode & 0o777) if stat.S_ISSOCK(status.st_mode) else None
+
+
+def _set_permissions(path: Path, permissions: tuple[int, int, int]) -> None:
+    """Raises: OSError."""
+    owner, group, mode = permissions
+    # Without CAP_FOWNER, only the owner may change the mode.
+    os.chown(path, os.geteuid(), group)
+    os.chmod(path, mode)
+    os.chown(path, owner, group)

@@ -20,7 +20,7 @@ from core.policy.status import PolicyStatus
 from core.types import address_text
 from core.views.status import Status
 
-STATES = ("established", "pending", "retrying", "failed", "connecting")
+STATES = ("established", "pending", "retrying", "failed", "connecting", "departed")
 LABEL_WIDTH = 15
 
 

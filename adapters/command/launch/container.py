@@ -5,9 +5,9 @@ the socket in the runtime directory, which is mounted where it is on the host. I
 capabilities below. A file in the runtime directory says that there is a container, and which Docker has it; the agent
 writes it anew after a reboot. Docker is asked for all else, each time.
 
-The password is not among the container's options or environment, which `docker inspect` shows, but what it was
-stretched to is in a file for root, beside the journal: Docker starts the container again after a reboot, when there is
-nobody to ask. If that file is gone the agent does not start, rather than start without encryption.
+The password is not among the container's options or environment, which `docker inspect` shows. The agent reads the
+derived key from the saved configuration, also when Docker restarts the container after a reboot. If the key is missing,
+the agent does not start.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from urllib.parse import quote
 from adapters.command.common import ask_raw as ask_agent
 from adapters.command.docker_queries import ask, ask_raw, load
 from adapters.command.launch.daemon import READY_TIMEOUT_S, Progress, is_ready
+from adapters.shared import saved_config
 from adapters.shared.agent_client import AgentError, NotRunning
 from adapters.shared.agent_process import MARKER, MARKER_VARIABLE, READY_FILE, STOP_TIMEOUT_S, LaunchError
 from adapters.shared.command_line import Failure
@@ -36,7 +37,6 @@ from core.version import VERSION
 
 OPTION = "--container"
 NAME = "weave"
-KEY = "key"
 READY = "weave.ready"
 BUILD = Path(__file__).parents[3] / "build"
 """Where `make image` leaves the image."""
@@ -57,7 +57,7 @@ CAPABILITIES = (
 )
 # fmt: on
 TUN = "/dev/net/tun"
-CONTAINER_ENVIRONMENT = ("DOCKER_HOST", "DOCKER_BRIDGE", "DOCKER_TLS_VERIFY")
+CONTAINER_ENVIRONMENT = ("DOCKER_HOST", "ORIG_DOCKER_HOST", "DOCKER_BRIDGE", "DOCKER_TLS_VERIFY")
 """Passed on, beside all that begins with `WEAVE_`."""
 IN_USE = ("created", "running", "paused", "restarting")
 """States of a container that is an agent, or will be."""
@@ -137,20 +137,29 @@ def launch(settings: Settings, words: Sequence[str], env: Mapping[str, str], key
     `words` are the options of `weave launch`; `key` is the stretched password, None for none. Raises: LaunchError,
     DockerError, OSError.
     """
-    found = Found(
-        _docker(settings, env), env.get("WEAVE_CONTAINER_NAME") or NAME, str((settings.data / KEY).absolute())
-    )
+    docker = _docker(settings, env)
     for directory in (settings.runtime, settings.data):
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+    with saved_config.container_key(settings.data, settings.runtime, key) as key_file:
+        found = Found(docker, env.get("WEAVE_CONTAINER_NAME") or NAME, str(key_file))
+        return _run(settings, words, env, found, has_key=key is not None)
+
+
+def typed_options(words: Sequence[str]) -> list[str]:
+    """Return the launch arguments that resulted in these arguments of an agent, which may be in a container."""
+    is_ours = list(words[:6:2]) == ["--name", "--nickname", "--resolv-conf"] and words[5].startswith(f"{HOST}/")
+    return [OPTION, *words[6:]] if is_ours else list(words)
+
+
+def _run(settings: Settings, words: Sequence[str], env: Mapping[str, str], found: Found, *, has_key: bool) -> str:
+    """Create and start the container, and remove it if the agent does not start. Raises: as `launch`."""
     ready = settings.runtime / READY
     ready.unlink(missing_ok=True)
     information = ask(found.address, "GET", "/info")
-    body = description(settings, words, env, found, str(information["DockerRootDir"]), has_key=key is not None)
+    body = description(settings, words, env, found, str(information["DockerRootDir"]), has_key=has_key)
     # Done first, because a failure below may leave a container behind.
     (settings.runtime / MARKER).write_text(json.dumps(found._asdict()))
     try:
-        if key is not None:
-            _write_secret(Path(found.key), key)
         container = _create(found, body)
         ask(found.address, "POST", f"/containers/{container}/start")
         _await(found.address, container, ready)
@@ -190,6 +199,8 @@ def description(
         "HostConfig": {
             "NetworkMode": "host",
             "PidMode": "host",
+            # With userns-remap, Docker shares these two namespaces only outside the remapped user namespace.
+            "UsernsMode": "host",
             "CapDrop": ["ALL"],
             "CapAdd": list(CAPABILITIES),
             # Their profiles forbid entering namespaces and loading eBPF; /proc/sys must be writable.
@@ -306,14 +317,13 @@ def _tell_agent() -> bool:
 
 
 def _remove(found: Found, runtime: Path) -> None:
-    """End and remove a container, and forget the password. Raises: DockerError."""
+    """Stop and remove a container. Raises: DockerError."""
     if _state(found) != GONE:
         # Somebody else may remove it at the same time.
         with contextlib.suppress(Missing):
             _insist(lambda: ask(found.address, "POST", f"{_path(found)}/stop?t={STOP_TIMEOUT_S:.0f}"))
             _insist(lambda: ask(found.address, "DELETE", f"{_path(found)}?force=true&v=true"))
-    for file in (Path(found.key), runtime / MARKER):
-        file.unlink(missing_ok=True)
+    (runtime / MARKER).unlink(missing_ok=True)
 
 
 def _insist(request: Callable[[], object]) -> None:
@@ -386,12 +396,3 @@ def _log(docker: str, container: str, lines: int = LOG_LINES) -> str:
         found.append(raw[8 : 8 + size].decode("utf-8", "replace").strip())
         raw = raw[8 + size :]
     return "\n".join(found)
-
-
-def _write_secret(file: Path, data: bytes) -> None:
-    file.unlink(missing_ok=True)
-    fd = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-    with open(fd, "wb") as opened:
-        opened.write(data)
-        opened.flush()
-        os.fsync(fd)

@@ -13,7 +13,8 @@ from pathlib import Path
 
 from adapters.shared.agent_process import LOG, READY_FD, REPLACES, LaunchError
 from adapters.shared.command_line import AGENT
-from adapters.shared.password import FD_OPTION
+from adapters.shared.password import KEY_FD_OPTION, to_pipe
+from adapters.shared.saved_config import Launch
 
 READY_TIMEOUT_S = 600.0
 """On a host that has just booted with many containers an agent may take minutes to start, and is wanted all the same.
@@ -55,8 +56,8 @@ def is_ready(answer: str) -> bool:
     first, _, rest = answer.strip().partition("\n")
     if first != READY:
         return False
-    if rest:
-        print(f"weave: {rest}", file=sys.stderr, flush=True)
+    for line in rest.splitlines():
+        print(line if line.startswith("WARNING: ") else f"weave: {line}", file=sys.stderr, flush=True)
     return True
 
 
@@ -66,11 +67,18 @@ def is_started_by_systemd(pid: int) -> bool:
     return f"SYSTEMD_EXEC_PID={pid}".encode() in environment
 
 
-def launch(runtime: Path, arguments: Sequence[str], secret: int | None = None, *, replaces: int | None = None) -> int:
+def launch(
+    runtime: Path,
+    arguments: Sequence[str],
+    key: bytes | None = None,
+    *,
+    replaces: int | None = None,
+    like: Launch | None = None,
+) -> int:
     """Start an agent and wait until it works; return its pid. Raises: LaunchError, OSError.
 
-    `secret` is a pipe that holds the password; it is closed here. None if there is no password. `replaces` is the pid
-    of an agent that the new one ends as soon as it is loaded, which takes most of the time.
+    `key` is None without a password. `replaces` is the pid of an agent that the new one stops as soon as it has loaded,
+    which takes most of the time. `like` has the variables and the working directory to use instead of our own.
     """
     runtime.mkdir(parents=True, exist_ok=True, mode=0o700)
     log_path = runtime / LOG
@@ -83,13 +91,20 @@ def launch(runtime: Path, arguments: Sequence[str], secret: int | None = None, *
     if replaces is not None:
         told += [REPLACES, str(replaces)]
     passed = [writing]
-    if secret is not None:
-        told += [FD_OPTION, str(secret)]
-        passed.append(secret)
+    if key is not None:
+        passed.append(to_pipe(key))
+        told += [KEY_FD_OPTION, str(passed[-1])]
     command = [sys.executable, "-P", "-m", AGENT, "agent", *told, *arguments]
     with log_path.open("ab") as log:
         process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, pass_fds=passed, start_new_session=True
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            pass_fds=passed,
+            start_new_session=True,
+            env=None if like is None else {**os.environ, **like.variables},
+            cwd=like.folder if like is not None and os.path.isdir(like.folder) else None,
         )
     for fd in passed:
         os.close(fd)

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Iterator
-from typing import Any
 
 from adapters.command.launch import token
-from adapters.shared.agent_client import AgentError, ask
+from adapters.shared.agent_client import AgentError
+from adapters.shared.agent_queries import Peers, ask_peers
 from adapters.shared.command_line import sudo
 from adapters.shared.options.settings import Settings
 from adapters.shared.troubles import TIMEOUT_S, ask_troubles
@@ -22,20 +21,24 @@ SHOWN_MAX = 5
 
 
 def greeting(settings: Settings, password: str, join_line: str) -> str:
-    """Return the text. `join_line` is the command for the next host; empty without `--secure`."""
-    how = "encrypted" if password else "not encrypted"
-    lines = [f"weave runs on {settings.config.nickname}. Traffic between hosts is {how}."]
+    """Return the text for the running agent, whose settings these are.
+
+    `password` is that of the host's token. `join_line` is the command for the next host; empty without `--secure`.
+    """
+    lines, is_encrypted = [f"weave runs on {settings.config.nickname}."], None
     try:
+        is_encrypted = ask_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]["Encryption"]
+        lines[0] += f" Traffic between hosts is {'encrypted' if is_encrypted else 'not encrypted'}."
         lines += _connections(settings, password)
     except AgentError as error:
-        lines.append(f"It does not answer yet ({error}); see 'weave doctor'.")
+        lines.append(f"It is not responding yet ({error}); see 'weave doctor'.")
     if settings.http and not settings.http.startswith("/"):
         host, _, port = settings.http.rpartition(":")
         host = "127.0.0.1" if host in ("", "0.0.0.0") else "[::1]" if host == "[::]" else host
         lines.append(f"The network in a browser: http://{host}:{port}/")
     if join_line:
         lines += ["", "To add a host, paste this line there. It has the password in it:", "", f"  {sudo()}{join_line}"]
-    elif not password:
+    elif is_encrypted is False:
         lines.append(f"To encrypt: 'weave stop' on all hosts, then 'weave launch {token.SECURE}' on the first.")
     if settings.proxy is not None and settings.proxy.listen:
         start = f"docker $({sudo()}weave config) run -d --name web nginx"
@@ -49,9 +52,9 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
     """Yield to whom this host is connected, or why it is not. Raises: AgentError."""
     end_s = time.monotonic() + CONNECT_S
     while True:
-        report = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))
+        report = ask_peers(settings.socket, timeout_s=TIMEOUT_S)
         names = _neighbours(report)
-        if names or all(one["State"] == "failed" for one in report["Router"]["Connections"]):
+        if names or all(one["State"] in ("failed", "departed") for one in report["Router"]["Connections"]):
             break
         if time.monotonic() > end_s:
             break
@@ -60,7 +63,7 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
         more = f" and {len(names) - SHOWN_MAX} more" if names[SHOWN_MAX:] else ""
         yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
     # A password that a person has chosen is never shown; one of a token is on the screen already.
-    found = ask_troubles(settings.socket, shown_password=password if token.MADE.fullmatch(password) else "")
+    found = ask_troubles(settings.socket, shown_password=password if token.GENERATED.fullmatch(password) else "")
     found = [one for one in found if one.verdict == WRONG or (one.what == "peers" and not names)]
     if found:
         is_waiting = not names and any(one.what in ("peers", "peer name") for one in found)
@@ -69,7 +72,7 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
         yield f"  {one.result}" + (f"\n  → {one.advice}" if one.advice else "")
 
 
-def _neighbours(report: dict[str, Any]) -> list[str]:  # JSON of any kind
+def _neighbours(report: Peers) -> list[str]:
     """Return the hosts that have let this one in, and pass its packets."""
     router = report["Router"]
     # The facts of links outlive a restart, so the connections of this agent decide.

@@ -5,21 +5,25 @@ Settings never change while an agent runs. So a new agent with the same options 
 
 from __future__ import annotations
 
-import sys
+from dataclasses import replace
 from pathlib import Path
 
-from adapters.command.launch import container, daemon, systemd, token
+from adapters.command.launch import container, daemon, running, systemd, token
 from adapters.command.launch.upgrade import BACK_TIMEOUT_S, ask_running, until_back
-from adapters.shared import agent_process, systemd_unit
-from adapters.shared.command_line import Failure
-from adapters.shared.launch_options import settings_of
-from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, to_pipe, warnings_about
+from adapters.shared import agent_process, saved_config
+from adapters.shared.command_line import Failure, warn
+from adapters.shared.launch_options import last_settings
+from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
+from adapters.shared.saved_config import Encryption
 
 BOTH = f"{VARIABLE} and {OLD_VARIABLE}"
 
 
-def set_password(runtime: Path, password: str) -> int:
-    """Replace the agent by one with what `password.split` has found; return the exit status. Raises: Failure."""
+def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int:
+    """Replace the agent with one that has a result of `password.split`; return the exit status.
+
+    `is_token`: the new password comes from a join token, which the host then keeps. Raises: Failure, LaunchError.
+    """
     if not password:
         raise Failure(f"give the new password in {VARIABLE}, and in {OLD_VARIABLE} the one that other hosts still have")
     password = "" if password == NONE else password
@@ -32,16 +36,26 @@ def set_password(runtime: Path, password: str) -> int:
     if any(option.startswith("--node=") for option in options) and not daemon.is_started_by_systemd(pid):
         raise Failure("this host is a node of Kubernetes: change the Secret weave-passwd, and restart the DaemonSet")
     for warning in warnings_about(password):
-        print(f"WARNING: {warning}", file=sys.stderr)
-    before = ask_running()
+        warn(warning)
+    before, settings = ask_running(), last_settings()
+    saved, key = running.current_config(runtime, settings.data, pid), stretched(password) if password else None
+    is_unit = daemon.is_started_by_systemd(pid)
+    if is_unit and (saved_config.unit_launch() is None or saved.has_key != before.has_password):
+        text = f"systemd passes the settings to this agent: put {BOTH} into /etc/default/weave"
+        raise Failure(f"{text}, then run 'weave upgrade --force'")
+    # The new agent saves its key. It must not mistake a password that was removed on purpose for a lost one.
+    running.save(settings.data, saved if key else replace(saved, encryption=Encryption.OPTIONAL))
     try:
-        if daemon.is_started_by_systemd(pid):
-            _restart_unit(pid, password, had_password=before.has_password)
+        if is_unit:
+            _restart_unit(pid, key)
         else:
-            daemon.launch(runtime, options, to_pipe(password) if password else None, replaces=pid)
+            daemon.launch(runtime, options, key, replaces=pid, like=running.launch_of(runtime, pid))
     except (agent_process.LaunchError, OSError) as error:
+        running.save(settings.data, saved)
         raise Failure(f"the agent did not start with this password: {error}") from error
-    token.renew(settings_of(options), password)
+    if is_token:
+        join_token = token.token_for(settings, password.partition(SEPARATOR)[0])
+        running.save(settings.data, replace(saved.with_key(key), token=join_token, encryption=Encryption.REQUIRED))
     after = until_back(before)
     has = "two passwords" if SEPARATOR in password else "one password" if after.has_password else "no password"
     print(f"this host has {has}; {after.established} of {before.established} connections are back")
@@ -51,11 +65,10 @@ def set_password(runtime: Path, password: str) -> int:
     return 0
 
 
-def _restart_unit(pid: int, password: str, *, had_password: bool) -> None:
-    """Change the key that `weave launch` has left for systemd's unit. Raises: Failure, LaunchError, OSError."""
-    said = systemd_unit.read()
-    if said is None or said.has_key != had_password:
-        text = f"systemd gives this agent its settings: put {BOTH} into /etc/default/weave"
-        raise Failure(f"{text}, then run 'weave upgrade --force'")
-    systemd.replace_key(said, stretched(password) if password else None)
-    systemd.restart(pid)
+def _restart_unit(pid: int, key: bytes | None) -> None:
+    """Restart the unit with another key, or with none. Raises: LaunchError, OSError."""
+    launch = saved_config.unit_launch()
+    assert launch is not None, "the caller has checked it"
+    with saved_config.unit_launch_rollback():
+        warn(saved_config.write_unit_launch(launch, key))
+        systemd.restart(pid)

@@ -1,132 +1,136 @@
-"""The token by which hosts join: `weave launch --secure` makes it, and `--join` takes it.
+"""Join tokens on the command line: `weave launch --secure` creates one, `--join` takes one, `weave token` prints it.
 
-It reads `weave1-SECRET@ADDRESS`. The secret is the password with a checksum, in base64, so a token that was pasted in
-part is noticed. The address is plain, so that people can change it. No agent sees a token: the command turns it into
-`--password` and a peer. The host that has made it keeps it until `weave reset`, so its next launch has the same one.
+No agent sees a token: the command turns it into a password and a peer. `adapters/shared/join_token.py` has the format.
 """
 
 from __future__ import annotations
 
-import base64
 import os
 import re
 import secrets
 import shlex
 import socket
-import zlib
-from collections.abc import MutableMapping, Sequence
-from itertools import pairwise
+from collections.abc import Iterable, Mapping, MutableMapping, Sequence
+from itertools import islice
 from typing import TYPE_CHECKING
 
-from adapters.command.launch.systemd import write_private
 from adapters.shared.command_line import Failure
 from adapters.shared.host_network import ipv4_of
-from adapters.shared.password import OLD_OPTION, OLD_VARIABLE, SEPARATOR
+from adapters.shared.join_token import DAMAGED, FORM, decode, encode, resembles_token
+from adapters.shared.password import OLD_OPTION, OLD_VARIABLE
 from adapters.shared.password import OPTION as PASSWORD
-from adapters.shared.peer_address import PORT
+from adapters.shared.peer_address import PORT, parse_target
 
 if TYPE_CHECKING:
     from adapters.shared.options.settings import Settings
 
 SECURE, OPTION, VARIABLE = "--secure", "--join", "WEAVE_JOIN"
-FILE = "token"
-"""In the data directory."""
-FORM = re.compile(r"weave1-([\w-]+)@([\w\[:]\S*)", re.ASCII)
-MADE = re.compile(r"w\.[\w-]{22}")
+JOINED = "--joined"
+"""Internal option: the password comes from a token."""
+GENERATED = re.compile(r"w\.[\w-]{22}")
 """A password of `--secure`: 128 random bits."""
+ADDRESS = re.compile(
+    r"(?:[\w-]+(?:\.[\w-]+)*|(?:[\w-]+\.)+[a-zA-Z][\w-]*\.|\[[\w:.%-]+\])(?::\d+)?|[0-9a-fA-F:]+", re.ASCII
+)
+"""An address without punctuation from the surrounding text. Only a fully qualified name may end with a dot."""
 SAME_ON_ALL_HOSTS = ("port", "mtu", "ipalloc-range", "iprange", "ipalloc-default-subnet", "ipalloc-init", "dns-domain")
 ANYWHERE = ((socket.AF_INET, "198.51.100.1"), (socket.AF_INET6, "2001:db8::1"))
-"""Addresses that nobody has (RFC 5737, RFC 3849), so their route is the default route."""
+"""Documentation addresses (RFC 5737, RFC 3849), which are reached by the default route."""
 FOR_CONTAINERS = ("lo", "docker", "br-", "weave", "podman", "cni", "virbr")
-"""Names of interfaces that do not lead to other hosts begin so."""
+"""Name prefixes of interfaces that do not connect to other hosts."""
 
 
-def encode(password: str, address: str) -> str:
-    """Return a token."""
-    data = os.fsencode(password)
-    secret = base64.urlsafe_b64encode(data + zlib.crc32(data).to_bytes(4, "big")).decode().rstrip("=")
-    return f"weave1-{secret}@{address}"
+def expanded(
+    words: Sequence[str], env: MutableMapping[str, str], *, with_peer: bool, is_strict: bool = True, mark: bool = False
+) -> list[str]:
+    """Replace a token in the words or in `env` with a password and, if `with_peer`, its address.
 
-
-def decode(token: str) -> tuple[str, str]:
-    """Return the password and the address in a token. Raises: Failure, whose text has nothing of the token."""
-    found = FORM.fullmatch(token.strip())
-    if found and len(found[1]) % 4 != 1:
-        password = os.fsdecode(base64.urlsafe_b64decode(f"{found[1]}==")[:-4])
-        if password and encode(password, found[2]) == found[0]:
-            return password, found[2]
-    raise Failure(f"the token is incomplete or mistyped: copy all of what 'weave launch {SECURE}' has printed")
-
-
-def expanded(words: Sequence[str], env: MutableMapping[str, str], *, with_peer: bool) -> list[str]:
-    """Return the words with a password and a peer in place of a token; take it out of `env`. Raises: Failure."""
-    token, rest = env.pop(VARIABLE, "") or None, list[str]()
+    `is_strict` also refuses the mistakes with which version 0.6.0 started. `mark` adds `JOINED` if there is a token.
+    Raises: Failure.
+    """
+    token = env.pop(VARIABLE, None)
     if FORM.fullmatch(env.get(OLD_VARIABLE, "").strip()):
         env[OLD_VARIABLE] = decode(env[OLD_VARIABLE])[0]
-    remaining = iter(words)
-    for word in remaining:
-        name, equals, value = word.partition("=")
-        if name in (OPTION, OPTION[1:]):
-            token = value if equals else next(remaining, "")
-        elif name == OLD_OPTION and FORM.fullmatch(value):
-            rest += [name, decode(value)[0]]
-        elif rest[-1:] == [OLD_OPTION] and FORM.fullmatch(word):
-            rest.append(decode(word)[0])
-        elif FORM.fullmatch(word) and rest[-1:] != [PASSWORD]:
-            # As the name of a peer, it would be sent to a name server.
-            token = word
-        else:
-            rest.append(word)
+    typed, rest = _take(words, is_strict=is_strict)
+    if typed is None and token is not None and not token.strip():
+        if is_strict:
+            raise Failure(f"{VARIABLE} is empty: set it to the token, or unset it")
+        token = None
+    token = token if typed is None else typed
     if token is None:
         return rest
-    if any(word.partition("=")[0] in (PASSWORD, PASSWORD[1:]) for word in rest):
-        raise Failure(f"a token has the password in it: leave out {PASSWORD}")
+    if any(_is_option(word, PASSWORD) for word in rest):
+        raise Failure(f"a token contains the password: leave out {PASSWORD}")
     password, address = decode(token)
-    is_wanted = with_peer and "--resume" not in rest and address not in rest
-    return [PASSWORD, password, *([address] if is_wanted else []), *rest]
+    if is_strict and not ADDRESS.fullmatch(address):
+        raise Failure("the address at the end of the token is invalid: remove any punctuation that was copied with it")
+    is_wanted = with_peer and not {"--resume", "-resume", "--resume=true", address} & set(rest)
+    return [PASSWORD, password, *([JOINED] if mark else []), *([address] if is_wanted else []), *rest]
 
 
-def password_for(settings: Settings) -> str:
-    """Return the password for `--secure`: the one that this host keeps, or a new one. Raises: Failure."""
-    file = settings.data / FILE
-    if file.exists():
-        try:
-            return decode(file.read_text("utf-8", "replace"))[0]
-        except (Failure, OSError) as error:
-            raise Failure(f"{file} holds no token: remove it for a new password, or launch with {OPTION}") from error
-    if settings.config.targets or settings.config.resume:
-        text = f"{SECURE} would make a new password, which the other hosts do not have"
-        raise Failure(f"{text}: paste the line that the first host has printed, or give their {PASSWORD}")
+def check_peers(peers: Iterable[str]) -> None:
+    """Raise Failure if a peer is the second half of a token. No host name contains an `@`."""
+    if any("@" in peer for peer in peers):
+        raise Failure(DAMAGED)
+
+
+def new_password(*, has_peers: bool) -> str:
+    """Return a password for `--secure`. Raises: Failure on a host that is joining an existing network."""
+    if has_peers:
+        text = f"{SECURE} would generate a new password, which the other hosts do not have"
+        raise Failure(f"{text}: paste the line that 'weave token' prints on one of them, or pass their {PASSWORD}")
     return f"w.{secrets.token_urlsafe(16)}"
 
 
-def keep(settings: Settings, password: str) -> str:
-    """Write the token of this host into its file, and return it. Raises: Failure."""
-    host, port = _own_address(settings.host), settings.config.port
-    address = f"[{host}]:{port}" if ":" in host else host if port == PORT else f"{host}:{port}"
-    token = encode(password.partition(SEPARATOR)[0], address)
+def token_for(settings: Settings, password: str, address: str = "") -> str:
+    """Return the token for joining this host, by default at its most likely address. Raises: Failure."""
     try:
-        write_private(settings.data / FILE, f"{token}\n".encode())
-    except OSError as error:
-        raise Failure(f"the token cannot be kept in {settings.data}: {error.strerror}") from error
-    return token
+        if address and not ADDRESS.fullmatch(address):
+            raise ValueError(address)
+        host, port = parse_target(address or _own_address(settings.host), settings.config.port)
+    except ValueError as error:
+        raise Failure("the address must be HOST[:PORT], with an IPv6 address in brackets before a port") from error
+    # Without a port, the next host would assume its own.
+    has_port = ":" in host or port != PORT or port != settings.config.port
+    return encode(password, (f"[{host}]" if ":" in host else host) + (f":{port}" if has_port else ""))
 
 
-def renew(settings: Settings, password: str) -> None:
-    """Put a new password into the token that this host keeps, if it keeps one. Raises: Failure."""
-    if password.partition(SEPARATOR)[0] and (settings.data / FILE).exists():
-        keep(settings, password)
-
-
-def join_line(token: str, words: Sequence[str]) -> str:
-    """Return the command for the next host, with those options of this launch that all hosts need."""
-    shared = {name: os.environ.get(f"WEAVE_{name.upper()}") or None for name in ("port", "mtu")}
-    for word, following in pairwise((*words, "")):
+def join_line(token: str, words: Sequence[str], env: Mapping[str, str] = os.environ) -> str:
+    """Return the command for the next host, with those options of this one that must be the same on all hosts."""
+    shared = {name: env.get(f"WEAVE_{name.upper()}") or None for name in ("port", "mtu")}
+    for word, following in zip(words, (*words[1:], ""), strict=False):
         name, equals, value = word.lstrip("-").partition("=")
         if word.startswith("-") and name in SAME_ON_ALL_HOSTS:
             shared[name] = value if equals else following
     options = (f"--{name}={value}" for name, value in shared.items() if value not in (None, "observer"))
     return shlex.join(("weave", "launch", *options, OPTION, token))
+
+
+def _take(words: Sequence[str], *, is_strict: bool) -> tuple[str | None, list[str]]:
+    """Return the token in a command line, None if there is none, and the other words. Raises: Failure."""
+    token, rest = None, list[str]()
+    remaining = iter(words)
+    for word in remaining:
+        _, equals, value = word.partition("=")
+        if _is_option(word, OPTION):
+            token = value if equals else next(remaining, "")
+        elif _is_option(word, OLD_OPTION):
+            old = value if equals else next(remaining, None)
+            rest += [word] if old is None else [OLD_OPTION, decode(old)[0] if FORM.fullmatch(old) else old]
+        elif _is_option(word, PASSWORD):
+            rest += [word] if equals else [word, *islice(remaining, 1)]
+        elif FORM.fullmatch(word.strip() if is_strict else word):
+            token = word
+        elif is_strict and resembles_token(word):
+            # As the name of a peer, it would be sent to a DNS server and shown to all users.
+            raise Failure(DAMAGED)
+        else:
+            rest.append(word)
+    return token, rest
+
+
+def _is_option(word: str, option: str) -> bool:
+    return word.partition("=")[0] in (option, option[1:])
 
 
 def _own_address(listening: str) -> str:
@@ -139,11 +143,11 @@ def _own_address(listening: str) -> str:
 
 
 def _source_towards(family: socket.AddressFamily, address: str) -> str:
-    """Return this host's address on the route to another one; empty without a route. Nothing is sent."""
+    """Return this host's source address on the route to another one; empty without a route. Nothing is sent."""
     try:
-        with socket.socket(family, socket.SOCK_DGRAM) as trial:
-            trial.connect((address, PORT))
-            found = str(trial.getsockname()[0])
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.connect((address, PORT))
+            source = str(probe.getsockname()[0])
     except OSError:
         return ""
-    return "" if found.startswith("fe80:") else found
+    return "" if source.startswith("fe80:") else source

@@ -8,21 +8,23 @@ connections are back.
 
 from __future__ import annotations
 
-import json
 import os
+import shlex
 import sys
 import time
-from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
-from adapters.command.common import ask_or_fail
-from adapters.command.launch import container, daemon, systemd
-from adapters.shared import agent_process
+from adapters.command.common import control_socket
+from adapters.command.launch import container, daemon, running, systemd
+from adapters.command.launch.plan import split_defaults
+from adapters.shared import agent_process, defaults_file, systemd_unit
+from adapters.shared.agent_client import AgentError
+from adapters.shared.agent_queries import ask_peers
 from adapters.shared.command_line import Failure
-from adapters.shared.options.settings import Settings
-from adapters.shared.password import from_pipe, stretched
+from adapters.shared.launch_options import last_settings
+from adapters.shared.password import SEPARATOR, fingerprints, stretched
+from adapters.shared.saved_config import SavedConfig
 from core.config import Config
 from core.types import PeerName
 from core.version import VERSION
@@ -30,6 +32,8 @@ from core.version import VERSION
 BACK_TIMEOUT_S = 60.0
 """Neighbours call again within some ten seconds; some may be gone for good."""
 POLL_S = 0.2
+NOT_REPLACED = "the agent was not replaced"
+WRONG_PASSWORD = f"{NOT_REPLACED}: this is not its password; to change the password, use 'weave set-password'"
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,64 +60,100 @@ class Running:
         return has_enough or self.established >= before.established
 
 
-def upgrade(runtime: Path, words: Sequence[str], password: int | None, check: Callable[[list[str]], Settings]) -> int:
-    """Replace the agent by the version that is installed; return the exit status. Raises: Failure.
+def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
+    """Replace the agent with the installed version; return the exit status. Raises: Failure, LaunchError.
 
-    `words` may hold `--force`: also when both versions are the same. `password` is a pipe as in `daemon.launch`;
-    `check` reads the options of an agent; it raises Failure when the version that is installed does not take them.
+    `secret` is a result of `password.split`. `force`: even if both versions are the same.
     """
     pid = agent_process.running_pid(runtime)
     if pid is None:
-        raise Failure(
-            "weave is not running here, so there is nothing to replace; start what is installed by 'weave launch'"
-        )
+        raise Failure("weave is not running here, so there is nothing to replace; start it with 'weave launch'")
     if container.find(runtime) is not None:
         text = "the agent runs in a container: load the new image with 'docker load', then run 'weave stop' and"
-        raise Failure(f"{text} 'weave launch --container' with its options; the kernel goes on forwarding meanwhile")
-    # Systemd would lose sight of a new agent that it has not started.
-    is_units = daemon.is_started_by_systemd(pid)
+        raise Failure(f"{text} 'weave launch --resume'; the kernel keeps forwarding in the meantime")
     before = ask_running()
-    if before.version == VERSION and "--force" not in words:
+    if before.version == VERSION and not force:
         print(f"this host runs {VERSION} already, the version that is installed")
         print(_next(before.others, VERSION), end="")
         return 0
-    if before.has_password and password is None and not is_units:
-        raise Failure(
-            "this network has a password: give it as to 'weave launch', in WEAVE_PASSWORD or by --password, "
-            "or its token by --join"
-        )
-    options = agent_process.last_options(runtime)
-    settings = check(options)
-    _say(f"starting {VERSION}, which takes the place of {before.version}; the kernel goes on forwarding ...")
-    try:
-        if is_units:
-            systemd.restart(pid)
-        elif systemd.DECLINED not in options and systemd.is_installed(os.environ):
-            _move_to_unit(pid, options, settings, password)
-        else:
-            daemon.launch(runtime, options, password, replaces=pid)
-    except (agent_process.LaunchError, OSError) as error:
-        if agent_process.running_pid(runtime) == pid:
-            raise Failure(f"{VERSION} did not start: {error}\n{before.version} goes on running.") from error
-        again = "systemctl restart weave" if is_units else " ".join(["weave launch", *options])
-        text = f"{VERSION} did not start: {error}\nContainers go on talking as they did."
-        raise Failure(f"{text} Put {before.version} back, then: {again}") from error
+    # This also checks that the installed version accepts the options.
+    data = last_settings().data
+    saved = running.current_config(runtime, data, pid)
+    key, is_verified = _checked_key(secret, saved, before, is_unit=daemon.is_started_by_systemd(pid))
+    running.save(data, saved)
+    _say(f"starting {VERSION}, which takes the place of {before.version}; the kernel keeps forwarding ...")
+    _replace(runtime, pid, key, before)
     after = until_back(before)
     back = f"{after.established} of {before.established} connections are back"
     print(f"this host: {before.version} -> {after.version}; {back}")
     if not after.is_back(before):
-        raise Failure(f"some hosts have not reconnected within {BACK_TIMEOUT_S:.0f} s; see 'weave status connections'")
+        text = f"some hosts have not reconnected within {BACK_TIMEOUT_S:.0f} s; see 'weave status connections'"
+        if not is_verified:
+            text += f". The likely cause is a wrong password, which {before.version} could not check: "
+            text += "run 'weave set-password' with the right one"
+        raise Failure(text)
     print(_next(after.others, VERSION), end="")
     return 0
 
 
-def _move_to_unit(pid: int, options: Sequence[str], settings: Settings, password: int | None) -> None:
-    """Replace an agent that would not return after a reboot by one of systemd's unit. Raises: LaunchError, OSError."""
-    words = Path(f"/proc/{pid}/environ").read_bytes().decode("utf-8", "surrogateescape").split("\0")
-    variables = dict(word.partition("=")[::2] for word in words if word)
-    key = stretched(from_pipe(password)) if password is not None else None
-    said = systemd.describe(settings, options, variables)
-    systemd.launch(said._replace(folder=os.readlink(f"/proc/{pid}/cwd")), key)
+def _checked_key(secret: str, saved: SavedConfig, before: Running, *, is_unit: bool) -> tuple[bytes | None, bool]:
+    """Return the key for the new agent, and whether it is known to be that of the old one. Raises: Failure."""
+    if is_unit and not saved.has_key:
+        _check_defaults_file(secret, saved, before)
+        return None, True
+    given = stretched(secret) if secret else None
+    if not before.has_password:
+        if given is not None:
+            raise Failure(f"{NOT_REPLACED}: it has no password; to encrypt the network, use 'weave set-password'")
+        return None, True
+    actual = running.key_fingerprints()
+    # A saved key is out of date if saving has failed since.
+    known = saved.key if actual is None or actual == fingerprints(saved.key) else None
+    if given is None and known is None:
+        text = "this network has a password, and its key is not saved on this host: pass it as for 'weave launch',"
+        raise Failure(f"{text} in WEAVE_PASSWORD or with --password, or pass its token with --join")
+    if given is not None and known is not None and not set(fingerprints(given)) <= set(fingerprints(known)):
+        raise Failure(WRONG_PASSWORD)
+    if known is None and actual is not None and fingerprints(given) != actual:
+        raise Failure(WRONG_PASSWORD)
+    return known or given, known is not None or actual is not None
+
+
+def _check_defaults_file(secret: str, saved: SavedConfig, before: Running) -> None:
+    """Raise Failure if a restart of the unit would turn encryption off, or not use the given password."""
+    if not systemd.is_installed(os.environ) or systemd_unit.has_other_environment():
+        return
+    defaults = defaults_file.read()
+    configured, _ = split_defaults(defaults)
+    if before.has_password and not configured and (saved.expects_password or defaults.problems()):
+        text = f"{NOT_REPLACED}: {defaults_file.FILE} has no password any more, so the new agent would not encrypt"
+        advice = "To turn encryption off, run 'systemctl restart weave'."
+        raise Failure("\n".join((text, *(defaults.problems() or [advice]))))
+    if secret and not set(secret.split(SEPARATOR)) <= set(configured.split(SEPARATOR)):
+        raise Failure(f"{NOT_REPLACED}: the password is not the one in {defaults_file.FILE}; none is needed here")
+
+
+def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> None:
+    """Start an agent that takes over from the one with `pid`. Raises: Failure."""
+    options = agent_process.last_options(runtime)
+    # systemd would lose track of a new agent that it has not started.
+    is_unit = daemon.is_started_by_systemd(pid)
+    try:
+        if is_unit:
+            systemd.restart(pid)
+            return
+        launch = running.launch_of(runtime, pid)
+        if systemd.DECLINED not in options and systemd.is_installed(os.environ):
+            systemd.launch(launch, key)
+        else:
+            daemon.launch(runtime, options, key, replaces=pid, like=launch)
+    except (agent_process.LaunchError, OSError) as error:
+        if agent_process.running_pid(runtime) == pid:
+            raise Failure(f"{VERSION} did not start: {error}\n{before.version} goes on running.") from error
+        again = "systemctl restart weave" if is_unit else shlex.join(["weave", "launch", *options])
+        text = f"{VERSION} did not start: {error}\nContainers keep their connections."
+        with_password = ", with the password" if key is not None and not is_unit else ""
+        raise Failure(f"{text} Reinstall {before.version}, then run{with_password}: {again}") from error
 
 
 def until_back(before: Running) -> Running:
@@ -128,7 +168,10 @@ def until_back(before: Running) -> Running:
 
 def ask_running() -> Running:
     """Return the state of the agent. Raises: Failure."""
-    report: dict[str, Any] = json.loads(ask_or_fail("GET", "/report"))
+    try:
+        report = ask_peers(control_socket(), timeout_s=BACK_TIMEOUT_S)
+    except AgentError as error:
+        raise Failure(str(error)) from error
     router = report["Router"]
     called = {peer["Name"]: f"{peer['Name']}({peer['NickName']})" for peer in router["Peers"]}
     versions = report["Weavenet"].get("Versions", {})

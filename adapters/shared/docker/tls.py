@@ -11,6 +11,7 @@ import ssl
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 DAEMON = "dockerd"
 DEFAULT_NAMES = {"tlscacert": "ca.pem", "tlscert": "cert.pem", "tlskey": "key.pem"}
@@ -87,8 +88,15 @@ def of_client(env: Mapping[str, str]) -> Tls | None:
     return Tls((cacert if is_verifying else "", *own), is_verifying)
 
 
-def detected() -> Tls | None:
-    """Return how the daemon in our network namespace uses TLS; None if it does not, or there is none."""
+class Daemon(NamedTuple):
+    """A running Docker daemon."""
+
+    pid: int
+    tls: Tls | None
+
+
+def running_daemon() -> Daemon | None:
+    """Return the daemon in our network namespace; None if none is running."""
     own = os.readlink("/proc/self/ns/net")
     for process in Path("/proc").iterdir():
         if not process.name.isdigit():
@@ -103,5 +111,5 @@ def detected() -> Tls | None:
             continue
         environment = dict(item.partition("=")[::2] for item in variables)
         home = os.path.join(environment.get("HOME", "/root"), ".docker")
-        return of_daemon(words[1:], environment.get("DOCKER_CERT_PATH") or home)
+        return Daemon(int(process.name), of_daemon(words[1:], environment.get("DOCKER_CERT_PATH") or home))
     return None

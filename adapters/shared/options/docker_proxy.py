@@ -11,7 +11,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from adapters.shared.docker.tls import Tls, detected, of_client
+from adapters.shared import saved_config
+from adapters.shared.docker.tls import Tls, of_client, running_daemon
 from adapters.shared.options.values import docker_bridge
 from core.defaults import DOCKER_ADDRESS
 
@@ -69,6 +70,8 @@ class ProxyOptions:
     """Of the least important lines that are logged."""
     all_containers: bool = False
     """Also attach containers on Docker's default bridge that were not created through the proxy."""
+    detects_tls: bool = False
+    """`tls` is copied from the daemon, because no option sets it."""
 
     def to_text(self) -> str:
         """Return a text for `from_text`."""
@@ -148,7 +151,9 @@ def read_options(
     except re.error as error:
         raise OptionsError(f"Incorrect hostname match '{asked.hostname_match}': {error}") from error
     typed = tuple(dict.fromkeys(asked.proxy_listen or ())) if has_proxy else ()
-    own = _tls(asked, is_needed=any(address.startswith("tcp://") for address in (docker, *typed)))
+    uses_tcp = any(address.startswith("tcp://") for address in (docker, *typed))
+    detects_tls = uses_tcp and not (asked.tls or asked.tlsverify or asked.no_detect_tls)
+    own = _detected_tls(data) if detects_tls else _tls(asked)
     try:
         client = _tls_of_client(env) if docker.startswith("tcp://") else None
     except OptionsError:
@@ -183,6 +188,7 @@ def read_options(
         docker_tls=None if to_daemon is None else to_daemon.files,
         docker_tls_verify=to_daemon is not None and to_daemon.is_verifying,
         all_containers=asked.all_containers,
+        detects_tls=detects_tls,
     )
 
 
@@ -218,10 +224,16 @@ def _check(address: str) -> None:
         raise OptionsError(f"{address} is neither unix:///PATH nor tcp://HOST:PORT")
 
 
-def _tls(asked: argparse.Namespace, *, is_needed: bool) -> Tls | None:
-    """Return what was asked for, or else what the daemon does. Raises: OptionsError."""
+def _detected_tls(data: Path) -> Tls | None:
+    """Return the TLS settings of the daemon, or its saved ones if it is not running, as at boot."""
+    running = running_daemon()
+    return saved_config.docker_tls(data) if running is None else running.tls
+
+
+def _tls(asked: argparse.Namespace) -> Tls | None:
+    """Return the TLS settings in the options. Raises: OptionsError."""
     if not asked.tls and not asked.tlsverify:
-        return None if asked.no_detect_tls or not is_needed else detected()
+        return None
     files = {name: getattr(asked, name) for name in TLS_FILES}
     for name, file in files.items():
         if not file and (name != "tlscacert" or asked.tlsverify):

@@ -12,6 +12,7 @@ import re
 import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
@@ -47,6 +48,7 @@ from adapters.shared.options.values import (
 from adapters.shared.password import OLD_OPTION, OLD_VARIABLE, OPTION, VARIABLE
 from adapters.shared.peer_address import PORT
 from core.config import WEAVE_NET, Config
+from core.defaults import MTU_OVERHEAD as MTU_OVERHEAD
 from core.defaults import RUNTIME_DIRECTORY
 from core.ipam.universe import Universe
 from core.naming.fqdn import TTL_MAX_S
@@ -61,9 +63,6 @@ HTTP_ADDRESS = "127.0.0.1:6784"
 STATUS_ADDRESS = "127.0.0.1:6782"
 DATA_DIRECTORY = "/var/lib/weave"
 SOCKET = "control.sock"
-MTU_OVERHEAD = 124
-"""Bytes of an underlay packet that are reserved for headers: enough for VXLAN in ESP (87), and for the encrypted sleeve
-(114) even with eight bytes of PPPoE. With Ethernet's 1500 bytes the MTU is 1376, as in Weave Net."""
 MTU_DEFAULT = 1500 - MTU_OVERHEAD
 MIB = 1024 * 1024
 HISTORY_MIB, HISTORY_MIB_MAX = 64, 4096
@@ -285,6 +284,26 @@ def _parser(verb: str = "launch") -> _Parser:
 def help_text(verb: str = "launch") -> str:
     """Return the options of `weave launch` or `weave agent`."""
     return _parser(verb).format_help()
+
+
+def value_options() -> tuple[str, ...]:
+    """Return the options that take a value, with their dashes."""
+    return _parser().values
+
+
+def split_peers(words: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Split valid launch arguments into the options, with their values, and the peers."""
+    takes_value = {spelling for name in value_options() for spelling in (name, name[1:]) if spelling[0] == "-"}
+    options, peers = list[str](), list[str]()
+    remaining = iter(words)
+    for word in remaining:
+        if word == "--":
+            peers += remaining
+        elif word in takes_value and docker_options.normalised([word]) == [word]:
+            options += [word, *islice(remaining, 1)]
+        else:
+            (options if word.startswith("-") else peers).append(word)
+    return options, peers
 
 
 def _ranges(asked: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, ...]]:

@@ -43,8 +43,7 @@ def test_a_silent_resolver_keeps_nobody(monkeypatch: pytest.MonkeyPatch) -> None
 def test_a_launch_that_may_be_a_mistake_is_told_and_done(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def start(_runtime: Path, _words: list[str], secret: int) -> int:
-        os.close(secret)
+    def start(_runtime: Path, _words: list[str], _key: bytes) -> int:
         return 7
 
     def resolve(*_: object, **__: object) -> None:

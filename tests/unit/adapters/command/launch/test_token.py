@@ -11,8 +11,11 @@ from adapters.command.launch import token
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import parse
 from adapters.shared.options.values import SettingsError
+from adapters.shared.password import warnings_about
 
 TOKEN = token.encode("pä ss\n", "[fd00::1]:7000")
+PASSWORD = "w." + "Ab3-" * 5 + "xy"
+GENERATED = token.encode(PASSWORD, "192.0.2.1")
 
 
 @pytest.mark.parametrize("words", [["--join", TOKEN], [f"-join={TOKEN}\r\n"], [TOKEN], []])
@@ -38,16 +41,62 @@ def test_the_line_has_the_options_that_all_hosts_need() -> None:
     assert shlex.split(line) == ["weave", "launch", "--port=7000", "--ipalloc-range=10.9.0.0/16", "--join", TOKEN]
 
 
-def test_a_host_with_peers_makes_no_password_but_takes_the_one_it_keeps(tmp_path: Path) -> None:
-    settings = parse(["--name=::1", f"--data-dir={tmp_path}", "--host=127.0.0.1", "h2"], {})
-    token.renew(settings, "a password of a host without --secure is not kept")
-    with pytest.raises(Failure, match="which the other hosts do not have"):
-        token.password_for(settings)
-    assert token.keep(settings, "secret").endswith("@127.0.0.1")
-    assert token.password_for(settings) == "secret"
-    token.renew(settings, "new\0secret")
-    assert token.password_for(settings) == "new"
-    assert (tmp_path / "token").stat().st_mode & 0o777 == 0o600
+@pytest.mark.parametrize("damage", ["“{}”", "'{}'", "<{}>", "{}.", "{},", "{})", "\u200b{}", "{}\u200b", "--jion={}"])
+@pytest.mark.parametrize("option", [[], ["--join"]])
+def test_a_damaged_token_is_refused_without_being_quoted(damage: str, option: list[str]) -> None:
+    with pytest.raises(Failure, match="token") as refusal:
+        token.expanded([*option, damage.format(GENERATED)], {}, with_peer=True)
+    assert GENERATED[7:20] not in str(refusal.value)
+
+
+@pytest.mark.parametrize("word", [GENERATED[:20], GENERATED.capitalize(), GENERATED.replace("-", "\u2013", 1)])
+def test_part_of_a_token_does_not_become_a_peer(word: str) -> None:
+    with pytest.raises(Failure, match="incomplete or mistyped"):
+        token.expanded([word], {}, with_peer=True)
+
+
+def test_the_second_half_of_a_token_does_not_become_a_peer() -> None:
+    with pytest.raises(Failure, match="incomplete or mistyped"):
+        token.check_peers([GENERATED[20:]])
+
+
+def test_a_carriage_return_after_a_token_is_ignored() -> None:
+    assert token.expanded([f"{GENERATED}\r"], {}, with_peer=True) == ["--password", PASSWORD, "192.0.2.1"]
+
+
+@pytest.mark.parametrize(
+    "words", [["weave1-node3"], ["--password", GENERATED], [f"-password=“{GENERATED}”"], ["--nickname", "me@home"]]
+)
+def test_names_and_passwords_that_resemble_a_token_keep_their_meaning(words: list[str]) -> None:
+    assert token.expanded(words, {}, with_peer=True) == words
+
+
+def test_a_token_as_the_password_gets_a_warning_that_names_the_option() -> None:
+    (warning,) = warnings_about(GENERATED)
+    assert "--join" in warning
+
+
+@pytest.mark.parametrize("value", ["", " ", "\r"])
+def test_an_empty_variable_stops_a_launch_but_not_the_unit(value: str) -> None:
+    with pytest.raises(Failure, match="WEAVE_JOIN is empty"):
+        token.expanded([], {"WEAVE_JOIN": value}, with_peer=True)
+    assert token.expanded([], {"WEAVE_JOIN": value}, with_peer=True, is_strict=False) == []
+
+
+@pytest.mark.parametrize(
+    ("port", "address", "expected"),
+    [
+        ("6783", "", "127.0.0.1"),
+        ("7000", "", "127.0.0.1:7000"),
+        ("7000", "gateway.example.com.", "gateway.example.com.:7000"),
+        ("7000", "203.0.113.7:6783", "203.0.113.7:6783"),
+        ("6783", "2001:db8::7", "[2001:db8::7]:6783"),
+    ],
+)
+def test_a_token_can_have_another_address(tmp_path: Path, port: str, address: str, expected: str) -> None:
+    settings = parse(["--name=::1", f"--data-dir={tmp_path}", "--host=127.0.0.1", "--port", port], {})
+    words = token.expanded([token.token_for(settings, "secret", address)], {}, with_peer=True)
+    assert words == ["--password", "secret", expected]
 
 
 @pytest.mark.parametrize("option", ["--secure", f"--join={TOKEN}"])

@@ -1,0 +1,218 @@
+"""Decides what `weave launch` starts, from its arguments and the saved configuration, and saves the result.
+
+- `--resume` alone restores the saved options, variables and working directory. A password does not count as an option.
+- `--resume` with other options uses those, and keeps the saved key and peers.
+- A host that was launched with `--secure` or `--join` uses its saved key at every later launch.
+- A password in the arguments or the environment replaces the saved key. One in `/etc/default/weave` is never saved.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+from collections.abc import MutableMapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from adapters.command.launch import container, systemd, token
+from adapters.shared import defaults_file, password, saved_config, systemd_unit
+from adapters.shared.agent_process import last_options
+from adapters.shared.command_line import Failure, be_root, warn
+from adapters.shared.defaults_file import Defaults
+from adapters.shared.identity import JOURNAL_FILE
+from adapters.shared.launch_options import (
+    data_directory,
+    describe,
+    is_resume,
+    is_saved_variable,
+    option_value,
+    settings_of,
+)
+from adapters.shared.options.settings import DATA_DIRECTORY, Settings, runtime_directory, split_peers, value_options
+from adapters.shared.saved_config import Encryption, Launch, SavedConfig
+from adapters.shared.systemd_unit import Unit
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What a launch starts and saves."""
+
+    settings: Settings
+    """Including those that `/etc/default/weave` adds for the unit."""
+    words: list[str]
+    """The arguments for an agent that is not the unit's."""
+    launch: Launch
+    previous: SavedConfig
+    unit: Unit | None
+    """The systemd unit, if this is the host's own agent."""
+    uses_unit: bool
+    key: bytes | None = field(repr=False)
+    """The key to save; None if there is no password, or the unit supplies it."""
+    token_password: str = field(repr=False)
+    """The password of the host's join token; empty if it has none."""
+    prints_token: bool
+    requires_encryption: bool
+
+
+def plan_launch(words: list[str], secret: str, env: MutableMapping[str, str]) -> Plan:
+    """Return the plan for a launch with a result of `password.split`, and enter a restored launch's environment.
+
+    Raises: Failure, LaunchError.
+    """
+    is_secure, has_joined = token.SECURE in words, token.JOINED in words
+    words = [word for word in words if word not in (token.SECURE, token.JOINED)]
+    typed = settings_of(words, env)
+    token.check_peers(typed.config.targets)
+    be_root()
+    unit = systemd_unit.find(env)
+    has_unit, resumes = unit is not None and bool(unit.file), typed.config.resume
+    defaults = defaults_file.read() if has_unit else Defaults()
+    data = _previous_data_directory(typed, words, defaults, env)
+    previous = saved_config.load(data, is_unit=has_unit)
+    detected: list[str] = []
+    if resumes and all(map(is_resume, words)):
+        detected, words = _restore(previous, data, defaults, env)
+    uses_unit = has_unit and not {systemd.DECLINED, container.OPTION} & set(words)
+    if not uses_unit and defaults.has_password:
+        warn(f"the password in {defaults_file.FILE} is not used with {systemd.DECLINED} or {container.OPTION}")
+    defaults = defaults if uses_unit else Defaults()
+    settings = _with_defaults(defaults, [*detected, *words], env)
+    settings = replace(settings, config=replace(settings.config, resume=resumes))
+
+    if is_secure and not secret and not _keeps_key(previous, resumes=resumes):
+        secret = token.new_password(has_peers=bool(typed.config.targets) or resumes)
+    key = password.stretched(secret) if secret else _saved_key(previous, data, defaults, is_asked=resumes or is_secure)
+    if key is None and resumes and not defaults.has_password:
+        _refuse_downgrade(previous, data, is_unit=uses_unit)
+    has_token = (is_secure or has_joined) and secret
+    saved_peers = split_peers(previous.launch.words)[1] if resumes and previous.launch else []
+    return Plan(
+        settings=settings,
+        words=[*detected, *words],
+        launch=describe(settings, [*words, *saved_peers], env),
+        previous=previous,
+        unit=unit,
+        uses_unit=uses_unit,
+        key=key,
+        token_password=secret.partition(password.SEPARATOR)[0]
+        if has_token
+        else previous.with_key(key).token_password(),
+        prints_token=is_secure,
+        requires_encryption=is_secure or has_joined or previous.encryption is Encryption.REQUIRED,
+    )
+
+
+def save(plan: Plan, join_token: str) -> None:
+    """Save a launch whose agent is running. A failure is only a warning."""
+
+    def change(saved: SavedConfig) -> SavedConfig:
+        if plan.key is not None:
+            saved = replace(saved, encryption=Encryption.REQUIRED) if plan.requires_encryption else saved
+            saved = saved.after_start(plan.key, is_saved=True, is_new_launch=True)
+        return replace(replace(saved, launch=plan.launch).with_key(plan.key), token=join_token)
+
+    data = plan.settings.data
+    try:
+        saved_config.update(data, change)
+        if not os.environ.get("WEAVE_RUNTIME_DIR"):
+            saved_config.point_to(Path(DATA_DIRECTORY), data)
+    except OSError as error:
+        warn(saved_config.unsaved_warning(data, error))
+
+
+def split_defaults(defaults: Defaults) -> tuple[str, list[str]]:
+    """Return the password that the unit's agent gets from the file, and its other arguments. Raises: Failure."""
+    variables = defaults.variables
+    try:
+        arguments = token.expanded(defaults.arguments, variables, with_peer=False, is_strict=False)
+        secret, arguments = password.split(arguments, variables)
+    except (Failure, password.PasswordError) as error:
+        raise Failure(f"{defaults_file.FILE}: {error}") from error
+    return secret, defaults.without_comment(arguments, value_options())
+
+
+def _previous_data_directory(
+    typed: Settings, words: Sequence[str], defaults: Defaults, env: MutableMapping[str, str]
+) -> Path:
+    """Return the data directory whose saved configuration applies: the one that is set, or else the last one."""
+    chosen = option_value([*defaults.arguments, *words], "data-dir")
+    chosen = chosen or env.get("WEAVE_DATA_DIR") or defaults.variables.get("WEAVE_DATA_DIR")
+    last = data_directory(env)
+    if chosen and not (typed.config.resume and all(map(is_resume, words)) and saved_config.exists(last)):
+        return Path(chosen)
+    return last if (last / JOURNAL_FILE).exists() else typed.data
+
+
+def check_defaults(defaults: Defaults) -> None:
+    """Refuse a file that would lose its password, and warn about a password that looks wrong. Raises: Failure."""
+    if problems := defaults.problems():
+        raise Failure("\n".join(problems))
+    try:
+        token.expanded(defaults.arguments, defaults.variables, with_peer=False)
+    except Failure as error:
+        raise Failure(f"{defaults_file.FILE}: {error}") from error
+    secret, _ = split_defaults(defaults)
+    for warning in password.warnings_about(secret):
+        warn(f"{defaults_file.FILE}: {warning}")
+    if " #" in secret:
+        warn(f"{defaults_file.FILE}: a comment after the password is part of it, because systemd does not remove it")
+
+
+def _with_defaults(defaults: Defaults, words: Sequence[str], env: MutableMapping[str, str]) -> Settings:
+    """Return the settings that the agent of the unit will have. Raises: Failure."""
+    words = [word for word in (*split_defaults(defaults)[1], *words) if not is_resume(word)]
+    return settings_of(words, password.without_passwords({**defaults.variables, **env}))
+
+
+def _restore(
+    saved: SavedConfig, data: Path, defaults: Defaults, env: MutableMapping[str, str]
+) -> tuple[list[str], list[str]]:
+    """Enter the environment of the saved launch; return its detected and its typed options. Raises: Failure."""
+    if saved.damage:
+        raise Failure(f"{saved.damage}; launch again with all options instead of --resume alone")
+    launch = saved.launch
+    if launch is None:
+        # Versions up to 0.6.0 kept the options only in the runtime directory.
+        has_run = (data / JOURNAL_FILE).exists() and not defaults.arguments
+        words = last_options(runtime_directory(env)) if has_run else []
+        if has_run and not words and not saved_config.exists(data):
+            warn("this host has no saved options, so it resumes with the defaults")
+        options = container.typed_options(words)
+        return [], [*(word for word in split_peers(options)[0] if not is_resume(word)), "--resume"]
+    # Docker's variables describe whatever this shell is working with; those of weave are meant for this launch.
+    for name in [name for name in env if is_saved_variable(name) and not name.startswith("WEAVE_")]:
+        del env[name]
+    env.update({**launch.variables, **env})
+    with contextlib.suppress(OSError):
+        os.chdir(launch.folder)
+    return launch.found, [*split_peers(launch.words)[0], "--resume"]
+
+
+def _keeps_key(saved: SavedConfig, *, resumes: bool) -> bool:
+    return saved.encryption is Encryption.REQUIRED or (resumes and saved.has_key)
+
+
+def _saved_key(saved: SavedConfig, data: Path, defaults: Defaults, *, is_asked: bool) -> bytes | None:
+    """Return the key for a launch without a password. `is_asked`: by `--resume` or `--secure`. Raises: Failure."""
+    if saved.has_key and (is_asked or (saved.encryption is Encryption.REQUIRED and not defaults.has_password)):
+        return saved.required_key(data)
+    return None
+
+
+def _refuse_downgrade(saved: SavedConfig, data: Path, *, is_unit: bool) -> None:
+    """Raise Failure if a host that resumes without a key was encrypted."""
+    is_unknown = not saved_config.exists(data) and saved.launch is None and (data / JOURNAL_FILE).exists()
+    was_encrypted = saved.expects_password or (is_unknown and _has_overlay_firewall())
+    if was_encrypted and not (is_unit and systemd_unit.has_other_environment()):
+        text = "this host was encrypted, but its password was not saved: pass it in WEAVE_PASSWORD"
+        raise Failure(f"{text}, or launch without --resume to turn encryption off")
+
+
+def _has_overlay_firewall() -> bool:
+    """Return whether the kernel has the table of an encrypted agent, the only trace that version 0.6.0 leaves."""
+    try:
+        command = ("nft", "list", "table", "inet", "weave-guard")
+        return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True).returncode == 0
+    except OSError:
+        return False

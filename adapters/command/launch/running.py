@@ -1,0 +1,74 @@
+"""Compares the running agent with the saved configuration, before a command stops or replaces it.
+
+An agent of version 0.6.0 or older has not saved its configuration, and neither has `weave agent`. It is then
+reconstructed from the process, so that `weave launch --resume` and `weave upgrade` lose nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+from dataclasses import replace
+from pathlib import Path
+
+from adapters.command.common import control_socket
+from adapters.command.launch import container, daemon
+from adapters.shared import saved_config, systemd_unit
+from adapters.shared.agent_client import AgentError, NotThere, Refused, ask
+from adapters.shared.agent_process import last_options
+from adapters.shared.agent_queries import ask_peers
+from adapters.shared.command_line import warn
+from adapters.shared.launch_options import describe, settings_of
+from adapters.shared.saved_config import Encryption, Launch, SavedConfig
+
+TIMEOUT_S = 10.0
+"""An agent that hangs must not prevent `weave stop`."""
+
+
+def key_fingerprints() -> list[str] | None:
+    """Return the `password.fingerprints` of the agent; None if it is too old to report them. Raises: AgentError."""
+    try:
+        return list(json.loads(ask(control_socket(), "GET", "/key-fingerprints", timeout_s=TIMEOUT_S)))
+    except (NotThere, Refused):
+        return None
+
+
+def current_config(runtime: Path, data: Path, pid: int | None) -> SavedConfig:
+    """Return the configuration of the agent `pid`, or of the last one if it is None. Raises: Failure, LaunchError."""
+    saved = saved_config.load(data, is_unit=systemd_unit.find(os.environ) is not None)
+    if pid is None:
+        return saved
+    is_old = False
+    # If the agent does not respond or has just exited, the saved configuration is the best that is known.
+    with contextlib.suppress(AgentError, OSError):
+        is_old = key_fingerprints() is None
+        if is_old and not ask_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"]["Encryption"]:
+            saved = replace(saved.with_key(None), encryption=Encryption.OPTIONAL)
+        elif is_old and not saved.expects_password:
+            saved = replace(saved, encryption=Encryption.EXPECTED)
+    with contextlib.suppress(OSError):
+        if (is_old or saved.launch is None) and not daemon.is_started_by_systemd(pid):
+            saved = replace(saved, launch=launch_of(runtime, pid)._replace(has_key=saved.has_key))
+    return saved
+
+
+def save(data: Path, config: SavedConfig) -> bool:
+    """Save a result of `current_config`; return whether that has succeeded. A failure is only a warning."""
+    try:
+        # The running agent may have changed these two fields in the meantime.
+        saved_config.update(
+            data, lambda now: replace(config, has_new_peers=now.has_new_peers, docker_tls=now.docker_tls)
+        )
+    except OSError as error:
+        warn(saved_config.unsaved_warning(data, error))
+        return False
+    return True
+
+
+def launch_of(runtime: Path, pid: int) -> Launch:
+    """Return the launch of an agent that is not the unit's. Raises: Failure, LaunchError, OSError."""
+    entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
+    env = dict(entry.partition("=")[::2] for entry in entries if entry)
+    words = container.typed_options(last_options(runtime))
+    return describe(settings_of(words, env), words, env)._replace(folder=os.readlink(f"/proc/{pid}/cwd"))

@@ -1,0 +1,129 @@
+"""The commands `weave launch` and `weave token`: start the agent that `plan.py` describes, and print the join line."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+
+from adapters.command import docker_queries
+from adapters.command.launch import container, daemon, docker_tls, running, systemd, token
+from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save
+from adapters.shared import agent_process, defaults_file, saved_config, systemd_unit
+from adapters.shared.command_line import Failure, is_terminal, protect_files, show, tell, warn
+from adapters.shared.docker.client import DockerError
+from adapters.shared.identity import why_renamed
+from adapters.shared.launch_options import last_settings, settings_of
+from adapters.shared.options.docker_access import warnings_of
+from adapters.shared.options.docker_plugin import PluginOptions
+from adapters.shared.options.settings import Settings
+from adapters.shared.password import fingerprints, warnings_about, without_passwords
+from adapters.shared.peer_address import start_lookups
+
+NO_PLUGIN = """\
+'docker run --net=weave' will not work: the plugin for it reaches Docker at a unix socket, not at {}.
+Start dockerd with '-H unix:///var/run/docker.sock', too, or launch with --plugin=false."""
+NO_UNIT = """\
+This agent will not start again when the host boots, because the systemd unit is not installed. To change that, run
+
+  {}
+  weave stop
+
+and launch again."""
+NO_TOKEN = (
+    "this host has no join token: it was not launched with --secure or --join, or its password has changed since; "
+    "launch the next host with the password in WEAVE_PASSWORD, if there is one"
+)
+
+
+def launch(words: list[str], secret: str) -> int:
+    """Launch an agent with a result of `password.split`; return the exit status. Raises: Failure, LaunchError."""
+    protect_files()
+    plan = plan_launch(words, secret, os.environ)
+    is_starting = plan.unit is not None and plan.unit.is_starting
+    if agent_process.running_pid(plan.settings.runtime) is not None or is_starting:
+        started: int | str | None = systemd.returned_pid(plan.words, os.environ, plan.key) if plan.uses_unit else None
+    else:
+        started = _start(plan, secret)
+    if started is None:
+        has_token = plan.prints_token and plan.previous.token
+        tell(agent_process.ALREADY_RUNNING + (" 'weave token' prints the join line." if has_token else ""))
+        return agent_process.EXIT_RUNNING
+    env = _agent_environment(os.environ, is_unit=plan.uses_unit)
+    words = agent_process.last_options(plan.settings.runtime)
+    # The agent may have more options than these, from a drop-in file of the unit.
+    settings = settings_of(words, env) if plan.uses_unit else plan.settings
+    join_token = token.token_for(settings, plan.token_password) if plan.token_password else ""
+    save(plan, join_token)
+    line = token.join_line(join_token, words, env) if plan.prints_token and join_token else ""
+    if plan.prints_token and not line:
+        warn("the host uses its saved key, but has no join token, because its password has changed")
+    if is_terminal():
+        from adapters.command.launch.greeting import greeting
+
+        show(greeting(settings, plan.token_password if plan.prints_token else "", line))
+    else:
+        print(line or started)
+    return 0
+
+
+def saved_join_line(address: str) -> str:
+    """Return the line for `weave token`; `address` may be empty. Raises: Failure, LaunchError, AgentError."""
+    settings, is_unit = last_settings(), systemd.is_installed(os.environ)
+    saved = saved_config.load(settings.data, is_unit=is_unit)
+    password = saved.token_password()
+    if password and agent_process.running_pid(settings.runtime) is not None:
+        # The saved key is out of date if saving has failed since.
+        actual = running.key_fingerprints()
+        password = password if actual is None or actual[0] == fingerprints(saved.key)[0] else ""
+    if not password:
+        raise Failure(NO_TOKEN)
+    words = agent_process.last_options(settings.runtime) or (saved.launch.words if saved.launch else [])
+    env = _agent_environment(saved.launch.variables if saved.launch else os.environ, is_unit=is_unit)
+    return token.join_line(token.token_for(settings, password, address), words, env)
+
+
+def _start(plan: Plan, secret: str) -> int | str:
+    """Start the agent; return the id of its process or container. Raises: Failure, LaunchError."""
+    settings = plan.settings
+    if plan.uses_unit:
+        check_defaults(defaults_file.read())
+    unknown_peers = start_lookups(settings.config.targets)
+    for warning in (*warnings_about(secret), why_renamed(settings.data, settings.config.peer)):
+        warn(warning)
+    try:
+        docker_queries.check_client(os.environ)
+        docker_tls.check_tls(settings.proxy)
+        container.clear(settings.runtime)
+        if container.OPTION in plan.words:
+            words = [word for word in plan.words if word != container.OPTION]
+            started: int | str = container.launch(settings, words, os.environ, plan.key)
+        elif plan.uses_unit:
+            started = systemd.launch(plan.launch, plan.key)
+        else:
+            started = daemon.launch(settings.runtime, plan.words, plan.key)
+    except (DockerError, OSError) as error:
+        raise Failure(str(error)) from error
+    if plan.unit is not None and {systemd.DECLINED, container.OPTION} & set(plan.words):
+        # The unit would start a second agent at boot.
+        systemd.leave(os.environ)
+    elif plan.unit is not None and not plan.unit.file:
+        print(NO_UNIT.format("\n  ".join(systemd_unit.how_to_install())), file=sys.stderr)
+    _warn_about_docker(settings, plan.words)
+    for peer, why in unknown_peers().items():
+        text = f"cannot find peer {peer}: {why}; the agent keeps trying. If the name is wrong"
+        warn(f"{text}: 'weave forget {peer}', then 'weave connect' with the right one")
+    return started
+
+
+def _warn_about_docker(settings: Settings, words: list[str]) -> None:
+    if settings.proxy is None:
+        return
+    if settings.of(PluginOptions) is None and not any("plugin" in word for word in words):
+        warn(NO_PLUGIN.format(settings.proxy.docker))
+    for warning in warnings_of(settings.proxy):
+        warn(warning)
+
+
+def _agent_environment(variables: Mapping[str, str], *, is_unit: bool) -> dict[str, str]:
+    return without_passwords({**(defaults_file.read().variables if is_unit else {}), **variables})

@@ -1,0 +1,133 @@
+"""Reads `/etc/default/weave` as systemd does, and finds the mistakes in it that would leave a host unencrypted.
+
+systemd passes the file to the agent as its environment, and silently skips lines that a shell would accept. The agent
+never takes a value from here; the commands use the values to predict what it will get. Source: `EnvironmentFile=` in
+systemd.exec(5).
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from adapters.shared.join_token import FORM, resembles_token
+
+FILE = Path("/etc/default/weave")
+ARGUMENTS, JOIN = "WEAVE_ARGS", "WEAVE_JOIN"
+SECRETS = ("WEAVE_PASSWORD", "WEAVE_OLD_PASSWORD", JOIN)
+
+_QUOTED = r"""'[^']*'?|"(?:[^"\\]|\\[\s\S])*"?"""
+_ASSIGNMENT = re.compile(
+    rf"""(?:^|(?<=\r))[ \t]*(?P<name>[^#;=\s][^=\r\n]*?)[ \t]*=
+    (?P<quoted>(?:[ \t]*(?:{_QUOTED}))*)[ \t]*(?P<plain>(?:[^\\\r\n]|\\[\s\S])*)""",
+    re.MULTILINE | re.VERBOSE | re.ASCII,
+)
+_PASSWORD_LINE = re.compile(
+    rf"""\b(?P<name>{"|".join(SECRETS)})(?:\s*[=:]\s*|\s+)(?!=|""\s*$|''\s*$)\S
+    |\b{ARGUMENTS}\b.*(?:-(?:password|join)\b|weave1-\S+@)""",
+    re.IGNORECASE | re.VERBOSE,
+)
+"""A line that was meant to set a password."""
+_COMMENT = re.compile(r"(?:^\ufeff?\s*[#;]|\s#).*")
+_COMMENT_AFTER_QUOTE = re.compile(rf"""^\s*{ARGUMENTS}\s*=\s*(["']).*?(\S*)\1\s+#""", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Defaults:
+    """The contents of the file."""
+
+    text: str = field(default="", repr=False)
+
+    @property
+    def variables(self) -> dict[str, str]:
+        """The variables that systemd sets."""
+        return {name: value for _, name, value in self._assignments()}
+
+    @property
+    def arguments(self) -> list[str]:
+        """The words that `$WEAVE_ARGS` expands to."""
+        value = self.variables.get(ARGUMENTS, "")
+        try:
+            return shlex.split(value)
+        except ValueError:
+            return value.split()
+
+    @property
+    def has_password(self) -> bool:
+        """Whether the agent gets a password from the file."""
+        variables = self.variables
+        options = (re.match("--?(password|join)(=|$)", word) or FORM.fullmatch(word) for word in self.arguments)
+        return any(variables.get(name) for name in SECRETS) or any(options)
+
+    def problems(self) -> list[str]:
+        """Return a message for each mistake that loses a password. None of them quotes a value."""
+        assigned = {line: name for line, name, _ in self._assignments()}
+        problems = []
+        for number, line in enumerate(self.text.replace("\0", "").split("\n"), 1):
+            match = _PASSWORD_LINE.search(_COMMENT.sub("", line))
+            if match and assigned.get(number) != (name := (match["name"] or ARGUMENTS).upper()):
+                problems.append(f"{FILE}, line {number}: systemd ignores this {name} {self._why_skipped(line, name)}")
+        if not self.variables.get(JOIN, "unset").strip():
+            problems.append(f"{FILE}: {JOIN} is empty; set it to the token, or remove the line")
+        words = self.arguments
+        pairs = zip(("", *words), words, strict=False)
+        if any(_is_damaged_token(word) for before, word in pairs if "-password" not in f"{before} {word}"):
+            problems.append(f"{FILE}: the token in {ARGUMENTS} is incomplete or has other characters around it")
+        return problems
+
+    def without_comment(self, words: Sequence[str], value_options: Collection[str]) -> list[str]:
+        """Return the words of `$WEAVE_ARGS` without a trailing comment, which systemd treats as part of the value."""
+        quoted = _COMMENT_AFTER_QUOTE.search(self.text)
+        for index, word in enumerate(words):
+            # systemd joins a comment to the last word before a closing quote.
+            if quoted and quoted[2] and word.startswith(f"{quoted[2]}#"):
+                return [*words[:index], quoted[2]]
+            if word.startswith("#") and not (index and f"--{words[index - 1].lstrip('-')}" in value_options):
+                return list(words[:index])
+        return list(words)
+
+    def _assignments(self) -> Iterator[tuple[int, str, str]]:
+        """Yield the line number, name and value of each assignment that systemd accepts."""
+        if not self._is_text():
+            return
+        for match in _ASSIGNMENT.finditer(self.text):
+            if re.fullmatch(r"[A-Za-z_]\w*", match["name"], re.ASCII):
+                quoted = "".join(map(_unquoted, re.findall(_QUOTED, match["quoted"])))
+                plain = re.sub(r"\\(?:[\r\n]|(.))", r"\1", re.sub(r"(?<!\\)[ \t]+\Z", "", match["plain"]))
+                yield self.text.count("\n", 0, match.start("name")) + 1, match["name"], quoted + plain
+
+    def _is_text(self) -> bool:
+        """Return False if systemd rejects the whole file: for a NUL byte, or invalid UTF-8 outside comments."""
+        is_invalid = any(re.search("[\udc80-\udcff]", match[0]) for match in _ASSIGNMENT.finditer(self.text))
+        return "\0" not in self.text and not is_invalid
+
+    def _why_skipped(self, line: str, name: str) -> str:
+        if not self._is_text():
+            return "because the file is not valid UTF-8; save it as UTF-8"
+        if line.startswith("\ufeff"):
+            return "because of a byte order mark; save the file as UTF-8 without one"
+        if line.split()[0] == "export":
+            return "because of the word 'export'; remove that word"
+        if line.lstrip().startswith(f"{name}="):
+            return "because an earlier line has an unclosed quote or ends with a backslash"
+        return f"because the line does not have the form {name}=VALUE"
+
+
+def read() -> Defaults:
+    """Return the contents of the file. Like systemd, treat a file that cannot be read as empty."""
+    try:
+        return Defaults(FILE.read_bytes().decode("utf-8", "surrogateescape"))
+    except OSError:
+        return Defaults()
+
+
+def _unquoted(text: str) -> str:
+    inside = text[1:].removesuffix(text[0])
+    return inside if text[0] == "'" else re.sub(r'\\(?:\n|(["\\`$]))', r"\1", inside)
+
+
+def _is_damaged_token(word: str) -> bool:
+    return resembles_token(word) and not FORM.fullmatch(re.sub("^--?join=", "", word))

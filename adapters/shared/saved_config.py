@@ -1,0 +1,406 @@
+"""The saved configuration of a host: launch options, peers, key, join token and detected settings.
+
+Only this module reads and writes these files, whether the agent runs under systemd, as a daemon or in a container. They
+are readable by root only, survive `weave stop`, and are deleted by `weave reset`.
+
+    DATA/config.json   format version, options, peers, encryption state and detected settings
+    DATA/key           the key derived from the password
+    DATA/token         the join token, on hosts launched with `--secure` or `--join`
+
+`/etc/weave/launch` and `launch.key` pass the current launch to the systemd unit, and exist until `weave stop`. Their
+format must not change, because version 0.6.0 starts from them after a downgrade. That version also updates them, so
+they take precedence over the data directory while they exist.
+
+Invariants: a failed write leaves all files as they were. A missing or damaged file never turns a host that has a key
+into one without: `has_key` stays set, and the agent does not start.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import asdict, dataclass, field, replace
+from enum import StrEnum
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from adapters.shared import join_token
+from adapters.shared.agent_process import LaunchError
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.tls import Tls
+from adapters.shared.password import PasswordError, from_key_file, keys_of, stretched
+from core.defaults import RUNTIME_DIRECTORY
+
+FORMAT = 1
+"""Raised only for changes that older versions must not misread. Unknown fields are ignored."""
+CONFIG, KEY, TOKEN = "config.json", "key", "token"
+POINTER = "data-dir"
+"""A symbolic link in the default data directory to the one that `--data-dir` selected."""
+UNIT_LAUNCH, UNIT_KEY = "launch", "launch.key"
+UNIT_DIRECTORY = Path("/etc/weave")
+"""On the file system that records whether the unit is enabled, so that neither is lost without the other."""
+VOLATILE_UNIT_DIRECTORY = Path(RUNTIME_DIRECTORY)
+"""Used until the next boot if `UNIT_DIRECTORY` cannot be written."""
+
+
+class Launch(NamedTuple):
+    """The arguments and environment of one `weave launch`. The field names are the format of `/etc/weave/launch`."""
+
+    words: list[str]
+    """Options and peers, without `--resume` and passwords."""
+    found: list[str]
+    """Options for services that were detected and may not be running yet at boot: Docker."""
+    variables: dict[str, str]
+    folder: str
+    """The working directory, for relative paths."""
+    has_key: bool
+    resume: bool
+
+
+class Encryption(StrEnum):
+    """What happens if the next launch has no password."""
+
+    OPTIONAL = "optional"
+    """It starts unencrypted: the host has no password, or its new password is `none`."""
+    EXPECTED = "expected"
+    """It starts unencrypted with a warning and an alarm, unless it resumes."""
+    REQUIRED = "required"
+    """It uses the saved key: the host was launched with `--secure` or `--join`."""
+    LOST = "lost"
+    """As `OPTIONAL`. The host was encrypted before its current launch, and raises an alarm until the next one."""
+
+
+@dataclass(frozen=True, slots=True)
+class SavedConfig:
+    """The configuration of one host. The default is that of a host that was never launched."""
+
+    launch: Launch | None = None
+    """None if the agent got all its options from `/etc/default/weave` or from another supervisor."""
+    encryption: Encryption = Encryption.OPTIONAL
+    has_key: bool = False
+    """A key was saved. False for a password that is supplied at every start."""
+    key: bytes | None = field(default=None, repr=False)
+    """A result of `password.stretched`; None in spite of `has_key` if the file is missing or damaged."""
+    token: str = field(default="", repr=False)
+    has_new_peers: bool = False
+    """The journal does not contain the peers of the last launch yet."""
+    docker_tls: Tls | None = None
+    """How the Docker daemon used TLS when it was last seen running."""
+    damage: str = ""
+    """Why `config.json` could not be read. Not saved."""
+
+    def with_key(self, key: bytes | None) -> SavedConfig:
+        """Return the configuration with another saved key, or none. The token is dropped if the password changes."""
+        is_same = key is not None and (self.key is None or keys_of(self.key)[0] == keys_of(key)[0])
+        launch = self.launch and self.launch._replace(has_key=key is not None)
+        return replace(self, launch=launch, has_key=key is not None, key=key, token=self.token if is_same else "")
+
+    def after_start(self, key: bytes | None, *, is_saved: bool, is_new_launch: bool) -> SavedConfig:
+        """Return the configuration after an agent has started with `key`, which is kept only if `is_saved`."""
+        if key is None:
+            is_still_lost = self.encryption is Encryption.LOST and not is_new_launch
+            state = Encryption.LOST if self.expects_password or is_still_lost else Encryption.OPTIONAL
+        elif keys_of(key)[0] is None:
+            state = Encryption.OPTIONAL
+        else:
+            state = Encryption.REQUIRED if is_saved and self.encryption is Encryption.REQUIRED else Encryption.EXPECTED
+        return replace(self.with_key(key if is_saved else None), encryption=state)
+
+    @property
+    def expects_password(self) -> bool:
+        """Whether a start without a password would be a downgrade that nobody has announced."""
+        return self.encryption in (Encryption.EXPECTED, Encryption.REQUIRED)
+
+    def required_key(self, data: Path) -> bytes:
+        """Return the saved key. Raises: Failure, because the host must not start without it."""
+        if self.key is None:
+            text = f"this host is encrypted, but its key {data / KEY} is missing or damaged"
+            raise Failure(f"{text}; stop and launch again with the password or with --join")
+        return self.key
+
+    def token_password(self) -> str:
+        """Return the password in the token; empty if there is none, or it does not belong to the saved key."""
+        password = _password_in(self.token)
+        return password if password and keys_of(stretched(password))[0] == keys_of(self.key)[0] else ""
+
+
+def load(data: Path, *, is_unit: bool = False) -> SavedConfig:
+    """Return the configuration in a data directory. `is_unit`: the agent belongs to the systemd unit.
+
+    Raises: LaunchError if the launch file of the unit is damaged.
+    """
+    config = _read(data)
+    launch = unit_launch() if is_unit else None
+    if launch is None:
+        return config
+    if launch.has_key:
+        key = _read_key(unit_key_file())
+        config = replace(config.with_key(key or config.key), has_key=True)
+        if config.encryption is not Encryption.REQUIRED and keys_of(config.key)[0] is not None:
+            config = replace(config, encryption=Encryption.EXPECTED)
+    elif config.has_key:
+        # Without `config.json`, the key is a leftover: versions up to 0.6.0 kept the token of an unencrypted host.
+        is_downgrade = config.expects_password and exists(data)
+        config = replace(config.with_key(None), encryption=Encryption.EXPECTED if is_downgrade else Encryption.OPTIONAL)
+    return replace(config, launch=launch, damage="")
+
+
+def exists(data: Path) -> bool:
+    """Return whether a configuration was saved by version 0.7.0 or later."""
+    return os.path.exists(data / CONFIG)
+
+
+def update(data: Path, change: Callable[[SavedConfig], SavedConfig], *, is_unit: bool = False) -> None:
+    """Apply a change to what `load` returns; the command and the agent may both do so. Raises: OSError, LaunchError."""
+    data.mkdir(parents=True, exist_ok=True, mode=0o700)
+    with _locked(data):
+        config = change(load(data, is_unit=is_unit))
+        files = {data / CONFIG: _to_json(config), data / TOKEN: f"{config.token}\n".encode() if config.token else None}
+        _replace_files({data / KEY: config.key, **files})
+
+
+def unsaved_warning(data: Path, error: Exception) -> str:
+    """Return the message for a failed `update`."""
+    text = f"cannot save the configuration in {data}: {getattr(error, 'strerror', None) or error}"
+    return f"{text}; 'weave launch --resume' would restore the previous options and key, so pass them explicitly"
+
+
+def delete(data: Path) -> None:
+    """Delete the configuration in a data directory. Raises: OSError."""
+    _replace_files({data / name: None for name in (CONFIG, TOKEN, KEY)})
+
+
+def docker_tls(data: Path) -> Tls | None:
+    """Return the saved TLS settings of the Docker daemon."""
+    return _read(data).docker_tls if exists(data) else None
+
+
+def point_to(default: Path, data: Path | None) -> None:
+    """Record in the default data directory which one is in use; None for no other one. Raises: OSError."""
+    link = default / POINTER
+    if data is not None and data.resolve() == pointed_to(default).resolve():
+        return
+    if link.is_symlink():
+        link.unlink()
+    if data is not None and data.resolve() != default.resolve():
+        default.mkdir(parents=True, exist_ok=True, mode=0o700)
+        link.symlink_to(data.resolve())
+
+
+def pointed_to(default: Path) -> Path:
+    """Return the data directory that `point_to` has recorded."""
+    try:
+        return (default / POINTER).readlink()
+    except OSError:
+        return default
+
+
+# The files of the systemd unit.
+
+
+def unit_launch() -> Launch | None:
+    """Return the launch that the unit runs; None if there is none. Raises: LaunchError."""
+    file = _unit_directory() / UNIT_LAUNCH
+    try:
+        return _launch_from(json.loads(file.read_text()))
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, TypeError) as error:
+        raise LaunchError(f"{file} cannot be read: {error}; run 'weave stop', then launch again") from error
+
+
+def unit_key_file() -> Path:
+    """Return the path of the unit's key."""
+    return _unit_directory() / UNIT_KEY
+
+
+def write_unit_launch(launch: Launch, key: bytes | None) -> str:
+    """Pass a launch to the unit. Return a warning if it lasts only until the next boot. Raises: OSError."""
+    text = json.dumps(launch._replace(has_key=key is not None)._asdict()).encode()
+    try:
+        _replace_files({UNIT_DIRECTORY / UNIT_KEY: key, UNIT_DIRECTORY / UNIT_LAUNCH: text})
+    except OSError as error:
+        _replace_files({VOLATILE_UNIT_DIRECTORY / UNIT_KEY: key, VOLATILE_UNIT_DIRECTORY / UNIT_LAUNCH: text})
+        why = f"cannot save the configuration in {UNIT_DIRECTORY}: {error.strerror or error}"
+        return f"{why}; this launch lasts only until the next boot"
+    _replace_files(dict.fromkeys(_unit_files(VOLATILE_UNIT_DIRECTORY)))
+    return ""
+
+
+def remove_unit_launch() -> None:
+    """Remove the files of the unit. Raises: OSError."""
+    _replace_files(dict.fromkeys(_unit_files(VOLATILE_UNIT_DIRECTORY, UNIT_DIRECTORY)))
+
+
+def unit_launch_rollback() -> AbstractContextManager[None]:
+    """Return a context that restores the files of the unit if it ends with an exception."""
+    return _rollback(_unit_files(VOLATILE_UNIT_DIRECTORY, UNIT_DIRECTORY))
+
+
+@contextmanager
+def container_key(data: Path, runtime: Path, key: bytes | None) -> Iterator[Path]:
+    """Yield the file from which a containerised agent reads its key, and restore the previous key if the launch fails.
+
+    If the data directory cannot be written, the key lasts until the next boot, after which the agent does not start.
+    """
+    with _rollback((data / KEY, runtime / KEY)):
+        file = data / KEY
+        try:
+            _replace_files({runtime / KEY: None, **({} if key is None else {file: key})})
+        except OSError:
+            file = runtime / KEY
+            _replace_files({file: key})
+        yield file.absolute()
+
+
+# Helpers.
+
+
+def _read(data: Path) -> SavedConfig:
+    key = _read_key(data / KEY)
+    token = (_read_bytes(data / TOKEN) or b"").decode("utf-8", "replace").strip()
+    try:
+        config = _from_json((data / CONFIG).read_text())
+    except (FileNotFoundError, NotADirectoryError):
+        return _from_secrets(data, key, token)
+    except (OSError, ValueError, TypeError, KeyError) as error:
+        return replace(_from_secrets(data, key, token), damage=f"{data / CONFIG} cannot be read: {error}")
+    return replace(config, key=key, token=token) if config.has_key else config
+
+
+def _from_secrets(data: Path, key: bytes | None, token: str) -> SavedConfig:
+    """Return what the key and the token imply on their own. Versions up to 0.6.0 saved nothing else here."""
+    if token:
+        password = _password_in(token)
+        key = key or (stretched(password) if password else None)
+        return SavedConfig(encryption=Encryption.REQUIRED, has_key=True, key=key, token=token)
+    if os.path.exists(data / KEY):
+        return SavedConfig(encryption=Encryption.EXPECTED, has_key=True, key=key)
+    return SavedConfig()
+
+
+def _from_json(text: str) -> SavedConfig:
+    """Raises: ValueError, TypeError, KeyError."""
+    values = json.loads(text)
+    if values["format"] != FORMAT:
+        raise ValueError(f"it has format {values['format']}, and this version reads format {FORMAT}")
+    launch, tls = values["launch"], values["docker_tls"]
+    if tls is not None:
+        authorities, certificate, key = map(os.fspath, tls["files"])
+        tls = Tls((authorities, certificate, key), bool(tls["is_verifying"]))
+    return SavedConfig(
+        launch=None if launch is None else _launch_from(launch),
+        encryption=Encryption(values["encryption"]),
+        has_key=bool(values["has_key"]),
+        has_new_peers=bool(values["has_new_peers"]),
+        docker_tls=tls,
+    )
+
+
+def _to_json(config: SavedConfig) -> bytes:
+    values = {
+        "format": FORMAT,
+        "launch": config.launch and config.launch._asdict(),
+        "encryption": config.encryption,
+        "has_key": config.has_key,
+        "has_new_peers": config.has_new_peers,
+        "docker_tls": config.docker_tls and asdict(config.docker_tls),
+    }
+    return f"{json.dumps(values, indent=2)}\n".encode()
+
+
+def _launch_from(values: dict[str, Any]) -> Launch:  # JSON of any kind
+    """Raises: TypeError."""
+    launch = Launch(**values)
+    if tuple(map(type, launch)) != (list, list, dict, str, bool, bool):
+        raise TypeError("a field has the wrong type")
+    if not all(isinstance(text, str) for text in (*launch.words, *launch.found, *launch.variables.values())):
+        raise TypeError("an option or variable is not a string")
+    return launch
+
+
+def _password_in(token: str) -> str:
+    try:
+        return join_token.decode(token)[0]
+    except Failure:
+        return ""
+
+
+def _read_key(file: Path) -> bytes | None:
+    try:
+        return from_key_file(str(file))
+    except PasswordError:
+        return None
+
+
+def _read_bytes(file: Path) -> bytes | None:
+    try:
+        return file.read_bytes()
+    except OSError:
+        return None
+
+
+def _unit_directory() -> Path:
+    return VOLATILE_UNIT_DIRECTORY if os.path.exists(VOLATILE_UNIT_DIRECTORY / UNIT_LAUNCH) else UNIT_DIRECTORY
+
+
+def _unit_files(*directories: Path) -> list[Path]:
+    return [directory / name for directory in directories for name in (UNIT_LAUNCH, UNIT_KEY)]
+
+
+@contextmanager
+def _rollback(files: Sequence[Path]) -> Iterator[None]:
+    before = {file: _read_bytes(file) for file in reversed(files)}
+    try:
+        yield
+    except BaseException:
+        _replace_files(before)
+        raise
+
+
+@contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(fd)
+
+
+def _replace_files(contents: Mapping[Path, bytes | None]) -> None:
+    """Give files new contents, in order, and then delete those whose content is None. Raises: OSError.
+
+    All new contents are on disk before the first file is replaced, so a full disk changes nothing.
+    """
+    changed = {file: data for file, data in contents.items() if data is not None and data != _read_bytes(file)}
+    removed = [file for file, data in contents.items() if data is None and os.path.exists(file)]
+    staged = {file: file.with_name(f"{file.name}.new") for file in changed}
+    try:
+        for file, data in changed.items():
+            _write_private(staged[file], data)
+        for file, new in staged.items():
+            new.replace(file)
+    finally:
+        for new in filter(os.path.isfile, staged.values()):
+            new.unlink()
+    for file in removed:
+        file.unlink(missing_ok=True)
+    for directory in dict.fromkeys(file.parent for file in (*changed, *removed)):
+        fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            os.fsync(fd)
+        finally:
+            os.close(fd)
+
+
+def _write_private(file: Path, data: bytes) -> None:
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.unlink(missing_ok=True)
+    with open(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as opened:
+        opened.write(data)
+        opened.flush()
+        os.fsync(opened.fileno())

@@ -1,0 +1,286 @@
+"""Under a real systemd, a host keeps its options and stays encrypted through every kind of restart."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from adapters.shared.defaults_file import Defaults
+from adapters.shared.join_token import decode, encode
+from adapters.shared.password import fingerprints, stretched
+from core.version import VERSION
+from tests.docker.proxied import certificates
+from tests.docker.systemd_host import NEEDS, ROOT, WEAVE, SystemdHost, eventually
+from tests.docker.test_systemd import ALONE, OPTIONS, is_enabled, launch, reboot, report, targets
+from tests.docker.test_systemd import host as host
+from tests.unit.adapters.shared.test_defaults_file import LOSE_THE_PASSWORD, WORK
+
+pytestmark = NEEDS
+PASSWORD, PEER = "correct horse", "198.18.0.2"
+TOKEN = encode(PASSWORD, PEER)
+VERSION_0_6_0 = "7e4effb1"
+NEIGHBOUR = ("nsenter", "--net=/run/netns/neighbour", "env", "WEAVE_RUNTIME_DIR=/run/b", "WEAVE_DATA_DIR=/run/b/data")
+"""Runs a command on a second host, whose agent is a plain daemon."""
+
+
+def run(host: SystemdHost, *words: str) -> str:
+    done = host.do(*words)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout.strip()
+
+
+def write_defaults(host: SystemdHost, text: str) -> None:
+    (host.disk / "etc/default/weave").write_bytes(text.encode("utf-8", "surrogateescape"))
+
+
+def key_in_use(host: SystemdHost) -> list[str]:
+    code = "from adapters.command.launch.running import key_fingerprints as f; print(*f())"
+    return run(host, sys.executable, "-c", code).split()
+
+
+def saved_bytes(host: SystemdHost) -> bytes:
+    files = [*(host.disk / "etc/weave").glob("*"), *(host.disk / "var/lib/weave").glob("*"), host.disk / "log"]
+    return b"".join(file.read_bytes() for file in files if file.is_file())
+
+
+def stop_and_resume(host: SystemdHost) -> None:
+    run(host, "weave", "stop")
+    launch(host, "--resume")
+
+
+def crash(host: SystemdHost) -> None:
+    pid = host.agent()
+    host.run("kill", "-9", pid)
+    eventually(lambda: host.agent() not in ("0", pid) and host.run("systemctl", "is-active", "weave") == "active")
+
+
+def upgrade(host: SystemdHost) -> None:
+    pid, done = host.agent(), host.run_package_script("postinst", "configure", VERSION)
+    assert "incomplete" not in done.stdout, done.stderr
+    assert host.agent() != pid
+
+
+def reinstall(host: SystemdHost) -> None:
+    for script in (("prerm", "remove"), ("postinst", "configure", VERSION)):
+        assert host.run_package_script(*script).returncode == 0
+    run(host, "systemctl", "enable", "--now", "weave")
+
+
+RESTARTS: tuple[Callable[[SystemdHost], None], ...] = (stop_and_resume, crash, reboot, upgrade, reinstall)
+SOURCES = {
+    "--password": ("--password", PASSWORD, PEER),
+    "--secure": ("--secure",),
+    "--join": ("--join", TOKEN),
+    "defaults file": (PEER,),
+}
+
+
+@pytest.mark.parametrize("source", SOURCES)
+def test_every_source_of_a_password_survives_every_kind_of_restart(host: SystemdHost, source: str) -> None:
+    if source == "defaults file":
+        write_defaults(host, f"WEAVE_PASSWORD='{PASSWORD}'\n")
+    printed = launch(host, *ALONE, "--nickname", "shop", *SOURCES[source], env=("WEAVE_MTU=1300",))
+    password = decode(printed.split()[-1])[0] if source == "--secure" else PASSWORD
+    for restart in RESTARTS:
+        restart(host)
+        router = report(host)
+        assert (router["Encryption"], router["NickName"]) == (True, "shop"), restart.__name__
+        assert router["Targets"] == ([] if source == "--secure" else [PEER]), restart.__name__
+        assert key_in_use(host) == fingerprints(stretched(password)), restart.__name__
+    eventually(lambda: host.do("nft", "list", "table", "inet", "weave-guard").returncode == 0)
+    status = run(host, "weave", "status")
+    assert "--nickname shop" in status
+    assert "WEAVE_MTU=1300" in status
+    assert "Alarm" not in status
+    assert password not in status + run(host, "weave", "report")
+    assert password.encode() not in saved_bytes(host)
+    assert (stretched(password) in saved_bytes(host)) == (source != "defaults file")
+
+    token = host.do("weave", "token", "203.0.113.7")
+    if source in ("--secure", "--join"):
+        assert (
+            token.stdout
+            == f"weave launch --mtu=1300 --ipalloc-init=consensus=1 --join {encode(password, '203.0.113.7')}\n"
+        )
+    else:
+        assert (token.returncode, token.stdout) == (1, "")
+    run(host, "weave", "reset", "--force")
+    assert not {"config.json", "key", "token"} & {file.name for file in (host.disk / "var/lib/weave").iterdir()}
+
+
+def test_a_plain_daemon_keeps_its_key_until_it_is_changed(host: SystemdHost) -> None:
+    line = launch(host, *ALONE, "--no-restart", "--data-dir=/var/lib/other", "--secure")
+    assert run(host, "weave", "token") == line
+    run(host, "weave", "stop")
+    host.crash()
+    host.boot()
+    launch(host, "--resume")
+    assert (host.agent(), run(host, "weave", "token")) == ("0", line)
+
+    pid = host.run("cat", "/run/weave/weave.pid")
+    assert "this is not its password" in host.do("weave", "upgrade", "--force", "--password=mistyped").stderr
+    assert host.run("cat", "/run/weave/weave.pid") == pid
+    run(host, "weave", "upgrade", "--force")
+    assert run(host, "weave", "token") == line
+
+    run(host, "weave", "set-password", "--password", PASSWORD, "--old-password", line.split()[-1])
+    assert host.do("weave", "token").stdout == ""
+    run(host, "weave", "set-password", "--password", PASSWORD)
+    run(host, "weave", "stop")
+    launch(host, *ALONE, "--no-restart", "--data-dir=/var/lib/other")
+    assert key_in_use(host) == fingerprints(stretched(PASSWORD))
+
+
+def test_a_launch_that_drops_the_password_warns_and_raises_an_alarm(host: SystemdHost) -> None:
+    launch(host, *ALONE, "--password", PASSWORD)
+    run(host, "weave", "stop")
+    done = host.do("weave", "launch", *ALONE)
+    assert (done.returncode, report(host)["Encryption"]) == (0, False)
+    assert "WARNING: this host had a password" in done.stderr
+    run(host, "systemctl", "restart", "weave")
+    assert "Alarm: this host had a password" in run(host, "weave", "status")
+
+
+def test_mistakes_in_the_defaults_file_never_open_a_host_unnoticed(host: SystemdHost) -> None:
+    arguments = f"WEAVE_ARGS={' '.join(ALONE)} --nickname shop {PEER} # the first host\n"
+    write_defaults(host, f"{arguments}export WEAVE_PASSWORD=hunter2\n")
+    done = host.do("weave", "launch")
+    assert (done.returncode, host.agent()) == (1, "0")
+    assert "/etc/default/weave, line 2" in done.stderr
+    assert "hunter2" not in done.stderr
+
+    write_defaults(host, f"{arguments}WEAVE_PASSWORD=hunter2\n")
+    assert "runs on shop. Traffic between hosts is encrypted." in run(
+        host, "script", "-qec", "weave launch", "/dev/null"
+    )
+    assert targets(host) == [PEER]
+    write_defaults(host, arguments)
+    pid = host.agent()
+    assert "would not encrypt" in host.do("weave", "upgrade", "--force").stderr
+    assert host.agent() == pid
+
+    for passwords in ("WEAVE_PASSWORD=none\nWEAVE_OLD_PASSWORD=hunter2\n", ""):
+        write_defaults(host, arguments + passwords)
+        run(host, "weave", "upgrade", "--force")
+    assert not report(host)["Encryption"]
+    assert "Alarm" not in run(host, "weave", "status")
+    write_defaults(host, f"{arguments}export WEAVE_PASSWORD=hunter2\nWEAVE_JOIN=\n")
+    upgrade(host)
+    assert re.search("Alarm: /etc/default/weave, line 2.*WEAVE_JOIN is empty", run(host, "weave", "status"))
+
+
+def test_the_defaults_file_is_read_as_systemd_reads_it(host: SystemdHost) -> None:
+    command = f"{sys.executable} -IS -c \"import json, os; json.dump(dict(os.environ), open('/run/env', 'w'))\""
+    host.add_unit("env.service", f"[Service]\nType=oneshot\nEnvironmentFile=-/etc/default/weave\nExecStart={command}\n")
+    host.add_unit("env.service.d/limit.conf", "[Unit]\nStartLimitIntervalSec=0\n")
+    run(host, "systemctl", "daemon-reload")
+    for text in (*WORK, *LOSE_THE_PASSWORD):
+        write_defaults(host, text)
+        run(host, "systemctl", "start", "env")
+        both = (json.loads(run(host, "cat", "/run/env")), Defaults(text).variables)
+        actual, predicted = ({name: value for name, value in one.items() if name.startswith("WEAVE_")} for one in both)
+        assert predicted == actual, text
+
+
+def test_the_preset_leaves_the_unit_disabled(host: SystemdHost) -> None:
+    (host.disk / "etc/systemd/system-preset").mkdir()
+    run(host, "systemctl", "preset", "weave")
+    assert is_enabled(host), "the default of systemd"
+    shutil.copy(ROOT / "packaging/50-weave.preset", host.disk / "etc/systemd/system-preset")
+    run(host, "systemctl", "preset", "weave")
+    assert not is_enabled(host)
+
+
+def test_the_proxy_has_the_tls_and_the_group_of_a_daemon_that_starts_after_it(host: SystemdHost) -> None:
+    tls = ("--tlsverify", *certificates(host.disk))
+    options = f"-H unix:///run/docker.sock -H tcp://127.0.0.1:2376 {' '.join(tls)} --group 4321"
+    options += " --bridge=none --iptables=false --exec-opt native.cgroupdriver=cgroupfs"
+    host.add_unit("docker.service", f"[Service]\nType=notify\nExecStart=dockerd {options}\n")
+    run(host, "systemctl", "daemon-reload")
+    listeners = ("-H", "tcp://127.0.0.1:12375", "-H", "unix:///run/weave/weave.sock")
+    launch(host, *OPTIONS, "--no-dns", "--plugin=false", *listeners)
+    client = ("docker", "-H", "tcp://127.0.0.1:12375")
+    for is_saved in (False, True):
+        if is_saved:
+            reboot(host)
+        run(host, "systemctl", "start", "docker.service")
+        eventually(lambda: host.do(*client, *tls, "ps").returncode == 0)
+        assert host.do(*client, "ps").returncode != 0
+        eventually(lambda: host.run("stat", "-c", "%g %a", "/run/weave/weave.sock") == "4321 660")
+    assert (host.disk / "log").read_text().count("restarting the proxy") == 1, "after the reboot, TLS was on at once"
+
+
+@pytest.fixture(scope="module")
+def old_weave(tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The command of version 0.6.0."""
+    directory = tmp_path_factory.mktemp("0.6.0")
+    packages = ("adapters", "core", "crdt", "datapath")
+    archive = subprocess.run(("git", "-C", ROOT, "archive", VERSION_0_6_0, *packages), capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks commit {VERSION_0_6_0}: the upgrade from 0.6.0 is not tested")
+    subprocess.run(("tar", "-x", "-C", directory), input=archive.stdout, check=True)
+    command = directory / "weave"
+    command.write_text(f'#!/bin/sh\nPYTHONPATH={directory} exec {sys.executable} -P -m adapters.command.cli "$@"\n')
+    command.chmod(0o755)
+    return str(command)
+
+
+def start_neighbour(host: SystemdHost) -> None:
+    """Start a host at `PEER` with the password."""
+    script = f"""ip netns add neighbour; ip link add eth0 type veth peer name eth0 netns neighbour
+    ip address add 198.18.0.1/24 dev eth0; ip link set eth0 up
+    ip -n neighbour address add {PEER}/24 dev eth0; ip -n neighbour link set eth0 up; ip -n neighbour link set lo up"""
+    run(host, "sh", "-ec", script)
+    options = ("--name=::2", "--docker-api=", "--no-dns", "--ipalloc-init=observer", "--mtu=1300")
+    run(host, *NEIGHBOUR, "weave", "launch", *options, "--password", PASSWORD)
+
+
+def is_connected(host: SystemdHost) -> bool:
+    return "established encrypted" in host.run("weave", "status", "connections")
+
+
+def test_an_upgrade_from_0_6_0_loses_nothing_and_the_way_back_stays_encrypted(
+    host: SystemdHost, old_weave: str, tmp_path: Path
+) -> None:
+    host.install(old_weave)
+    start_neighbour(host)
+    launch(host, *ALONE, "--nickname", "shop", "--password", PASSWORD, PEER, env=("WEAVE_MTU=1300",))
+    run(host, "sh", "-ec", "ip netns add a; ip netns add b; weave attach a")
+    address = run(host, *NEIGHBOUR, "weave", "attach", "b")
+    ping = ("ip", "netns", "exec", "a", "ping", "-n")
+    eventually(lambda: host.do(*ping, "-c1", "-W1", address).returncode == 0)
+
+    replies = tmp_path / "replies"
+    pinging = run(host, "sh", "-c", f"{' '.join(ping)} -i 0.02 {address} >{replies} 2>&1 & echo $!")
+    host.install(WEAVE)
+    assert "this is not its password" in host.do("weave", "upgrade", "--password=mistyped").stderr
+    assert f"0.6.0 -> {VERSION}; 1 of 1 connections are back" in run(host, "weave", "upgrade")
+    size = replies.stat().st_size
+    eventually(lambda: replies.stat().st_size > size + 8192)
+    run(host, "kill", pinging)
+    numbers = sorted({int(number) for number in re.findall(r"bytes from .* icmp_seq=(\d+) ", replies.read_text())})
+    assert numbers == list(range(1, numbers[-1] + 1)), "no ping is lost"
+
+    stop_and_resume(host)
+    eventually(lambda: is_connected(host))
+    host.install(old_weave)
+    assert f"{VERSION} -> 0.6.0; 1 of 1 connections are back" in run(host, "weave", "upgrade")
+    reboot(host)
+    router = report(host)
+    assert (router["Encryption"], router["NickName"], router["Targets"]) == (True, "shop", [PEER])
+    eventually(lambda: "mtu 1300" in host.run("ip", "link", "show", "weave"))
+
+
+def test_a_plain_daemon_of_0_6_0_needs_its_password_once(host: SystemdHost, old_weave: str) -> None:
+    run(host, old_weave, "launch", *ALONE, "--no-restart", "--nickname", "shop", "--password", PASSWORD)
+    assert "its key is not saved" in host.do("weave", "upgrade").stderr
+    run(host, "weave", "upgrade", "--password", PASSWORD)
+    stop_and_resume(host)
+    assert (report(host)["NickName"], key_in_use(host)) == ("shop", fingerprints(stretched(PASSWORD)))

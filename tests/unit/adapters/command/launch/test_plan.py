@@ -1,0 +1,109 @@
+"""What a launch starts, given its arguments and what earlier launches have saved."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from adapters.command.launch import plan as plans
+from adapters.command.launch.plan import Plan, plan_launch
+from adapters.command.launch.token import JOINED, SECURE
+from adapters.shared import saved_config
+from adapters.shared.agent_process import write_options
+from adapters.shared.command_line import Failure
+from adapters.shared.identity import JOURNAL_FILE
+from adapters.shared.join_token import encode
+from adapters.shared.password import stretched
+
+Launcher = Callable[..., Plan]
+
+
+@pytest.fixture
+def launch(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Launcher:
+    """A function that plans and saves a launch, without starting an agent."""
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))
+    places = {"WEAVE_RUNTIME_DIR": str(tmp_path), "WEAVE_DATA_DIR": str(tmp_path)}
+
+    def run(*words: str, password: str = "", **variables: str) -> Plan:
+        plan = plan_launch(list(words), password, {**places, "DOCKER_HOST": f"unix://{tmp_path}/none", **variables})
+        plans.save(plan, encode(plan.token_password, "here") if plan.token_password else "")
+        return plan
+
+    return run
+
+
+def test_resume_alone_restores_everything(launch: Launcher) -> None:
+    first = launch("host1", "--nickname", "me", "--container", "host2", password="secret", WEAVE_MTU="1300")
+    for _ in range(2):
+        plan = launch("--resume")
+        assert (plan.key, plan.settings.config.mtu) == (first.key, 1300)
+        assert plan.words == ["--nickname", "me", "--container", "--resume"]
+        assert plan.launch.words[-2:] == ["host1", "host2"]
+
+
+def test_resume_with_options_takes_them_as_typed_but_keeps_key_and_peers(launch: Launcher) -> None:
+    first = launch("--nickname", "me", "host1", password="secret", WEAVE_MTU="1300")
+    plan = launch("--resume", "--no-dns")
+    assert (plan.key, plan.launch.words, plan.settings.mtu_is_default) == (first.key, ["--no-dns", "host1"], True)
+    assert launch("--resume", password="other").key == stretched("other")
+
+
+@pytest.mark.parametrize(("option", "password"), [(SECURE, ""), (JOINED, "secret")])
+def test_a_host_with_a_token_stays_encrypted_until_an_explicit_change(
+    launch: Launcher, tmp_path: Path, option: str, password: str
+) -> None:
+    first = launch(option, password=password)
+    for words in ((), ("host1",), (SECURE, "host1"), ("--resume", "--no-dns")):
+        plan = launch(*words)
+        assert (plan.key, plan.token_password) == (first.key, first.token_password)
+    assert (tmp_path / "token").stat().st_mode & 0o777 == 0o600
+
+    assert launch(password="hunter2").token_password == ""
+    assert not (tmp_path / "token").exists()
+    assert launch().key == launch(SECURE).key == stretched("hunter2")
+    launch(password="\0hunter2")
+    assert launch().key is None
+
+
+def test_a_host_with_a_password_starts_as_typed(launch: Launcher) -> None:
+    launch(password="secret")
+    assert launch().key is None
+
+
+def test_a_host_with_peers_generates_no_password(launch: Launcher) -> None:
+    with pytest.raises(Failure, match="which the other hosts do not have"):
+        launch(SECURE, "host1")
+
+
+@pytest.mark.parametrize(("file", "cause"), [("key", "is missing or damaged"), ("config.json", "with all options")])
+def test_a_damaged_configuration_is_not_resumed(launch: Launcher, tmp_path: Path, file: str, cause: str) -> None:
+    launch(password="secret")
+    (tmp_path / file).write_text("{")
+    with pytest.raises(Failure, match=cause):
+        launch("--resume")
+
+
+def test_a_host_that_an_earlier_version_has_stopped_is_not_opened(
+    launch: Launcher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / JOURNAL_FILE).touch()
+    write_options(tmp_path, ["--name", "::1", "host1"])
+    monkeypatch.setattr(plans, "_has_overlay_firewall", lambda: True)
+    with pytest.raises(Failure, match="its password was not saved"):
+        launch("--resume")
+    assert launch("--resume", password="secret").words == ["--name", "::1", "--resume"]
+
+
+def test_a_configuration_that_cannot_be_saved_is_a_warning(
+    launch: Launcher, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    first = launch(password="secret")
+    (tmp_path / "config.json.new").mkdir()
+    launch("--no-dns", password="other")
+    assert capsys.readouterr().err.startswith("WARNING: cannot save the configuration")
+    assert saved_config.load(tmp_path).key == first.key
