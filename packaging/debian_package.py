@@ -167,6 +167,7 @@ def _add_surroundings(tree: Path) -> None:
 
     here = Path(__file__).parent
     copy(here / "weave.service", tree / "usr/lib/systemd/system/weave.service")
+    copy(here / "50-weave.preset", tree / "usr/lib/systemd/system-preset/50-weave.preset")
     copy(here / "debian/weave.default", tree / "etc/default/weave", mode=0o600)
     for shell, place in COMPLETION.items():
         _write(tree / place, completion.run([shell]))

@@ -48,5 +48,8 @@ rm -rf "$root"
 mv "$root.new" "$root"
 install -D "$root/usr/bin/weave" /usr/local/bin/weave
 install -D -m 644 "$root/usr/lib/systemd/system/weave.service" /usr/local/lib/systemd/system/weave.service
+# Otherwise systemd would enable the unit at the first boot of a machine image, without options or a password.
+mkdir -p /usr/local/lib/systemd/system-preset
+echo "disable weave.service" > /usr/local/lib/systemd/system-preset/50-weave.preset
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
 echo "weave $version is installed. Next: 'weave launch', or 'weave upgrade' if an agent runs."
