@@ -26,6 +26,8 @@ VALUES = {
 }
 """Variables that are options with a value."""
 METRICS_ADDRESS = "0.0.0.0:6782"
+CLUSTER_FILE = "kubernetes-cluster"
+"""Beside the journal; records to which cluster that belongs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,8 @@ def with_environment(words: Sequence[str], env: Mapping[str, str]) -> list[str]:
 
 class Kubernetes(Feature):
     """Makes an agent the network of a node."""
+
+    state_files = (CLUSTER_FILE,)
 
     def add_options(self, parser: argparse.ArgumentParser) -> None:
         """Add them."""
