@@ -305,7 +305,9 @@ class Allocator(Component):
         parts.takeover.step()
         facts = self._context.facts
         ring = (facts.version(RingClaim, RetiredRecord), self.bootstrap.membership.peers_elsewhere())
-        others = facts.version(LinkRecord, PeerRecord, HomeRecord)
+        # Routes follow the facts with a delay, and a resting request must not miss that an owner has become reachable.
+        reached = self._context.network.reached if parts.space_requests else None
+        others = (facts.version(LinkRecord, PeerRecord, HomeRecord), reached)
         if self._seen == (ring, others):
             return
         is_ring_new = not self._seen or self._seen[0] != ring

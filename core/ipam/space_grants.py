@@ -2,6 +2,9 @@
 
 The allocator calls `answer` for each `SpaceAsk` of another host. A grant is a fact, which the other host sees and
 claims; only a refusal is sent as a message.
+
+Grants are sized by need, because a host may vanish with all that it owns. A host first gets a small block. Each time it
+asks again it gets twice as much as it owns, so a busy host asks only a few times.
 """
 
 from __future__ import annotations
@@ -10,13 +13,16 @@ from core.context import Context
 from core.ipam.leases import Leases
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
-from core.ipam.space import Space
+from core.ipam.space import Range, Space
 from core.ipam.takeover_votes import takeovers
 from core.messages import SpaceAsk
 from core.types import Address, PeerName, address_text
 
-SHARE_MIN = 64
-"""Addresses. However many hosts share a subnet, a grant is not cut to less: each costs two facts."""
+FIRST_BLOCKS = 64
+"""A subnet has room for at least this many first blocks, unless they would be smaller than `BLOCK_MIN`."""
+BLOCK_MIN, FIRST_BLOCK_MAX = 4, 256
+"""Addresses. A /24 is enough for the containers of most hosts, also while they are cut off."""
+GROWTH = 2
 
 
 class SpaceGrants:
@@ -58,14 +64,25 @@ class SpaceGrants:
         runs = [(hi - lo, lo, hi) for lo, hi in free]
         if not runs:
             return "nothing is free here"
-        size, lo, hi = max(runs)
-        # The last address of a subnet is never used. It is granted with the rest, so that halving leaves no fragments.
-        if hi == request.hi and self._space.free_count(hi, hi + 1):
-            hi = Address(hi + 1)
-        self._space.grant(Address(max(lo + size // 2, hi - self._share(request))), hi, asker)
+        _, lo, hi = max(runs)
+        self._space.grant(*self._block(lo, hi, asker, request), asker)
         return ""
 
-    def _share(self, request: SpaceAsk) -> int:
-        """Return the most addresses for one grant. Twenty askers that each got half would leave none of a million."""
-        wanted, context = request.hi - request.lo, self._context
-        return max(SHARE_MIN, wanted // (2 * len(context.facts.peers()))) if context.is_large else wanted
+    def _block(self, lo: Address, hi: Address, asker: PeerName, request: SpaceAsk) -> Range:
+        """Return the part of the free range `[lo, hi)` to grant, which is at most its upper half."""
+        middle, size = Address(lo + (hi - lo) // 2), self._need(asker, request)
+        # The last address of a subnet is never used. It is granted with its neighbours, so that no fragment is left.
+        if hi == request.hi and self._space.free_count(hi, hi + 1):
+            hi = Address(hi + 1)
+        if len(self._ring.view().runs_of(self._context.me, request.lo, request.hi)) == 1:
+            # The addresses of a second host begin in the middle, as in Weave Net.
+            return middle, Address(min(middle + size, hi))
+        # Blocks from the end are adjacent to each other, which keeps the number of our claims low.
+        return Address(max(middle, hi - size)), hi
+
+    def _need(self, asker: PeerName, request: SpaceAsk) -> int:
+        """Return how many addresses the asker should get."""
+        subnet_size = 1 << (request.hi - request.lo).bit_length()
+        first = max(BLOCK_MIN, min(subnet_size // FIRST_BLOCKS, FIRST_BLOCK_MAX))
+        owned = sum(run.hi - run.lo for run in self._ring.view().runs_of(asker, request.lo, request.hi))
+        return max(first, GROWTH * owned)

@@ -4,6 +4,10 @@ The allocator calls `keep` with the ranges that its pending requests need. This 
 that seems to have the most free addresses. If that refuses, or is silent for `SILENCE_MS`, it tries the next one. When
 all have refused, the request rests. A new round starts after `REST_MS`, or earlier if the ring or reachability changes.
 In a large network it draws the owner, weighted by free addresses, because hundreds of new hosts may ask at once.
+
+A host that has just vanished counts as reachable for a minute. So in a small network the owners to which this host has
+a connection come first. And while other owners are left, one that does not answer within `PROMPT_MS` is put last.
+
 A grant arrives as a fact, not as an answer to the message; the allocator then no longer needs the range.
 """
 
@@ -14,7 +18,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from core.context import Context
-from core.facts.types import NOBODY
+from core.facts.keys import link_key
+from core.facts.types import NOBODY, LinkRecord
 from core.ipam.ring import Ring, rank_of
 from core.ipam.ring_membership import RingMembership
 from core.ipam.takeover_votes import takeovers
@@ -24,6 +29,8 @@ from core.types import Address, PeerName
 TIMER = "ipam/ask"
 SILENCE_MS = 10_000
 """Request and grant must each cross the mesh and be written to a disk. Weave Net waited for ever."""
+PROMPT_MS = 1_000
+"""A host that is up normally answers within this time. If it is only slow, two hosts grant a block."""
 REST_MS = 15_000
 """Ask again after this time, because an owner may release addresses without telling anybody."""
 AGAIN_MS = 500
@@ -56,6 +63,10 @@ class _Request:
     key: WantedRange
     tried: dict[PeerName, Outcome] = field(default_factory=dict)
     """Outcome by owner, in this round."""
+    slow: dict[PeerName, None] = field(default_factory=dict)
+    """Owners that have not answered within `PROMPT_MS`."""
+    is_hurried: bool = False
+    """The donor has only `PROMPT_MS` to answer."""
     donor: PeerName | None = None
     """The owner that was asked and has not answered; None while resting."""
     due_ms: int = 0
@@ -132,6 +143,8 @@ class SpaceRequests:
             if request.donor is None:
                 request.tried.clear()
                 request.rounds += 1
+            elif request.is_hurried:
+                request.slow[request.donor] = None
             else:
                 self._context.mark("ipam.owner-silent")
                 request.tried[request.donor] = Outcome.SILENT
@@ -179,13 +192,8 @@ class SpaceRequests:
         """Ask the next owner, or rest."""
         lo, hi, exact = request.key
         request.is_pausing = False
-        view, network = self._ring.view(), self._context.network
-        owners = [owner for owner in view.owners(lo, hi) if owner != self._context.me and owner not in request.tried]
-        ranked = sorted((-view.free_hint(owner, lo, hi), owner) for owner in owners)
-        if self._context.is_large and ranked and ranked[0][0]:
-            (drawn,) = self._context.entropy.choices(range(len(ranked)), [-hint for hint, _ in ranked])
-            ranked.insert(0, ranked.pop(drawn))
-        for hint, owner in ranked:
+        network, ranked = self._context.network, self._ranked(request)
+        for index, (hint, owner) in enumerate(ranked):
             if self._membership.is_elsewhere(owner):
                 request.tried[owner] = Outcome.ELSEWHERE
             elif not hint and not exact:
@@ -193,8 +201,9 @@ class SpaceRequests:
             elif network.reachable(owner) and network.send_to(owner, SpaceAsk(lo, hi, exact, self._ring.ring_id)):
                 if request.tried:
                     self._context.mark("ipam.asked-next-owner")
-                request.donor = owner
-                request.due_ms = self._context.at.mono_ms + SILENCE_MS
+                has_choice = any(free and network.reachable(other) for free, other in ranked[index + 1 :])
+                request.donor, request.is_hurried = owner, has_choice and owner not in request.slow
+                request.due_ms = self._context.at.mono_ms + (PROMPT_MS if request.is_hurried else SILENCE_MS)
                 return
             else:
                 self._context.mark("ipam.owner-unreachable")
@@ -203,6 +212,20 @@ class SpaceRequests:
             self._context.mark("ipam.nobody-gives")
         request.donor = None
         request.due_ms = self._context.at.mono_ms + REST_MS
+
+    def _ranked(self, request: _Request) -> list[tuple[int, PeerName]]:
+        """Return the owners that were not tried yet, in the order in which to ask them, each with its free hint."""
+        (lo, hi, _), context, view = request.key, self._context, self._ring.view()
+        owners = [owner for owner in view.owners(lo, hi) if owner != context.me and owner not in request.tried]
+        ranked = sorted(((view.free_hint(owner, lo, hi), owner) for owner in owners), key=lambda entry: -entry[0])
+        if context.is_large:
+            weights = [hint * context.network.reachable(owner) for hint, owner in ranked]
+            if any(weights):
+                (drawn,) = context.entropy.choices(range(len(ranked)), weights)
+                ranked.insert(0, ranked.pop(drawn))
+        else:
+            ranked.sort(key=lambda entry: context.facts.get(context.me, link_key(entry[1]), LinkRecord) is None)
+        return sorted(ranked, key=lambda entry: entry[1] in request.slow)
 
     def _set_timer(self) -> None:
         due = min((request.due_ms for request in self._requests.values()), default=None)

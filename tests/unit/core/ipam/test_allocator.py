@@ -409,10 +409,13 @@ def test_old_grants_are_merged_and_still_count(monkeypatch: pytest.MonkeyPatch) 
         host.allocate(ident)
         cluster.settle()
     notes = [body for _, body in one.context.facts.of(one.name, RingClaim) if body.owner != one.name]
-    assert [(note.owner, note.hi - note.lo) for note in notes] == [("-", 48)]
+    assert [(note.owner, note.hi - note.lo) for note in notes] == [("-", 8)]
     cluster.check_safety()
     alone = sorted((run.lo, run.hi) for run in one.allocator._ready().space.ranges())
-    assert alone == [(address_of("10.32.0.0"), address_of("10.32.0.16"))]
+    assert alone == [
+        (address_of("10.32.0.0"), address_of("10.32.0.28")),
+        (address_of("10.32.0.36"), address_of("10.32.0.64")),
+    ]
 
 
 def test_our_own_grant_outweighs_a_claim_of_equal_rank_that_names_us() -> None:
