@@ -17,6 +17,8 @@ WEAVE_NET = PeerName("weave-net")
 """The placeholder peer that owns the ranges of hosts that still run Weave Net (`core.migration`). It never connects."""
 TARGETS_MAX = 4096
 """Hosts that an operator can name to dial: as many as there can be peers."""
+EPHEMERAL_MS = 600_000
+"""How long an ephemeral host may be unreachable before the others remove it: longer than a reboot takes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,13 @@ class Config:
     """Hosts up to which each is linked to each (`core.mesh.sparse_graph`)."""
     circles: int = 6
     """Beyond that, a host has two links for each of so many circles (`core.mesh.neighbour_choice`)."""
+    former_peers: tuple[Origin, ...] = ()
+    """The agents of this node's previous Kubernetes cluster. Their inbound connections are refused."""
+    ephemeral_ms: int = 0
+    """For an ephemeral host: how long it may be unreachable before the others remove it. 0 for a permanent host."""
+    may_give_way: bool = False
+    """It was launched without peers and without `--ipalloc-init`, so a ring that it founds may be a mistake
+    (`core.ipam.founder`)."""
 
     @property
     def subnets(self) -> tuple[Subnet, ...]:

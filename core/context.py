@@ -122,6 +122,10 @@ class Context:
     """Streams dropped in this `apply`; they are deleted from the journal at its end."""
     nodes: tuple[str, ...] = ()
     """Identities of the nodes of our Kubernetes cluster, oldest first; empty until the API server has listed them."""
+    started_ms: int = 0
+    """When the agent started, on the monotonic clock."""
+    lost_ms: dict[PeerName, int] = field(default_factory=dict)
+    """When each peer last became unreachable, on the monotonic clock; see `core.ipam.absences`."""
     marks: dict[str, int] = field(default_factory=dict)
     """How often each coverage mark was reached, see `core.coverage_marks`."""
     network: Network = field(default_factory=FixedNetwork)

@@ -419,6 +419,11 @@ class Leave:
 
 
 @dataclass(frozen=True, slots=True)
+class HandBack:
+    """Grant all free addresses to another host, because the machine of this ephemeral host shuts down."""
+
+
+@dataclass(frozen=True, slots=True)
 class NameAdd:
     """Register a name for addresses, ports or texts of a container."""
 
@@ -586,6 +591,7 @@ Command = (
     | FreeIdle
     | DockerSeen
     | Leave
+    | HandBack
     | NameAdd
     | NameRemove
     | NamesAre

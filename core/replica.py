@@ -25,6 +25,7 @@ The parts, in the order in which they first read changed facts:
 | `core/workloads.py` | nothing: it publishes which pod a container belongs to |
 | `core/policy` | who may talk to whom |
 | `core/cluster_nodes.py` | on a Kubernetes node: whom to connect to, and whose addresses to take over |
+| `core/ephemeral_hosts.py` | when ephemeral hosts are removed, and when one stops allocating |
 | `core/kernel` | what the kernel should hold, and the operations that lead there |
 | `core/pending_writes.py` | when facts go to the journal, and which effects wait for that |
 | `core/views` | nothing: it explains the state to people |
@@ -72,6 +73,7 @@ from core.attach.gratuitous_arp import GratuitousArp
 from core.attach.interfaces import Interfaces
 from core.attach.mac_owners import MacOwners
 from core.attach.orphans import Orphans
+from core.attach.renumbering import Renumbering
 from core.attach.stale_exposure import StaleExposure
 from core.attach.subnet_isolation import SubnetIsolation
 from core.attach.waiting_requests import WaitingRequests
@@ -80,6 +82,7 @@ from core.component import Component
 from core.config import Config, Recovered
 from core.context import Context
 from core.effects import Effect
+from core.ephemeral_hosts import EphemeralHosts
 from core.events import (
     AddressesProbed,
     Allocate,
@@ -98,6 +101,7 @@ from core.events import (
     Forget,
     Free,
     FreeIdle,
+    HandBack,
     KeptLookup,
     KernelChanged,
     KernelDumped,
@@ -139,8 +143,10 @@ from core.events import (
 )
 from core.facts.index import FactIndex
 from core.incarnations import Incarnations
+from core.ipam.absences import Absences
 from core.ipam.address_requests import AddressRequests
 from core.ipam.allocator import Allocator
+from core.ipam.founder import Founder
 from core.ipam.quorum import electorate
 from core.ipam.takeover_votes import TakeoverVotes
 from core.kernel.desired import in_order
@@ -173,7 +179,7 @@ CommandHandlers = dict[type[Command], Callable[[RequestId, Any], None]]
 
 GROWING = Allocate | Claim | NameAdd | NamesAre | ServiceSet | ServiceBind | WorkloadIs | PolicySet
 """Commands that add facts to our stream, whose size is limited."""
-UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave
+UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave | HandBack
 """Commands that are refused while nothing can be saved. Otherwise they would be refused later, and still take effect
 once the disk works."""
 
@@ -206,6 +212,8 @@ class Replica:
         self._takeover_votes = TakeoverVotes(context)
         self._migration = Migration(context, self.allocator)
         self.cluster_nodes = ClusterNodes(context, self.mesh, self.allocator)
+        self._ephemeral_hosts = EphemeralHosts(context, self.mesh, self.allocator)
+        self._absences = Absences(context)
         self.zone = Zone(context)
         self.names = Registry(context, self.zone, NameConflicts(context))
         self._workloads = Workloads(context)
@@ -231,6 +239,8 @@ class Replica:
         self._waiting_requests = WaitingRequests(context, self.attachments)
         self.orphans = Orphans(context, self.allocator, self.attachments, self.interfaces, self._gratuitous_arp)
         self._stale_exposure = StaleExposure(context)
+        self._founder = Founder(context, self.allocator, self.mesh.gossip)
+        self._renumbering = Renumbering(context, self.allocator, self.attachments, self.interfaces)
         self._incarnations = Incarnations(
             context, self._pending_writes, self.mesh, self.allocator, self.attachments, self.names, self._workloads
         )
@@ -254,7 +264,11 @@ class Replica:
             self._workloads,
             self.names,
             self._takeover_votes,
+            self._absences,
+            self._ephemeral_hosts,
+            self._founder,
             self.allocator,
+            self._renumbering,
             self.services,
             self.zone,
             self._underlay,
@@ -277,7 +291,13 @@ class Replica:
         """Return who handles each event, in order."""
         mesh, attachments, waiting = self.mesh, self.attachments, self._waiting_requests
         return {
-            Started: (mesh.started, self.allocator.started, self.reconciler.started),
+            Started: (
+                self._absences.started,
+                mesh.started,
+                self._ephemeral_hosts.started,
+                self.allocator.started,
+                self.reconciler.started,
+            ),
             LinkUp: (mesh.dialler.link_up, mesh.sessions.link_up),
             DialFailed: (mesh.dialler.dial_failed,),
             LinkDown: (mesh.sessions.link_down,),
@@ -349,6 +369,7 @@ class Replica:
             FinishMigration: self._migration.finish,
             Prime: self.allocator.prime,
             Leave: self.allocator.leave,
+            HandBack: self.allocator.hand_back,
             Allocate: requests.allocate,
             Claim: requests.claim,
             Lookup: requests.lookup,
@@ -511,7 +532,7 @@ class Replica:
         """Take a snapshot for people and scripts. O(all facts)."""
         context = self._context
         context.at = at
-        ipam = self.allocator.describe()
+        ipam = self.allocator.describe(self._ephemeral_hosts.warnings())
         alarms = self.mesh.alarms() + (() if ipam is None else (*ipam.alarms, *ipam.conflicts))
         alarms += self.cluster_nodes.alarms()
         alarms += tuple(self._mac_owners.alarms())

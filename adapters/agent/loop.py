@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, TypeVar
 
 from adapters.agent.journal import Journal
@@ -42,6 +42,9 @@ class Loop:
         """Create the loop on the asyncio thread. `note` gets level and text of each line for the log."""
         self.is_over = False
         """The user wants no agent on this host, and not only a restart."""
+        self.before_stop: Callable[[], Coroutine[None, None, None]] | None = None
+        """Work that needs the replica and runs when the agent is told to stop. It must limit its own time."""
+        self._stopping: asyncio.Task[None] | None = None
         self._asyncio = asyncio.get_running_loop()
         self._replica = replica
         self._journal = journal
@@ -102,7 +105,17 @@ class Loop:
     def stop(self, *, is_over: bool = False) -> None:
         """End the loop without an error. `is_over`: for good."""
         self.is_over = self.is_over or is_over
-        if not self._end.done():
+        if self.before_stop is None:
+            self._finish()
+        elif self._stopping is None:
+            self._stopping = self._asyncio.create_task(self.before_stop())
+            self._stopping.add_done_callback(self._finish)
+
+    def _finish(self, work: asyncio.Task[None] | None = None) -> None:
+        error = None if work is None or work.cancelled() else work.exception()
+        if error is not None:
+            self.fail(error, "the work before the stop failed")
+        elif not self._end.done():
             self._end.set_result(None)
 
     def fail(self, error: BaseException | None, what: str) -> None:

@@ -47,6 +47,10 @@ class Mark(Enum):
     """An previous incarnation of the host leased it, and a later one has adopted the lease."""
     ENDED = "ended"
     """The container that had it has ended. It is released unless the container comes back soon."""
+    PROVISIONAL = "from an abandoned ring"
+    """The host leased it before it gave way to an older ring. A container of that ring has the prior right to it."""
+    RENUMBERED = "renumbered"
+    """It replaces a provisional address that was in use; the text of the reason names that one."""
     ALIAS = "alias"
     """Of a DNS record: a further name of a container. Reverse lookups prefer names without this mark."""
 

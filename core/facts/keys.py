@@ -142,6 +142,16 @@ def home_key() -> str:
     return f"{HOME_PREFIX}self"
 
 
+def ephemeral_key() -> str:
+    """Key of the fact that the writer is an ephemeral host."""
+    return "ephemeral/self"
+
+
+def founder_key() -> str:
+    """Key of the fact that the writer has founded a ring alone."""
+    return "founder/self"
+
+
 def takeover_key() -> str:
     """Key of the writer's own takeover; one at a time."""
     return f"{TAKEOVER_PREFIX}self"

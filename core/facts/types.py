@@ -102,6 +102,28 @@ class HomeRecord:
 
 
 @dataclass(frozen=True, slots=True)
+class EphemeralRecord:
+    """`ephemeral/self`: the writer was launched with `--ephemeral`, so other hosts remove it when it has vanished."""
+
+    timeout_ms: int
+    """How long it may be unreachable before that."""
+    version: str
+    """Software version that wrote this. The fact counts only while the writer runs that version."""
+
+
+@dataclass(frozen=True, slots=True)
+class FounderRecord:
+    """`founder/self`: the writer was launched without peers and without `--ipalloc-init`, and founded a ring alone."""
+
+    ring: str
+    """Ring id."""
+    at_ms: int
+    """When, on the writer's wall clock. Only the writer reads it, after a restart."""
+    is_final: bool
+    """The writer has shared the ring, or founded it too long ago, so it no longer gives way to another."""
+
+
+@dataclass(frozen=True, slots=True)
 class SeedPromise:
     """`seed/promise/<range>`: Paxos acceptor state, phase one."""
 
@@ -494,6 +516,8 @@ Body = (
     | ShortIdRecord
     | RingClaim
     | HomeRecord
+    | FounderRecord
+    | EphemeralRecord
     | SeedPromise
     | SeedAccepted
     | SeedProposal
@@ -529,6 +553,8 @@ KINDS: dict[str, type[Body]] = {
     "id.1": ShortIdRecord,
     "ring.2": RingClaim,
     "home.1": HomeRecord,
+    "founder.1": FounderRecord,
+    "ephemeral.1": EphemeralRecord,
     "promise.1": SeedPromise,
     "accepted.1": SeedAccepted,
     "proposal.1": SeedProposal,

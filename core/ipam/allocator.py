@@ -13,20 +13,22 @@ forget a range that it has granted.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 
 from core.component import Component
 from core.config import WEAVE_NET
 from core.context import Context
-from core.events import AddressesProbed, ContainerGone, Leave, Prime, RemovePeers, RequestCancelled, Started
+from core.events import AddressesProbed, ContainerGone, HandBack, Leave, Prime, RemovePeers, RequestCancelled, Started
 from core.facts.causes import Cause, Reason
-from core.facts.keys import home_key
-from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim, gone
+from core.facts.keys import home_key, takeover_key
+from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim, TakeoverRecord, gone
 from core.ipam import (
     bootstrap,
     decommission,
     delayed_release,
     duplicate_address_detection,
+    hand_back,
     recovery,
     space_requests,
     takeover,
@@ -35,6 +37,7 @@ from core.ipam.bootstrap import Bootstrap
 from core.ipam.decommission import Decommission, Vacates, forget_all
 from core.ipam.delayed_release import DelayedRelease, unattached
 from core.ipam.duplicate_address_detection import DuplicateAddressDetection
+from core.ipam.hand_back import HandBacks
 from core.ipam.leases import Leases, is_ident
 from core.ipam.obstacles import Obstacle
 from core.ipam.pending_allocations import (
@@ -53,6 +56,7 @@ from core.ipam.pending_allocations import (
     PendingAllocation,
     SpaceNeeded,
 )
+from core.ipam.removed_peers import Position
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import publish_no_ring
 from core.ipam.space import Space
@@ -68,6 +72,13 @@ from core.types import Address, Cidr, PeerName, RequestId, Subnet
 ATTACH = Reason(Cause.ATTACH)
 EARLY_REQUESTS_MAX = 256
 """Requests of other hosts that are kept until this host knows the ring, which it does within a second of the first."""
+START_MS = 30_000
+"""Time for an ephemeral host to reach the others after its start."""
+CUT_OFF = (
+    "this ephemeral host assigns no new addresses, because it is cut off from the permanent hosts (without any: from "
+    "most hosts), which may remove it; see 'weave status connections', or launch it without --ephemeral"
+)
+SHUTTING_DOWN = "this ephemeral host has handed its addresses back, because its machine is shutting down"
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +91,7 @@ class RingParts:
     space_grants: SpaceGrants
     takeover: Takeover
     decommission: Decommission
+    hand_backs: HandBacks
 
 
 class Allocator(Component):
@@ -105,6 +117,11 @@ class Allocator(Component):
         self._seen: tuple[object, ...] = ()
         self._has_left = False
         self._has_resumed_releases = False
+        self._allowed_until_ms = 0 if context.config.ephemeral_ms else None
+        """When an ephemeral host stops assigning addresses, on the monotonic clock."""
+        self._is_shutting_down = False
+        self.has_granted = False
+        """Another host has asked for addresses of our ring since the agent started, and was not refused."""
 
     # Requests of users and scripts; others are in `address_requests`.
 
@@ -137,6 +154,16 @@ class Allocator(Component):
             if parts.decommission.is_under_way:
                 self._refuse_all("this host is being reset")
 
+    def hand_back(self, request: RequestId, _command: HandBack) -> None:
+        """Grant all free addresses to another host, and assign none from now on."""
+        parts = self._ready()
+        if parts is None or parts.decommission.is_under_way:
+            self._context.refuse(request, self._general_delay().why or "this host allocates no addresses")
+            return
+        self._is_shutting_down = True
+        self._serve_pending()
+        parts.hand_backs.start(request)
+
     def remove_peers(self, request: RequestId, command: RemovePeers) -> None:
         """Take over the addresses of dead peers."""
         if WEAVE_NET in command.peers:
@@ -166,6 +193,47 @@ class Allocator(Component):
         if self._parts is not None:
             self._parts.decommission.cancel(event.request)
             self._parts.takeover.cancel(event.request)
+
+    # For `core.ephemeral_hosts`.
+
+    def remove_ephemeral(self, lost: Collection[PeerName], due: Mapping[PeerName, Position]) -> None:
+        """Take over the addresses of the `due` ones of the `lost` ephemeral peers."""
+        parts = self._ready()
+        if parts is not None and not parts.decommission.is_under_way and not self._is_shutting_down:
+            parts.takeover.remove_ephemeral(lost, due)
+
+    def allow_until(self, until_ms: int) -> None:
+        """Let this ephemeral host assign and grant addresses until a time on the monotonic clock."""
+        was_suspended = self.is_suspended
+        self._allowed_until_ms = max(until_ms, self._allowed_until_ms or 0)
+        if was_suspended:
+            self._serve_pending()
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether this host assigns no new addresses. Containers keep those that they have, also over a restart."""
+        until_ms = self._allowed_until_ms
+        return self._is_shutting_down or (until_ms is not None and self._context.at.mono_ms >= until_ms)
+
+    @property
+    def suspension(self) -> str:
+        """Why this host is suspended, for people."""
+        return SHUTTING_DOWN if self._is_shutting_down else CUT_OFF
+
+    # For `founder`.
+
+    @property
+    def may_switch(self) -> bool:
+        """Whether this host acts on its ring, and no reset, shutdown or removal is under way that depends on it."""
+        parts, context = self._ready(), self._context
+        is_removing = context.facts.get(context.me, takeover_key(), TakeoverRecord) is not None
+        return not (parts is None or parts.decommission.is_under_way or self._is_shutting_down or is_removing)
+
+    def switch(self, names: tuple[str, ...]) -> None:
+        """Abandon our ring, and join the one that was divided among `names`."""
+        assert self.bootstrap is not None, "there is a ring"
+        self.bootstrap.switch(names)
+        self._parts, self._seen = None, ()
 
     # For attachments.
 
@@ -205,6 +273,10 @@ class Allocator(Component):
         others, self._pending = self._pending, {}
         self._enqueue(PendingAllocation(key, ident, inside, callback, why, is_in_use=True))
         self._pending.update(others)
+
+    def wait_for_replacement(self, key: str, ident: str, old: Cidr, callback: Callback, why: Reason) -> None:
+        """Assign a further address in the subnet of `old` to `ident`, now or later; see `wait_for`."""
+        self._enqueue(PendingAllocation(key, ident, (old.subnet,), callback, why, replaces=old.address))
 
     def cancel_wait(self, key: str) -> None:
         """Drop a pending request; it leaves nothing behind. An unknown key is ignored."""
@@ -270,9 +342,10 @@ class Allocator(Component):
         else:
             if body.exact:
                 self._take_from_ended(body.lo)
-            why = parts.space_grants.answer(source, body)
+            why = "it is cut off or shutting down" if self.is_suspended else parts.space_grants.answer(source, body)
             if why:
                 self._context.network.send_to(source, SpaceRefused(body.lo, body.hi, why))
+            self.has_granted = self.has_granted or not why
         self._serve_pending()
 
     def probed(self, event: AddressesProbed) -> None:
@@ -303,6 +376,7 @@ class Allocator(Component):
             self.received(source, ask)
         # This stands before the shortcut below, because reachability may change without any fact.
         parts.takeover.step()
+        parts.hand_backs.facts_changed()
         facts = self._context.facts
         ring = (facts.version(RingClaim, RetiredRecord), self.bootstrap.membership.peers_elsewhere())
         # Routes follow the facts with a delay, and a resting request must not miss that an owner has become reachable.
@@ -336,6 +410,8 @@ class Allocator(Component):
             parts.space_requests.timer()
         elif parts is not None and name == decommission.TIMER:
             parts.decommission.timer()
+        elif parts is not None and name == hand_back.TIMER:
+            parts.hand_backs.timer()
         elif parts is not None and name == takeover.TIMER:
             parts.takeover.timer()
         elif parts is not None and name == takeover.BACK_TIMER:
@@ -363,14 +439,18 @@ class Allocator(Component):
         """The ring that the hosts have agreed on; None while there is none."""
         return None if self.bootstrap is None else self.bootstrap.ring
 
-    def describe(self) -> IpamStatus | None:
-        """Return the data for status and report; None when allocation is off. O(all facts about addresses)."""
+    def describe(self, warnings: tuple[str, ...] = ()) -> IpamStatus | None:
+        """Return the data for status and report; None when allocation is off. O(all facts about addresses).
+
+        `warnings` are those of other parts of the replica.
+        """
         if self._universe is None or self.bootstrap is None:
             return None
         space, taking = (None, None) if self._parts is None else (self._parts.space, self._parts.takeover)
         pending = tuple((allocation, self._delay_of(allocation)) for allocation in self._pending.values())
         parts = (self._context, self.bootstrap, self.leases, self._delayed_release)
-        return describe(*parts, self._duplicates.describe(), space, taking, pending)
+        status = describe(*parts, self._duplicates.describe(), space, taking, pending)
+        return replace(status, warnings=(*warnings, *status.warnings))
 
     # Internal.
 
@@ -408,7 +488,7 @@ class Allocator(Component):
         unsettled: dict[str, None] = {}
         for allocation in tuple(self._pending.values()):
             is_behind_claim = allocation.ident in unsettled and not allocation.is_in_use
-            if is_behind_claim or self._duplicates.is_probing(allocation.key):
+            if is_behind_claim or self._duplicates.is_probing(allocation.key) or self._is_held_up(allocation):
                 continue
             for want in allocation.wants:
                 if isinstance(want, Cidr):
@@ -434,6 +514,16 @@ class Allocator(Component):
         # The callbacks come last, because each may make the next request.
         for allocation, answer in done:
             allocation.callback(answer)
+
+    def _is_held_up(self, allocation: PendingAllocation) -> bool:
+        """Say whether a request needs a new address while this host is suspended."""
+        if not self.is_suspended or allocation.is_in_use:
+            return False
+        held = self.leases.of(allocation.ident) if allocation.replaces is None else ()
+        return not all(
+            any(cidr == want if isinstance(want, Cidr) else cidr.subnet == want for cidr in held)
+            for want in allocation.wants
+        )
 
     def _take_from_ended(self, address: Address) -> None:
         """Release an address that somebody asks for, if it is only kept for a container that has ended."""
@@ -488,6 +578,7 @@ class Allocator(Component):
                 space_grants=SpaceGrants(context, ring, membership, space, leases),
                 takeover=Takeover(context, space, ring),
                 decommission=Decommission(context, self.bootstrap, space, self._host),
+                hand_backs=HandBacks(context, membership, space),
             )
         return self._parts
 
@@ -515,5 +606,9 @@ class Allocator(Component):
         if probing is not None:
             return probing
         parts = self._ready()
+        if parts is not None and self._is_held_up(allocation):
+            # Right after its start, a host has not had the time to find out whether it is cut off.
+            is_starting = not self._allowed_until_ms and self._context.at.mono_ms < self._context.started_ms + START_MS
+            return CATCHING_UP if is_starting else Delay(Obstacle.UNREACHABLE, self.suspension)
         result = None if parts is None else parts.finder.look(allocation)
         return result.delay if isinstance(result, SpaceNeeded) else self._general_delay()

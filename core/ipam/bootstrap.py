@@ -12,6 +12,7 @@ agreement.
 Rules:
 
 - An acceptor that has lost its journal neither votes nor counts, because it may have voted before.
+- Ephemeral hosts vote, but get no share of the range while a permanent host votes, too.
 - The low bits of a round hold the proposer's incarnation, so two incarnations of a host never share a ballot.
 - A few hosts write the decision down (`seed/decided/…`). A written decision takes precedence over everything else.
   In a large network most hosts wait before they do, and surplus copies are deleted: each has up to 9 KB.
@@ -32,8 +33,9 @@ from __future__ import annotations
 from functools import lru_cache
 
 from core.context import Context
-from core.facts.keys import accepted_key, decided_key, is_decided_key, peer_key, promise_key, proposal_key
-from core.facts.types import PeerRecord, SeedAccepted, SeedPromise, SeedProposal, gone, put
+from core.facts.keys import accepted_key, decided_key, is_decided_key, peer_key, promise_key, proposal_key, ring_prefix
+from core.facts.types import PeerRecord, RingClaim, SeedAccepted, SeedPromise, SeedProposal, gone, put
+from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
@@ -94,6 +96,8 @@ class Bootstrap:
         """Which hosts share our ring."""
         self.ring: Ring | None = None
         """None until the names are known."""
+        self.has_founded = False
+        """This run of the agent has counted the votes for the ring, and has not learned it from a written decision."""
 
     def need(self) -> None:
         """Request a ring. Cheap when it exists or was requested before."""
@@ -192,6 +196,21 @@ class Bootstrap:
             "will follow"
         )
 
+    def other_divisions(self) -> list[tuple[str, ...]]:
+        """Return the names of all other rings of our range that any host has written down."""
+        return [names for names in dict.fromkeys(names for _, names in self._decisions()) if names != self.names]
+
+    def switch(self, names: tuple[str, ...]) -> None:
+        """Abandon our ring, which no other host is in, and join the one that was divided among `names`."""
+        assert self.ring is not None, "there is one to abandon"
+        context, prefix = self._context, ring_prefix(self.ring.ring_id)
+        for key, _ in context.facts.of(context.me, RingClaim):
+            if key.startswith(prefix):
+                context.write(gone(key, RingClaim))
+        context.write(put(self.decided_key, SeedAccepted(0, context.me, names)))
+        self._adopt(names)
+        self.step()
+
     def leave(self) -> None:
         """Delete our facts about the ring, so that the next incarnation of this host learns it anew."""
         self.membership.withdraw()
@@ -221,7 +240,9 @@ class Bootstrap:
         elif self._context.config.seed.mode == "seed":
             self._adopt(given)
         elif self._context.in_sync:
-            self._adopt(self._prevailing() or self._chosen())
+            written = self._prevailing()
+            self._adopt(written or self._chosen())
+            self.has_founded = self.ring is not None and not written
 
     def _prevailing(self) -> tuple[str, ...]:
         """Return the written decision that counts; empty when there is none.
@@ -349,7 +370,9 @@ class Bootstrap:
         last = max(votes, key=_ballot, default=None)
         if last is not None:
             self._context.mark("seed.adopted-vote")
-        value = tuple(sorted(peer for peer, _ in self._acceptors()))[:NAMES_MAX] if last is None else last.value
+        names = sorted(peer for peer, _ in self._acceptors())
+        permanent = [peer for peer in names if not is_ephemeral(facts, peer)]
+        value = tuple(permanent or names)[:NAMES_MAX] if last is None else last.value
         self._context.write(put(self._proposal_key, SeedProposal(proposal.round, value)))
         return True
 

@@ -103,7 +103,7 @@ class Decommission:
         if self._is_trying:
             self._is_trying = False
             assert self._successor is not None, "it has answered"
-            self._space.grant_free(self._successor)
+            self._space.grant_free(self._successor, f"when {self._context.me} was reset")
             self._context.timer(TIMER, SUCCESSOR_MS)
             if self._is_waiting():
                 return

@@ -6,7 +6,8 @@ Leases do not depend on who owns the range: if another host takes the range over
 
 `RemoteLeases` keeps this host from assigning an address that is in use elsewhere. A host may have leases in ranges that
 it does not own: its range was taken over while it was alive, or it was launched with another range or in another ring,
-and its containers kept their addresses. Leases of removed peers do not count.
+and its containers kept their addresses. Leases of removed peers do not count. But an ephemeral host is removed without
+anybody's word that it is dead, so its last leases are `doubtful`: they are assigned only when nothing else is free.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from dataclasses import replace
 from core.context import Context
 from core.facts.causes import Reason
 from core.facts.keys import address_key, read_address_key
-from core.facts.types import AddressRecord, gone, put
+from core.facts.types import AddressRecord, EphemeralRecord, gone, put
+from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.removed_peers import removed_peers
 from core.types import Address, Cidr, PeerName
 
@@ -179,6 +181,8 @@ class RemoteLeases:
         self._by_peer: dict[PeerName, dict[RemoteLease, None]] = {}
         self._sorted: list[RemoteLease] = []
         self._version = 0
+        self._removed: tuple[int, dict[PeerName, None]] = (-1, {})
+        """The removed peers at a revision of the facts."""
         for peer in context.facts.peers():
             self._changed_peers[peer] = None
 
@@ -190,13 +194,23 @@ class RemoteLeases:
 
     def between(self, lo: int, hi: int) -> list[RemoteLease]:
         """Return all pairs of address and peer in `[lo, hi)`, ascending. O(log leases + found)."""
+        return [lease for lease in self._all_between(lo, hi) if not self._is_removed(lease[1])]
+
+    def doubtful(self, lo: int, hi: int) -> list[Address]:
+        """Return the addresses in `[lo, hi)` that removed ephemeral hosts last reported in use, ascending."""
+        facts = self._context.facts
+        leases = self._all_between(lo, hi) if facts.has(EphemeralRecord) else ()
+        return list({address: None for address, peer in leases if self._is_removed(peer) and is_ephemeral(facts, peer)})
+
+    def _all_between(self, lo: int, hi: int) -> list[RemoteLease]:
         self._catch_up()
         start, stop = (bisect_left(self._sorted, (address, "")) for address in (lo, hi))
-        found = self._sorted[start:stop]
-        if found:
-            dead = removed_peers(self._context)
-            found = [lease for lease in found if lease[1] not in dead]
-        return found
+        return self._sorted[start:stop]
+
+    def _is_removed(self, peer: PeerName) -> bool:
+        if self._removed[0] != self._context.facts.revision:
+            self._removed = (self._context.facts.revision, removed_peers(self._context))
+        return peer in self._removed[1]
 
     def _catch_up(self) -> None:
         if not self._changed_peers:

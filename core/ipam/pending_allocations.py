@@ -18,6 +18,7 @@ from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.causes import Reason
 from core.facts.types import NOBODY
+from core.ipam.absences import removal_caveat
 from core.ipam.leases import Leases
 from core.ipam.obstacles import FULL_HINT, Obstacle
 from core.ipam.peer_names import PeerLabels
@@ -54,6 +55,8 @@ class PendingAllocation:
     """Recorded with each address."""
     is_in_use: bool = False
     """The ident uses the addresses already, so the network is not probed for them."""
+    replaces: Address | None = None
+    """An address of the ident that does not count: the request is for another one in its place."""
 
     @property
     def is_claim(self) -> bool:
@@ -127,6 +130,7 @@ class AddressFinder:
     ) -> None:
         """`foreign_addresses` are those that a device uses without a lease."""
         assert context.config.universe is not None, "there is no ring without a universe"
+        self._context = context
         self._universe = context.config.universe
         self._ring = ring
         self._leases = leases
@@ -145,7 +149,7 @@ class AddressFinder:
             if isinstance(want, Cidr):
                 answer = self._claim(allocation.ident, want, is_in_use=allocation.is_in_use)
             else:
-                answer = self._allocate(allocation.ident, want, [cidr.address for cidr in found.values()])
+                answer = self._allocate(allocation, want, [cidr.address for cidr in found.values()])
             if isinstance(answer, AllocationFailed):
                 return answer
             if isinstance(answer, SpaceNeeded):
@@ -156,9 +160,12 @@ class AddressFinder:
             return SpaceNeeded(tuple(ranges), next(iter(ranges.values())))
         return AddressesFound(tuple(found[want] for want in allocation.wants))
 
-    def _allocate(self, ident: str, subnet: Subnet, taken: list[Address]) -> AddressesFound | SpaceNeeded:
-        same = [cidr for cidr in self._leases.of(ident) if cidr.address in subnet and cidr.prefix == subnet.prefix]
-        if same:
+    def _allocate(
+        self, allocation: PendingAllocation, subnet: Subnet, taken: list[Address]
+    ) -> AddressesFound | SpaceNeeded:
+        held = self._leases.of(allocation.ident)
+        same = [cidr for cidr in held if cidr.address in subnet and cidr.prefix == subnet.prefix]
+        if same and allocation.replaces is None:
             return AddressesFound((same[0],))
         hosts = self._universe.clip(subnet)
         assert hosts is not None, "others were refused when they came"
@@ -170,6 +177,8 @@ class AddressFinder:
         delay = self._shortage(subnet, key)
         # An address that a stopped container asks for is given only when no other host has granted any.
         address = None if delay.obstacle is Obstacle.ASKED else self._space.lowest_free(*hosts, used)
+        if address is None and (delay.obstacle is Obstacle.FULL or self._space.has_only_doubtful(*hosts)):
+            address = self._space.lowest_doubtful(*hosts, used)
         return SpaceNeeded((key,), delay) if address is None else AddressesFound((Cidr(address, subnet.prefix),))
 
     def _claim(self, ident: str, cidr: Cidr, *, is_in_use: bool) -> AddressesFound | AllocationFailed | SpaceNeeded:
@@ -242,7 +251,8 @@ class AddressFinder:
             remedies.append(f"some belong to {WEAVE_NET}: {STILL_ON_WEAVE_NET}")
         if lost:
             problem += f", {len(lost)} unreachable ({self._labels.listed(lost)})"
-            remedies.append(f"wait for them or run 'weave rmpeer {self._labels.typed(lost)}'")
+            caveat = removal_caveat(self._context, lost)
+            remedies.append(f"wait for them or run 'weave rmpeer {self._labels.typed(lost)}'{caveat}")
         if away:
             problem += f", {len(away)} launched with other settings since ({self._labels.listed(away)})"
             remedies.append("launch them with --ipalloc-range and --ipalloc-init as here")

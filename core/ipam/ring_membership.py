@@ -14,7 +14,7 @@ from hashlib import blake2b
 
 from core.context import Context
 from core.facts.keys import decided_key, home_key
-from core.facts.types import HomeRecord, RetiredRecord, SeedAccepted, gone, put
+from core.facts.types import FounderRecord, HomeRecord, RetiredRecord, SeedAccepted, gone, put
 from core.ipam.peer_names import PeerLabels
 from core.ipam.removed_peers import removed_peers
 from core.ipam.universe import Universe, universe_of
@@ -104,15 +104,32 @@ class RingMembership:
             for (universe, ring), peers in sorted(sides.items(), key=_first_peer)
         ]
         if any(universe != self._universe for universe, _ in sides):
-            wrong, remedy = "--ipalloc-range", "'weave stop', then 'weave launch' with the right one"
+            cause = "for hosts were launched with different --ipalloc-range"
+            remedy = "'weave stop', then 'weave launch' with the right one"
+        elif founder := self._lone_founder(sides):
+            cause = (
+                f"probably because {labels.of(founder)} was launched without peers, for example after it was "
+                "reinstalled, and assigned an address before it was connected to the others"
+            )
+            remedy = "'weave reset', and when all of them are reset 'weave launch' with a host of the right side"
         else:
-            wrong = "--ipalloc-init"
+            cause = "for hosts were launched with different --ipalloc-init"
             remedy = "'weave reset', and when all of them are reset 'weave launch' as on the right side"
         return (
-            f"IP allocation is split, for hosts were launched with different {wrong}: {'; '.join(texts)}. Neither side "
-            "gets addresses from the other, and one address may be in use on both. Decide which is right, and on every "
-            f"host of the other run {remedy}"
+            f"IP allocation is split, {cause}: {'; '.join(texts)}. Neither side gets addresses from the other, and one "
+            f"address may be in use on both. Decide which is right, and on every host of the other run {remedy}"
         )
+
+    def _lone_founder(self, sides: dict[tuple[str, str], list[PeerName]]) -> PeerName | None:
+        """Return the host that has most recently founded one of the rings alone, unless that is the largest side."""
+        sizes = {ring: len(peers) for (_, ring), peers in sides.items() if ring}
+        every = self._context.facts.all(FounderRecord)
+        founders = [(record.at_ms, peer, record.ring) for peer, _, record in every if record.ring in sizes]
+        if not founders:
+            return None
+        _, peer, ring = max(founders)
+        is_largest = all(size < sizes[ring] for other, size in sizes.items() if other != ring)
+        return None if is_largest and len(founders) == 1 else peer
 
     def _is_other_ring(self, record: HomeRecord) -> bool:
         is_apart = bool(self.ring and record.ring and self.ring != record.ring)

@@ -17,14 +17,14 @@ of the owners.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 
 from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.causes import SEED, taken_over
 from core.facts.keys import ring_key, ring_prefix
-from core.facts.types import NOBODY, RetiredRecord, RingClaim, gone, put
+from core.facts.types import NOBODY, EphemeralRecord, RetiredRecord, RingClaim, gone, put
 from core.ipam.leases import Leases, RemoteLeases
 from core.ipam.ring import RANK_MAX, OwnedRange, Ring, is_sound, rank_of
 from core.types import Address, PeerName, address_text
@@ -105,22 +105,38 @@ class Space:
         if last is not None:
             yield last
 
-    def unnamed_runs(self, lo: int, hi: int) -> Iterator[Range]:
-        """Yield what `free_runs` does, without the addresses that stopped containers ask for."""
-        named = self._leases.named
-        for start, end in self.free_runs(lo, hi):
-            yield from _gaps(start, end, named[bisect_left(named, start) : bisect_left(named, end)])
+    def preferred_runs(self, lo: int, hi: int, without: Iterable[Address] = ()) -> Iterator[Range]:
+        """Yield the free ranges in `[lo, hi)` to use first, ascending: none has an address of `without`.
+
+        An ephemeral host that was removed may be alive. So the addresses that it last reported in use are left out. It
+        may also have assigned others since, so of the rest only the ranges with the fewest takeovers are yielded.
+        """
+        avoid = sorted(dict.fromkeys((*without, *self._remote_leases.doubtful(lo, hi))))
+        for spans in self._by_generation(lo, hi) if self._context.facts.has(EphemeralRecord) else [[(lo, hi)]]:
+            is_found = False
+            for start, end in (run for span in spans for run in self.free_runs(*span)):
+                for run in _gaps(start, end, avoid[bisect_left(avoid, start) : bisect_left(avoid, end)]):
+                    is_found = True
+                    yield run
+            if is_found:
+                return
 
     def lowest_free(self, lo: int, hi: int, without: Iterable[Address] = ()) -> Address | None:
-        """Return the lowest free address of ours in `[lo, hi)` that is not in `without`."""
-        avoid = dict.fromkeys(without)
-        for start, end in self.free_runs(lo, hi):
-            at = start
-            while at in avoid:
-                at = Address(at + 1)
-            if at < end:
-                return at
-        return None
+        """Return the lowest address of `preferred_runs`."""
+        return next((start for start, _ in self.preferred_runs(lo, hi, without)), None)
+
+    def lowest_doubtful(self, lo: int, hi: int, without: Collection[Address]) -> Address | None:
+        """Return the lowest free address of ours in `[lo, hi)` that a removed ephemeral host last reported in use."""
+        doubtful = self._remote_leases.doubtful(lo, hi)
+        return next((at for at in doubtful if at not in without and self.free_count(at, at + 1)), None)
+
+    def has_only_doubtful(self, lo: int, hi: int) -> bool:
+        """Say whether all addresses in `[lo, hi)` that no host uses are doubtful, whichever host owns them."""
+        doubtful = self._remote_leases.doubtful(lo, hi)
+        if not doubtful:
+            return False
+        remote = (address for address, _ in self._remote_leases.between(lo, hi))
+        return len(dict.fromkeys((*doubtful, *remote, *self._leases.between(lo, hi)))) == hi - lo
 
     def free_count(self, lo: int, hi: int) -> int:
         """Return how many addresses of ours are free in `[lo, hi)`."""
@@ -160,11 +176,12 @@ class Space:
             self._write_grant(Address(hi - 1), hi, peer, f"before {self._context.me} was reset")
         return bool(runs)
 
-    def grant_free(self, peer: PeerName) -> None:
-        """Grant all our free addresses to a peer."""
-        for part in self._ring.universe.parts:
-            for lo, hi in tuple(self.free_runs(part.lo, part.hi)):
-                self._write_grant(lo, hi, peer, f"when {self._context.me} was reset")
+    def grant_free(self, peer: PeerName, why: str) -> int:
+        """Grant all our free addresses to a peer; return their count. `why` is for people."""
+        runs = [run for part in self._ring.universe.parts for run in self.free_runs(part.lo, part.hi)]
+        for lo, hi in runs:
+            self._write_grant(lo, hi, peer, why)
+        return sum(hi - lo for lo, hi in runs)
 
     def grant_all(self, peer: PeerName) -> int:
         """Grant all our addresses to a peer, leased or not; return their count."""
@@ -321,6 +338,13 @@ class Space:
     def _why(self, run: OwnedRange) -> str:
         found = (claim for _, claim in self._ring.view().claims_at(run.lo) if rank_of(claim) == run.rank)
         return next((claim.why for claim in found), "")
+
+    def _by_generation(self, lo: int, hi: int) -> list[list[tuple[int, int]]]:
+        """Return our ranges within `[lo, hi)`, grouped by generation, the lowest first."""
+        spans: dict[int, list[tuple[int, int]]] = {}
+        for group in _neighbours(self._ranges_in(lo, hi)):
+            spans.setdefault(group[0].generation, []).append((max(lo, group[0].lo), min(hi, group[-1].hi)))
+        return [spans[generation] for generation in sorted(spans)]
 
     def _ranges_in(self, lo: int, hi: int) -> Iterator[OwnedRange]:
         """Yield the ranges that touch `[lo, hi)`, ascending."""

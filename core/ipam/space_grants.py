@@ -60,13 +60,18 @@ class SpaceGrants:
                 return f"address {address_text(request.lo)} is in use by {holder}"
             self._space.grant(request.lo, request.hi, asker)
             return ""
-        free = list(self._space.unnamed_runs(request.lo, request.hi)) or self._space.free_runs(request.lo, request.hi)
-        runs = [(hi - lo, lo, hi) for lo, hi in free]
+        runs = [(hi - lo, lo, hi) for lo, hi in self._spare_runs(request.lo, request.hi)]
         if not runs:
             return "nothing is free here"
         _, lo, hi = max(runs)
         self._space.grant(*self._block(lo, hi, asker, request), asker)
         return ""
+
+    def _spare_runs(self, lo: Address, hi: Address) -> list[Range]:
+        """Return the free ranges to grant from. Addresses that somebody may want, or may still use, come last."""
+        space = self._space
+        runs = list(space.preferred_runs(lo, hi, self._leases.named)) or list(space.preferred_runs(lo, hi))
+        return runs or (list(space.free_runs(lo, hi)) if space.has_only_doubtful(lo, hi) else [])
 
     def _block(self, lo: Address, hi: Address, asker: PeerName, request: SpaceAsk) -> Range:
         """Return the part of the free range `[lo, hi)` to grant, which is at most its upper half."""

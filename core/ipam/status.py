@@ -6,15 +6,18 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from core.config import WEAVE_NET
 from core.context import Context
+from core.facts.causes import Mark
 from core.facts.keys import home_key, read_address_key, read_retired_key
 from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
+from core.ipam.absences import removal_caveat
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.delayed_release import DelayedRelease, unattached
+from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.leases import Leases
 from core.ipam.obstacles import Obstacle
 from core.ipam.peer_names import PeerLabels
@@ -158,6 +161,8 @@ class IpamStatus:
     """A host is removing peers, see `alarms`; until that is over, requests for addresses may wait."""
     alarms: tuple[str, ...]
     """What the operator must settle, and what to know about removed peers, one line each."""
+    warnings: tuple[str, ...] = ()
+    """What may pass by itself or become a problem later, for the doctor; one line each, with what to do."""
 
 
 def describe(
@@ -204,7 +209,38 @@ def describe(
             *_removals(context, labels, takeover),
             *(() if view is None else _returns(context, labels, view)),
         ),
+        warnings=(*_lost_space(context, labels, universe, owners), *_renumbered(context)),
     )
+
+
+def _lost_space(
+    context: Context, labels: PeerLabels, universe: Universe, owners: tuple[OwnerStatus, ...]
+) -> Iterator[str]:
+    """Yield a warning if unreachable hosts own most of a part of the range."""
+    lost = [owner for owner in owners if not owner.is_reachable and owner.peer != WEAVE_NET]
+    for index, part in enumerate(universe.parts):
+        count = sum(owner.parts[index][0] for owner in lost)
+        if 2 * count > part.size:
+            peers = [owner.peer for owner in lost]
+            remedy = f"if they are gone for good, run 'weave rmpeer {labels.typed(peers)}'"
+            if all(is_ephemeral(context.facts, peer) for peer in peers):
+                remedy = f"they are ephemeral and will be removed automatically; {remedy} to do it sooner"
+            yield (
+                f"unreachable hosts own {100 * count // part.size}% of {part} ({labels.listed(peers)}): "
+                f"{remedy}{removal_caveat(context, peers)}"
+            )
+            return
+
+
+def _renumbered(context: Context) -> Iterator[str]:
+    """Yield a warning for each container that has got another address while it ran."""
+    for key, record in context.facts.of(context.me, AddressRecord):
+        if Mark.RENUMBERED in record.why.marks and Mark.ENDED not in record.why.marks:
+            ident, address = read_address_key(key)[0], address_text(Address(record.address))
+            yield (
+                f"{ident} has {address} {record.why.text}, which was in use in the network that this host rejoined: "
+                "restart it if it depends on its old address"
+            )
 
 
 def _state(owners: tuple[OwnerStatus, ...], pending: tuple[tuple[PendingAllocation, Delay], ...]) -> str:
@@ -312,8 +348,11 @@ def _conflicts(
         lines.append(((conflict.lo, conflict.hi), f"{line} that use it"))
     users: dict[int, dict[tuple[PeerName, str], None]] = {}
     counts = Counter(record.address for _, _, record in context.facts.all(AddressRecord))
+    # A reinstalled host reuses addresses of its former self. If the other host does return, one of them is replaced.
+    provisional = {one.address for _, _, one in context.facts.all(AddressRecord) if Mark.PROVISIONAL in one.why.marks}
     for peer, key, record in context.facts.all(AddressRecord):
-        if counts[record.address] > 1 and peer not in dead:
+        is_superseded = record.address in provisional and not context.network.reachable(peer)
+        if counts[record.address] > 1 and peer not in dead and not is_superseded:
             users.setdefault(record.address, {})[peer, read_address_key(key)[0]] = None
     for address in sorted(users):
         if len(users[address]) > 1:
@@ -341,9 +380,11 @@ def _removal_text(labels: PeerLabels, peer: PeerName, taker: PeerName, record: R
 
 
 def _removals(context: Context, labels: PeerLabels, takeover: Takeover | None) -> list[str]:
-    """Return a line for each takeover under way."""
+    """Return a line for each takeover under way. The removal of ephemeral hosts is routine, and no alarm."""
     lines = []
     for taker, record in sorted(takeovers(context).items()):
+        if record.attempts and all(is_ephemeral(context.facts, target) for target in record.targets):
+            continue
         names = ", ".join(labels.of(PeerName(target)) for target in record.targets)
         how = "with --force " if record.force else ""
         line = f"{labels.of(taker)} is removing {names} {how}since {utc_text(record.since_ms)}"
@@ -362,14 +403,14 @@ def _returns(context: Context, labels: PeerLabels, view: RingView) -> list[str]:
     dead = removed_peers(context)
     peers = dict.fromkeys(read_retired_key(key) for _, key, _ in context.facts.all(RetiredRecord))
     lines = []
-    for peer in sorted(peers):
+    for peer in sorted(peer for peer in peers if peer == context.me or peer not in dead):
         texts = "; ".join(_removal_text(labels, peer, taker, record) for taker, record in removals(context, peer))
         owners = (view.owner_at(Address(record.address)) for _, record in context.facts.of(peer, AddressRecord))
         count = sum(1 for owner in owners if owner not in (None, peer))
         kept = f"its containers keep {count} addresses that belong to others now; this ends when they do"
-        if peer == context.me and (count or peer not in view.shares()):
+        if peer == context.me and (count or not (peer in view.shares() or context.config.ephemeral_ms)):
             kept = kept if count else "it gets new ones when it needs them"
             lines.append(f"{texts}: the ranges of this host are another's now; {kept}")
-        elif peer not in dead and peer != context.me and count:
+        elif peer != context.me and count:
             lines.append(f"{texts}, and it has come back: {kept}")
     return lines

@@ -18,6 +18,8 @@ Rules:
 - In a large network it waits instead, until each host has answered once (`TakeoverRecord.attempts`). Peers that die
   meanwhile cannot answer, so they join it as targets, and other hosts begin no takeover. Each target leaves it when it
   is removed or back. After a restart all hosts are asked again: their fences may have passed to another remover.
+- The takeover of ephemeral hosts (`core.ephemeral_hosts`) waits in the same way, in a network of any size. A target
+  that has joined it only because it cannot answer is held until its own timeout is over.
 - With `force`, it goes on after `FORCE_MS` without the missing hosts. This is the operator's risk: addresses that the
   dead peers granted to a missing host may be assigned twice.
 
@@ -29,12 +31,14 @@ Source: research §3.4. Weave Net's `rmpeer` relies on the view of one peer, and
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from core.context import Context
 from core.facts.keys import node_key, takeover_key
 from core.facts.types import FenceRecord, NodeRecord, RingClaim, SeedAccepted, TakeoverRecord, gone, put
+from core.ipam.absences import removal_caveat
+from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import TARGETS_MAX, ballot_of, electorate, may_wait
 from core.ipam.removed_peers import Position, position, removed_peers, retire
@@ -84,6 +88,10 @@ class Takeover:
         self._seen: tuple[object, ...] = ()
         self._waiting: dict[RequestId, tuple[tuple[str, ...], bool]] = {}
         """Names, and whether it is forced, of each removal that waits for its turn."""
+        self._unordered: dict[PeerName, None] = {}
+        """The ephemeral targets that nobody has named."""
+        self._due: Mapping[PeerName, Position] = {}
+        """The ephemeral peers whose timeout is over, with how far their facts were known all that time."""
         self._is_resumed = False
         self._is_late = False
 
@@ -106,6 +114,7 @@ class Takeover:
             self._context.refuse(request, obstacle)
             return
         self._request, self._names, self._results, self._is_late = request, peers, {}, False
+        self._unordered = {peer: None for peer in self._unordered if peer not in peers}
         earlier = {} if record is None else attempts_of(record)
         self._note(peers)
         targets = tuple(sorted({**earlier, **peers}))
@@ -114,6 +123,26 @@ class Takeover:
         since_ms = record.since_ms if record is not None and waits else self._context.at.wall_ms
         self._ask(TakeoverRecord(targets, 0, "", force, since_ms, attempts))
         self._context.timer(TIMER, ANSWER_MS)
+        self.step()
+
+    def remove_ephemeral(self, lost: Collection[PeerName], due: Mapping[PeerName, Position]) -> None:
+        """Remove the `due` ones of the `lost` ephemeral peers, and stop removing all that are not lost any more."""
+        self._resume()
+        self._due = due
+        self.spare([peer for peer in self._unordered if peer not in lost], "is not known to be gone any more")
+        context, record = self._context, self._record()
+        others = [taker for taker in takeovers(context) if taker != context.me and taker not in lost]
+        if not due or others or (record is not None and not record.attempts):
+            return
+        attempts = {} if record is None else attempts_of(record)
+        missing = lost if record is None else self.waits_for()
+        new = [peer for peer in lost if peer not in attempts and (peer in due or peer in missing)]
+        if new := new[: TARGETS_MAX - len(attempts)]:
+            self._note(new)
+            self._unordered.update(dict.fromkeys(new))
+            attempts = {peer: attempts.get(peer) or self._new_attempt() for peer in sorted((*attempts, *new))}
+            since_ms = context.at.wall_ms if record is None else record.since_ms
+            self._ask(TakeoverRecord(tuple(attempts), 0, "", False, since_ms, tuple(attempts.values())))
         self.step()
 
     def cancel(self, request: RequestId) -> None:
@@ -152,7 +181,7 @@ class Takeover:
             if ballot_of(record.nonce, record.targets, voters) != record.ballot:
                 self._context.mark("takeover.voters-changed")
                 self._ask(record)
-            elif group := removable(self._context, record, voters):
+            elif group := removable(self._context, record, voters, self._held()):
                 self._complete(record, group, ())
 
     def timer(self) -> None:
@@ -165,7 +194,7 @@ class Takeover:
             self._answer_early(
                 missing,
                 "which needs no further command: 'weave status ipam' shows who is missing. "
-                "Remove those that are dead with 'weave rmpeer' on this host",
+                f"Remove those that are dead with 'weave rmpeer' on this host{removal_caveat(self._context, missing)}",
             )
         elif back and (self._is_late or not record.force):
             self._withdraw(record, back, f"{self._called(back)} has come back: nothing was removed")
@@ -270,6 +299,9 @@ class Takeover:
             self._ask(replace(record, attempts=tuple(self._new_attempt() for _ in record.targets)))
             # `cluster_nodes` names those again that are still deleted.
             self.spare((peer for peer, node in self._nodes.items() if node), "may be a node again since the restart")
+            # Their timeouts begin again.
+            ephemeral = [target for target in record.targets if is_ephemeral(self._context.facts, target)]
+            self.spare(ephemeral, "may have been back during the restart")
         else:
             self._context.mark("takeover.nobody-waits")
             self._withdraw(record, record.targets, "")
@@ -294,6 +326,10 @@ class Takeover:
         """Return the targets that are reachable."""
         return [target for target in record.targets if self._context.network.reachable(PeerName(target))]
 
+    def _held(self) -> list[PeerName]:
+        """Return the ephemeral targets whose timeout is not over."""
+        return [peer for peer in self._unordered if self._due.get(peer) != position(self._context, peer)]
+
     def _called(self, targets: Iterable[str], glue: str = " ") -> str:
         return glue.join(self._names.get(target) or self._labels.of(target) for target in targets)
 
@@ -315,7 +351,7 @@ class Takeover:
         facts, store = self._context.facts, self._context.store
         held = [store.head(origin) for target in record.targets for origin in store.incarnations(target)]
         versions = facts.version(TakeoverRecord, FenceRecord, RingClaim, SeedAccepted)
-        before, self._seen = self._seen, (versions, held, facts.peers(), removed_peers(self._context))
+        before, self._seen = self._seen, (versions, held, facts.peers(), removed_peers(self._context), self._held())
         return before != self._seen
 
     def _complete(self, record: TakeoverRecord, group: tuple[str, ...], missing: tuple[PeerName, ...]) -> None:
@@ -346,6 +382,7 @@ class Takeover:
     def _go_on_without(self, record: TakeoverRecord, targets: Collection[str]) -> None:
         """End the takeover, unless it has other targets and no time limit."""
         rest = {target: attempt for target, attempt in attempts_of(record).items() if target not in targets}
+        self._unordered = {peer: None for peer in self._unordered if peer in rest}
         if rest:
             self._ask(replace(record, targets=tuple(rest), attempts=tuple(rest.values())))
             return
@@ -364,7 +401,7 @@ class Takeover:
             f"{names} cannot be removed safely: {self._labels.listed(missing)} may own addresses that came from there "
             f"and did not answer within {ANSWER_MS // 1000} seconds; nothing was changed. Bring them up and try again; "
             f"or, if they are dead, too, remove all at once: 'weave rmpeer {names} {self._labels.typed(missing)}'; "
-            "or add --force, at the risk that addresses are used twice"
+            f"or add --force, at the risk that addresses are used twice{removal_caveat(self._context, missing)}"
         )
 
     def _answer_early(self, missing: tuple[PeerName, ...], outlook: str) -> None:

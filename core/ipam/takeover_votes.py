@@ -26,7 +26,7 @@ Source: research §3.4; promises as in Lamport's Paxos, fences as in Hunt et al.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from core.component import Component
 from core.context import Context
@@ -171,17 +171,21 @@ def unanswered(context: Context, taker: PeerName, record: TakeoverRecord, voters
     return [peer for peer in voters if peer != taker and not all(peer in fences for fences in answers)]
 
 
-def removable(context: Context, record: TakeoverRecord, voters: Iterable[PeerName]) -> tuple[str, ...]:
+def removable(
+    context: Context, record: TakeoverRecord, voters: Iterable[PeerName], held: Collection[PeerName] = ()
+) -> tuple[str, ...]:
     """Return the largest group of our targets that all other hosts have fenced, and of which we hold what they hold.
 
-    The targets outside of the group are among these hosts. They may have answered before they died.
+    The targets outside of the group are among these hosts. They may have answered before they died. Those in `held`
+    may not be removed yet, so they are never in the group.
     """
     fences = fences_for(context, context.me, record)
 
     def has_answered(peer: PeerName, target: str) -> bool:
         return peer in fences[target] and _is_held(context, PeerName(target), fences[target][peer])
 
-    group, others = record.targets, [peer for peer in voters if peer != context.me]
+    group = tuple(target for target in record.targets if target not in held)
+    others = [peer for peer in (*voters, *held) if peer != context.me]
     while others:
         others = [PeerName(target) for target in group if not all(has_answered(peer, target) for peer in others)]
         group = tuple(target for target in group if target not in others)

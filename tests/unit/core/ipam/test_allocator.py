@@ -316,7 +316,8 @@ def test_when_nobody_answers_the_status_says_who_and_what_to_do_and_it_tries_aga
     request = one.allocate("more")
     assert pending(one) == [
         "no free address in 10.32.0.0/26: 2 other owners, 2 unreachable (h2, h3); "
-        "wait for them or run 'weave rmpeer h2 h3'"
+        "wait for them or run 'weave rmpeer h2 h3' "
+        "(this host has seen h2, h3 unreachable for only 2 minutes; do not remove a host that may come back)"
     ]
     status = one.allocator.describe()
     assert status is not None

@@ -1,0 +1,138 @@
+"""Gives a container another address if its provisional one is in use on another host (see `core.ipam.founder`).
+
+The other container counts if its host is reachable and it has not ended. So the addresses of a host that was replaced
+by this one cost nothing. A provisional address stays provisional, in case a host that uses it returns later. If both
+leases are provisional, the host with the higher name yields.
+
+One commit adds the new address to the interface, with the DNS records and routes of the old one. When the kernel has
+it, the old one is detached. So the interface stays up, and a restarted agent continues where it was. Addresses that a
+script or Docker has put on an interface cannot be changed from here; they are shown as conflicts.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from core.attach.attachments import Attachments
+from core.attach.interfaces import Interfaces
+from core.component import Component
+from core.context import Context
+from core.events import DetachAsked
+from core.facts.causes import Cause, Mark, Reason
+from core.facts.keys import attachment_key, name_key, read_address_key, read_attachment_key
+from core.facts.types import AddressRecord, AttachmentRecord, FounderRecord, InterfaceRecord, NameRecord, put
+from core.ipam.allocator import Allocator
+from core.ipam.leases import RemoteLeases
+from core.ipam.peer_names import PeerLabels
+from core.ipam.pending_allocations import Callback
+from core.kernel.plan import EXPOSED, AttachmentId
+from core.previous_incarnations import has_recovered
+from core.types import NOBODY, Address, Cidr, PeerName, address_text
+
+
+class Renumbering(Component):
+    """The provisional addresses of this host."""
+
+    def __init__(
+        self, context: Context, allocator: Allocator, attachments: Attachments, interfaces: Interfaces
+    ) -> None:
+        self._context = context
+        self._allocator = allocator
+        self._attachments = attachments
+        self._interfaces = interfaces
+        self._remote_leases: RemoteLeases | None = None
+        self._has_provisional = True
+        self._origin_of_leases: tuple[object, ...] = ()
+        self._asked: dict[Address, None] = {}
+        """Addresses for which a replacement is pending, or was refused."""
+
+    def facts_changed(self) -> None:
+        """Replace the provisional addresses that are in use elsewhere. O(1) on a host that has none."""
+        context, facts = self._context, self._context.facts
+        origin = (facts.version_of_ours(FounderRecord), facts.adopted(context.me))
+        if origin == self._origin_of_leases and not self._has_provisional:
+            return
+        leases = [(key, one) for key, one in facts.of(context.me, AddressRecord) if Mark.PROVISIONAL in one.why.marks]
+        self._origin_of_leases, self._has_provisional = origin, bool(leases)
+        for key, lease in leases if has_recovered(context) else ():
+            if lease.address not in self._asked:
+                self._step(read_address_key(key)[0], Cidr(Address(lease.address), lease.prefix), lease.why.cause)
+
+    def _step(self, ident: str, old: Cidr, cause: Cause) -> None:
+        """Detach an address that has been replaced, or request a replacement if it needs one."""
+        why = Reason(cause, (Mark.RENUMBERED,), f"in place of {address_text(old.address)}")
+        leases = self._allocator.leases
+        records = (leases.record(ident, cidr.address) for cidr in leases.of(ident))
+        if any(record is not None and record.why.text == why.text for record in records):
+            for attachment, record in self._carriers(ident, old).items():
+                if self._interfaces.is_complete(attachment, record):
+                    self._attachments.detach(DetachAsked(NOBODY, *attachment, (str(old),)))
+        elif (rival := self._rival(old.address)) is not None and self._carriers(ident, old):
+            self._asked[old.address] = None
+            self._allocator.wait_for_replacement(f"renumber/{old}", ident, old, self._done(ident, old, rival), why)
+
+    def _rival(self, address: Address) -> PeerName | None:
+        """Return a host on which a live container has the prior right to an address."""
+        context = self._context
+        self._remote_leases = self._remote_leases or RemoteLeases(context)
+        for _, peer in self._remote_leases.between(address, address + 1):
+            for key, lease in context.facts.of(peer, AddressRecord) if context.network.reachable(peer) else ():
+                is_prior = lease.address == address and (Mark.PROVISIONAL not in lease.why.marks or peer < context.me)
+                if is_prior and self._is_live(peer, read_address_key(key)[0], lease):
+                    return peer
+        return None
+
+    def _is_live(self, peer: PeerName, ident: str, lease: AddressRecord) -> bool:
+        if lease.why.cause is not Cause.ATTACH:
+            return Mark.ENDED not in lease.why.marks
+        return any(read_attachment_key(key)[0] == ident for key, _ in self._context.facts.of(peer, AttachmentRecord))
+
+    def _carriers(self, ident: str, cidr: Cidr) -> dict[AttachmentId, AttachmentRecord]:
+        """Return the interfaces that have an address; none while a request is changing one of them."""
+        found = {
+            (container, ifname): record
+            for container, ifname, record in self._interfaces.every()
+            if container == ident and record.netns and str(cidr) in record.addresses
+        }
+        return {} if any(map(self._attachments.is_changing, found)) else found
+
+    def _done(self, ident: str, old: Cidr, rival: PeerName) -> Callback:
+        def done(result: tuple[Cidr, ...] | str) -> None:
+            what = f"{address_text(old.address)} of {ident} is in use on {PeerLabels(self._context).of(rival)}"
+            if isinstance(result, str):
+                self._context.note("WARN", f"{what}, and cannot be replaced: {result}; restart the container")
+                return
+            del self._asked[old.address]
+            carriers = self._carriers(ident, old)
+            if not carriers or self._rival(old.address) is None:
+                self._allocator.release(ident, result)
+                return
+            for attachment, record in carriers.items():
+                self._add(attachment, record, old, result[0])
+            self._copy_names(ident, old.address, result[0].address)
+            self._context.note("WARN", f"{what}, in the network that this host has rejoined: it now has {result[0]}")
+
+        return done
+
+    def _add(self, attachment: AttachmentId, record: AttachmentRecord, old: Cidr, new: Cidr) -> None:
+        context, kept = self._context, self._attachments.kept
+        record = replace(record, addresses=(*record.addresses, str(new)), at_ms=context.at.wall_ms)
+        context.write(put(attachment_key(*attachment), record))
+        if old.address in kept.addresses(attachment[0]):
+            kept.keep_addresses(attachment, record, (str(new),), "")
+        if attachment == EXPOSED:
+            self._move_gateway(address_text(old.address), address_text(new.address))
+        context.kernel.dirty()
+
+    def _move_gateway(self, old: str, new: str) -> None:
+        """Let the routes of containers follow the address of the exposed host."""
+        for key, settings in self._context.facts.of(self._context.me, InterfaceRecord):
+            parts = (text.partition(" ") for text in settings.routes)
+            routes = tuple(f"{destination} {new if gateway == old else gateway}" for destination, _, gateway in parts)
+            if routes != settings.routes:
+                self._context.write(put(key, replace(settings, routes=routes)))
+
+    def _copy_names(self, ident: str, old: Address, new: Address) -> None:
+        for _, name in self._context.facts.of(self._context.me, NameRecord):
+            if (name.container, name.address) == (ident, old):
+                self._context.write(put(name_key(ident, name.name, new), replace(name, address=new)))

@@ -1,0 +1,176 @@
+"""Removes ephemeral hosts (`weave launch --ephemeral`) that stay unreachable, and stops those that may be cut off.
+
+No host can tell a dead peer from a partition. So an ephemeral host holds a lease on its ranges, which it renews while
+it is on the main side of the network: it reaches a permanent host or, in a network without any, most hosts.
+
+- It stops allocating half of its timeout after it has left the main side. The other half covers the time that both
+  sides need to notice a partition, and clocks that drift.
+- The others remove it after the whole timeout. That time counts only while the remover reaches all permanent hosts,
+  because the ephemeral host may be with one that is absent. It starts again with every new fact of that host.
+
+The removal is the takeover of `weave rmpeer` (`core.ipam.takeover`), never forced. Absent ephemeral hosts cannot vote
+on it, so they join it as targets, and each stays until its own timeout is over. Permanent hosts are never targets.
+Hosts take turns, permanent ones first, in case the first one runs a version that removes nobody.
+
+Source: Gray and Cheriton, "Leases" (1989); Tailscale's ephemeral nodes.
+"""
+
+from __future__ import annotations
+
+from core.component import Component
+from core.context import Context
+from core.events import Started
+from core.facts.keys import ephemeral_key, home_key, read_link_key
+from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
+from core.ipam.absences import removal_caveat
+from core.ipam.allocator import Allocator
+from core.ipam.ephemeral_peers import is_ephemeral, timeout_of
+from core.ipam.peer_names import PeerLabels
+from core.ipam.quorum import electorate
+from core.ipam.removed_peers import Position, position, removed_peers
+from core.mesh.mesh import Mesh
+from core.types import PeerName
+
+TIMER = "ephemeral/check"
+CHECK_MS = 10_000
+REJOIN_MS = 10_000
+"""How long a host that was cut off waits when it is back, to learn whether it was removed."""
+HELD_LINKS_MS = 120_000
+"""For so long after a start, hosts may count as reachable only because the journal has links to them."""
+TURN_MS, TURNS_MAX = 30_000, 4
+"""How long each host waits for the one before it. The last ones wait equally long; the lowest name goes on."""
+
+
+class EphemeralHosts(Component):
+    """The lease of this host if it is ephemeral, and the timeouts of the others. Idle in a network without any."""
+
+    timers = (TIMER,)
+
+    def __init__(self, context: Context, mesh: Mesh, allocator: Allocator) -> None:
+        self._context = context
+        self._mesh = mesh
+        self._allocator = allocator
+        self._is_checking = False
+        self._seen: tuple[object, ...] = ()
+        self._was_cut_off = False
+        self._back_since_ms: int | None = None
+        """Since when this host has been on the main side, on the monotonic clock."""
+        self._silent: dict[PeerName, tuple[Position, int]] = {}
+        """Unreachable ephemeral peers: how far their facts are known, and since when their timeout runs."""
+
+    def started(self, _event: Started) -> None:
+        """Publish whether this host is ephemeral."""
+        context, config = self._context, self._context.config
+        before = context.facts.get(context.me, ephemeral_key(), EphemeralRecord)
+        record = EphemeralRecord(config.ephemeral_ms, config.version) if config.ephemeral_ms else None
+        if record != before:
+            context.write(gone(ephemeral_key(), EphemeralRecord) if record is None else put(ephemeral_key(), record))
+
+    def facts_changed(self) -> None:
+        """Start the checks when the first ephemeral host is known, and get the first lease without delay."""
+        context = self._context
+        if not self._is_checking and context.facts.has(EphemeralRecord):
+            self._is_checking = True
+            context.timer(TIMER, CHECK_MS)
+        if context.config.ephemeral_ms and self._allocator.is_suspended:
+            seen = (context.network.reached, context.in_sync, len(self._mesh.sessions.links))
+            if seen != self._seen:
+                self._seen = seen
+                self._renew()
+
+    def timer(self, _name: str) -> None:
+        """Renew our lease, and remove the peers whose timeout is over."""
+        self._context.timer(TIMER, CHECK_MS)
+        if self._context.config.ephemeral_ms:
+            self._renew()
+            if self._context.in_sync and self._allocator.is_suspended:
+                self._was_cut_off = True
+        self._remove_silent()
+
+    def warnings(self) -> tuple[str, ...]:
+        """Say why this host allocates nothing, or why it does not remove ephemeral hosts that are unreachable."""
+        context, labels = self._context, PeerLabels(self._context)
+        if not self._is_checking or self._allocator.ring is None:
+            return ()
+        if self._allocator.is_suspended:
+            return (self._allocator.suspension,)
+        lost = [peer for peer in self._members() if not context.network.reachable(peer)]
+        ephemeral = [peer for peer in lost if is_ephemeral(context.facts, peer)]
+        absent = self._absent_permanent() if ephemeral else []
+        if not absent:
+            return ()
+        return (
+            f"the unreachable ephemeral hosts {labels.listed(ephemeral)} are not removed while {labels.listed(absent)} "
+            f"is unreachable: start it or, if it is gone for good, run "
+            f"'weave rmpeer {labels.typed((*absent, *ephemeral))}'{removal_caveat(context, (*absent, *ephemeral))}",
+        )
+
+    # The lease of this host.
+
+    def _renew(self) -> None:
+        context, now_ms = self._context, self._context.at.mono_ms
+        if not context.in_sync or not self._is_on_main_side():
+            self._back_since_ms = None
+            return
+        if self._back_since_ms is None:
+            self._back_since_ms = now_ms
+        is_informed = not self._was_cut_off and (self._mesh.gossip.has_caught_up or len(self._members()) == 1)
+        if self._allocator.is_suspended and not is_informed and now_ms - self._back_since_ms < REJOIN_MS:
+            return
+        is_certain = now_ms - context.started_ms >= HELD_LINKS_MS or any(
+            not is_ephemeral(context.facts, peer) for peer in self._mesh.sessions.links
+        )
+        self._allocator.allow_until(now_ms + (context.config.ephemeral_ms // 2 if is_certain else 2 * CHECK_MS))
+
+    def _is_on_main_side(self) -> bool:
+        """Say whether no other group of hosts can remove this one."""
+        context, facts = self._context, self._context.facts
+        members = self._members()
+        if len(members) > 1 and not self._mesh.sessions.links:
+            return False
+        # A host that was reset has no home fact. It removes nobody.
+        present = (peer for peer in members if facts.get(peer, home_key(), HomeRecord) is not None)
+        permanent = [peer for peer in present if not is_ephemeral(facts, peer)]
+        if permanent:
+            return any(map(context.network.reachable, permanent))
+        lost = [peer for peer in members if not context.network.reachable(peer)]
+        # Hosts that have joined since the partition began must not turn a minority into a majority.
+        linked = {read_link_key(key): None for peer in lost for key, _ in facts.of(peer, LinkRecord)}
+        witnesses = sum(1 for peer in members if peer in linked and context.network.reachable(peer))
+        return 2 * len(lost) < len(members) and not 0 < witnesses < len(lost)
+
+    # The timeouts of other hosts.
+
+    def _remove_silent(self) -> None:
+        context, facts, now_ms = self._context, self._context.facts, self._context.at.mono_ms
+        lost = [peer for peer in self._members() if not context.network.reachable(peer) and is_ephemeral(facts, peer)]
+        if lost and (self._absent_permanent() or (context.config.ephemeral_ms and not self._is_on_main_side())):
+            lost = []
+        before, self._silent = self._silent, {}
+        for peer in lost:
+            known, since_ms = before.get(peer, (None, now_ms))
+            self._silent[peer] = (position(context, peer), since_ms if known == position(context, peer) else now_ms)
+        turn_ms = self._turn() * TURN_MS if lost else 0
+        due = {
+            peer: known
+            for peer, (known, since_ms) in self._silent.items()
+            if now_ms - since_ms >= timeout_of(facts, peer) + turn_ms
+        }
+        self._allocator.remove_ephemeral(lost, due)
+
+    def _turn(self) -> int:
+        """Return how many hosts come before this one."""
+        context, bootstrap = self._context, self._allocator.bootstrap
+        others = () if bootstrap is None else filter(context.network.reachable, bootstrap.membership.neighbours())
+        order = sorted((is_ephemeral(context.facts, peer), peer) for peer in (context.me, *others))
+        return min([peer for _, peer in order].index(context.me), TURNS_MAX)
+
+    def _members(self) -> list[PeerName]:
+        """Return this host, and the known peers that were not removed."""
+        removed = removed_peers(self._context)
+        return [peer for peer in self._context.facts.peers() if peer == self._context.me or peer not in removed]
+
+    def _absent_permanent(self) -> list[PeerName]:
+        context = self._context
+        lost = (peer for peer in electorate(context, ()) if not context.network.reachable(peer))
+        return [peer for peer in lost if not is_ephemeral(context.facts, peer)]

@@ -1,0 +1,135 @@
+"""Lets a reinstalled first host give way to the ring of the network that it belonged to.
+
+The first host is launched without peers. If it is reinstalled, and a container starts before another host has connected
+to it, it founds a second ring. It cannot wait for others, because it may really be the first. So it abandons that ring
+later, if all of this holds:
+
+- It was launched without peers and without `--ipalloc-init` (`Config.may_give_way`), and founded the ring alone.
+- That was less than `WINDOW_MS` ago.
+- It has never shared the ring: no other host has joined it or was granted a part of it.
+- It reaches a host in a ring of the same range that has had several owners.
+
+A host that has kept its peer name may have founded the older ring alone, too. Then both have the same id, and the host
+only learns from its previous incarnation that parts of the ring belong to others.
+
+In both cases its leases stay, and are marked as provisional. Other hosts assign no address that is known to be in use.
+`core.attach.renumbering` replaces those that they had assigned already.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Protocol
+
+from core.component import Component
+from core.context import Context
+from core.facts.causes import Mark
+from core.facts.keys import founder_key, read_address_key, ring_prefix
+from core.facts.types import NOBODY, AddressRecord, FounderRecord, HomeRecord, RingClaim, SeedAccepted, gone, put
+from core.ipam.allocator import Allocator
+from core.ipam.bootstrap import Bootstrap
+from core.ipam.peer_names import PeerLabels
+from core.ipam.ring_membership import ring_id_of
+from core.types import Address, Cidr
+
+TIMER = "founder/window"
+WINDOW_MS = 600_000
+"""Longer than the other hosts wait between two attempts to connect, which is up to six minutes."""
+
+
+class CatchesUp(Protocol):
+    """What this module must know of gossip."""
+
+    has_caught_up: bool
+
+
+class Founder(Component):
+    """The ring that this host has founded alone, if any."""
+
+    timers = (TIMER,)
+
+    def __init__(self, context: Context, allocator: Allocator, gossip: CatchesUp) -> None:
+        self._context = context
+        self._allocator = allocator
+        self._gossip = gossip
+        self._until_ms: int | None = None
+        """The end of the window, on the monotonic clock."""
+        self._seen: tuple[object, ...] = ()
+
+    def facts_changed(self) -> None:
+        """Record a ring that was just founded, and give way when an older one is met. Cheap after the window."""
+        context, bootstrap = self._context, self._allocator.bootstrap
+        if bootstrap is None or bootstrap.ring is None:
+            return
+        if bootstrap.has_founded and context.config.may_give_way and bootstrap.names == (context.me,):
+            bootstrap.has_founded = False
+            context.write(put(founder_key(), FounderRecord(bootstrap.ring.ring_id, context.at.wall_ms, False)))
+        record = self._open_record()
+        if record is None:
+            return
+        if self._until_ms is None:
+            age_ms = context.at.wall_ms - record.at_ms
+            left_ms = WINDOW_MS - age_ms if 0 <= age_ms < WINDOW_MS else 0
+            self._until_ms = context.at.mono_ms + left_ms
+            context.timer(TIMER, left_ms)
+        seed = context.config.seed
+        is_as_launched = record.ring == bootstrap.ring.ring_id and (seed.mode, seed.count) == ("consensus", 0)
+        if not is_as_launched or self._allocator.has_granted or context.at.mono_ms >= self._until_ms:
+            self._close()
+        elif self._gossip.has_caught_up and self._allocator.may_switch:
+            seen = (context.facts.version(HomeRecord, RingClaim, SeedAccepted), context.network.reached)
+            if seen != self._seen:
+                self._seen = seen
+                self._meet(bootstrap)
+
+    def timer(self, _name: str) -> None:
+        """Keep the ring for good."""
+        self._close()
+
+    def _meet(self, bootstrap: Bootstrap) -> None:
+        """Give way if an older ring is known, unless ours has been shared."""
+        context, facts = self._context, self._context.facts
+        if facts.adopted(context.me) and self._has_had_several_owners(bootstrap, bootstrap.names):
+            self._give_way(bootstrap.names)
+        elif bootstrap.membership.neighbours():
+            self._close()
+        else:
+            met = [record.ring for peer, _, record in facts.all(HomeRecord) if context.network.reachable(peer)]
+            rings = [
+                (met.count(ring_id_of(bootstrap.universe, names)), names)
+                for names in bootstrap.other_divisions()
+                if self._has_had_several_owners(bootstrap, names)
+            ]
+            count, names = max(rings, default=(0, ()))
+            if count:
+                self._allocator.switch(names)
+                self._give_way(names)
+
+    def _has_had_several_owners(self, bootstrap: Bootstrap, names: tuple[str, ...]) -> bool:
+        prefix = ring_prefix(ring_id_of(bootstrap.universe, names))
+        owners = (claim.owner for _, key, claim in self._context.facts.all(RingClaim) if key.startswith(prefix))
+        return len(names) > 1 or any(owner not in (*names, NOBODY) for owner in owners)
+
+    def _give_way(self, names: tuple[str, ...]) -> None:
+        context = self._context
+        context.write(gone(founder_key(), FounderRecord))
+        context.timer(TIMER, None)
+        for key, lease in context.facts.of(context.me, AddressRecord):
+            if Mark.ADOPTED not in lease.why.marks:
+                cidr = Cidr(Address(lease.address), lease.prefix)
+                self._allocator.leases.restate(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
+        context.note(
+            "WARN",
+            "this host was launched without peers and began to allocate addresses alone, but the range is shared by an "
+            f"older network, first divided among {PeerLabels(context).listed(names)}: it has joined that one. Its "
+            "containers keep their addresses, except those that are in use there",
+        )
+
+    def _open_record(self) -> FounderRecord | None:
+        record = self._context.facts.get(self._context.me, founder_key(), FounderRecord)
+        return None if record is None or record.is_final else record
+
+    def _close(self) -> None:
+        record = self._open_record()
+        if record is not None:
+            self._context.write(put(founder_key(), replace(record, is_final=True)))

@@ -1,0 +1,65 @@
+"""Grants all free addresses of an ephemeral host to another host, when its machine shuts down.
+
+The allocator calls `start`, and `facts_changed` until the other host has claimed them. Unlike a reset (`decommission`)
+this changes nothing else: containers keep their addresses, and the host stays in the ring, so it can return.
+"""
+
+from __future__ import annotations
+
+from core.context import Context
+from core.facts.keys import link_key
+from core.facts.types import LinkRecord
+from core.ipam.ephemeral_peers import is_ephemeral
+from core.ipam.peer_names import PeerLabels
+from core.ipam.ring_membership import RingMembership
+from core.ipam.space import Space
+from core.ipam.universe import amount
+from core.types import PeerName, RequestId
+
+TIMER = "ipam/hand-back"
+CONFIRM_MS = 5_000
+"""How long a shutdown waits for the other host. Addresses that do not arrive are taken over later."""
+
+
+class HandBacks:
+    """The hand-back that is under way, if any."""
+
+    def __init__(self, context: Context, membership: RingMembership, space: Space) -> None:
+        self._context = context
+        self._membership = membership
+        self._space = space
+        self._waiting: tuple[RequestId, PeerName, int] | None = None
+        """The request, the receiver, and how many addresses it was granted."""
+
+    def start(self, request: RequestId) -> None:
+        """Grant the addresses, preferably to a permanent host, and of those to one that is connected to this host."""
+        context, facts = self._context, self._context.facts
+        peers = [peer for peer in self._membership.neighbours() if context.network.reachable(peer)]
+        if self._waiting is not None or not peers:
+            context.refuse(request, "no other host is reachable" if not peers else "a hand-back is under way already")
+            return
+        receiver = min(
+            peers, key=lambda peer: (is_ephemeral(facts, peer), not facts.get(context.me, link_key(peer), LinkRecord))
+        )
+        self._waiting = (request, receiver, self._space.grant_free(receiver, f"when {context.me} shut down"))
+        context.timer(TIMER, CONFIRM_MS)
+        self.facts_changed()
+
+    def facts_changed(self) -> None:
+        """Answer when the receiver has claimed all that it was granted."""
+        if self._waiting is None:
+            return
+        request, receiver, count = self._waiting
+        if all(grant.owner != receiver for grant in self._space.pending_grants()):
+            name = PeerLabels(self._context).of(receiver)
+            self._context.answer(request, f"handed {amount(count)} free addresses back to {name}")
+            self._context.timer(TIMER, None)
+            self._waiting = None
+
+    def timer(self) -> None:
+        """Stop waiting. The grants stay, and count if they have reached any host."""
+        if self._waiting is not None:
+            request, receiver, _ = self._waiting
+            name = PeerLabels(self._context).of(receiver)
+            self._context.refuse(request, f"{name} has not confirmed them within {CONFIRM_MS // 1000} seconds")
+            self._waiting = None
