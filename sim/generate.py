@@ -15,6 +15,8 @@ from sim.world.names import NEXT, TODAY
 
 SCARCE = ("10.32.0.0/24", "10.32.0.0/25", "10.32.0.0/26")
 """So small that hosts live on each other's gifts; what is taken can be given back in the end, while containers stay."""
+PLENTY = ("10.32.0.0/12", "10.32.0.0/16")
+"""So large that they are never used up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,10 +55,15 @@ SHAPES: dict[str, Shape] = {
     "cluster": Shape((2, 3, 3, 4, 5), ("consensus",), (300_000,), kernels=0.4, core=0.0),
     "agreement": Shape((3, 3, 4, 5, 5), ("consensus",), (20_000,), kernels=0.0, core=0.0, late=0.4),
     "sparse": Shape((5, 5, 6, 7, 8), ("seed", "consensus"), (60_000,)),
+    "ephemeral": Shape((2, 3, 4, 4, 5), ("seed", "consensus"), (900_000,), kernels=0.2, core=0.6),
+    # The counts are those of instances, which come and go beside the permanent hosts.
+    "autoscaling": Shape((*[20] * 24, *[40] * 7, 500), ("observer",), (600_000,), 0.0, PLENTY),
+    "reinstall": Shape((2, 3, 3, 4), ("consensus",), (150_000,), core=0.0),
 }
 """What a swarm looks at: everything; or above all the removal of dead peers, exposed hosts, services, network
-policy, hosts that share different ranges, nodes of a Kubernetes cluster, how a range comes to be divided, and the
-sparse graph of large networks."""
+policy, hosts that share different ranges, nodes of a Kubernetes cluster, how a range comes to be divided, the
+sparse graph of large networks, ephemeral hosts under all faults, many instances that come and vanish, and a first host
+that is reinstalled."""
 PROFILES = tuple(SHAPES)
 
 WALLED = 0.3
@@ -97,12 +104,19 @@ NARROWEST = 122
 OTHER_UNIVERSES = ("", "", "10.32.0.0/25", "10.33.0.0/24", "none", "10.32.0.0/24,fd00::/120")
 """Some overlap the others' range, one does not."""
 
+EPHEMERAL_MS = 300_000
+"""The timeout of ephemeral hosts: shorter than in the product, to save time."""
+INSTANCE_EVERY_MS = 6_000
+"""Mean time between two new instances if there are many."""
+
 
 def draw(seed: int | str, profile: str = "all") -> Scenario:
     """Return the scenario of a seed, without steps: its choosers make them while it is played."""
     entropy, shape = random.Random(f"{seed}/shape"), SHAPES[profile]
     count, ring = entropy.choice(shape.counts), entropy.choice(shape.rings)
-    knows_all = entropy.random() < 0.5 or profile == "cluster"
+    if profile == "autoscaling":
+        return autoscaling(seed, count)
+    knows_all = (entropy.random() < 0.5 or profile == "cluster") and profile != "reinstall"
     kernels = shape.kernels == 1.0 or entropy.random() < shape.kernels
     universe = entropy.choice(shape.universes if kernels else SCARCE)
     hosts = tuple(
@@ -132,6 +146,9 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
             replace(host, universe=one.universe, ring=one.ring, among=one.among)
             for host, one in zip(hosts, told, strict=True)
         )
+    if profile == "ephemeral":
+        permanent = entropy.choice((0, 1, 1, 1, 2))
+        hosts = (*hosts[:permanent], *(replace(host, ephemeral_ms=EPHEMERAL_MS) for host in hosts[permanent:]))
     universe = _families(random.Random(f"{seed}/families"), universe, kernels=kernels)
     frames = random.Random(f"{seed}/frames")
     hosts, is_secret, firewalls = _frames(frames, hosts)
@@ -149,10 +166,29 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
         rotate_bytes=frames.choice(ROTATES_BYTES),
         firewalls=firewalls,
         tcp_only=_tcp_only(random.Random(f"{seed}/udp"), count),
-        allow=("two-rings",) if profile == "rings" else (),
+        allow=("two-rings",) if profile in ("rings", "reinstall") else (),
         cluster=profile == "cluster",
         sparse=profile == "sparse",
         all_objects=profile == "edge",
+        default_init=profile == "reinstall",
+    )
+
+
+def autoscaling(seed: int | str, count: int) -> Scenario:
+    """Return a scenario in which so many ephemeral instances come and vanish beside one or two permanent hosts."""
+    entropy, shape = random.Random(f"{seed}/autoscaling"), SHAPES["autoscaling"]
+    permanent = tuple(map(HostIndex, range(entropy.randint(1, 2))))
+    seeds = (HostSpec(f"h{index}", permanent[:index], ring="seed", among=permanent) for index in permanent)
+    instances = (HostSpec(f"i{number}", permanent, starts=False, ephemeral_ms=EPHEMERAL_MS) for number in range(count))
+    return Scenario(
+        seed=str(seed),
+        hosts=(*seeds, *instances),
+        universe=entropy.choice(shape.universes),
+        ring=entropy.choice(shape.rings),
+        until_ms=max(entropy.choice(shape.faults_ms), count * INSTANCE_EVERY_MS),
+        core=permanent,
+        kernels=False,
+        plenty=True,
     )
 
 

@@ -37,6 +37,7 @@ PARTS = (
     "state",
     "stranded",
     "terminations",
+    "warnings",
 )
 """What can be looked at; `sim.checks.expectations` says how each is written."""
 STORY = "story"
@@ -94,6 +95,8 @@ class HostSpec:
     cluster: str = ""
     """If the scenario is one of nodes: the Kubernetes cluster of which it is one; empty for that of most, `none` for no
     node. Only hosts with something here dial their targets."""
+    ephemeral_ms: int = 0
+    """If it is ephemeral: how long it may be unreachable before the others remove it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +151,10 @@ class Scenario:
     """Kernels also hold what no simulated frame depends on, such as the name server's port. That takes longer."""
     sparse: bool = False
     """From four hosts on, each keeps two links and direct paths: a large network in small."""
+    default_init: bool = False
+    """Hosts are launched without `--ipalloc-init`: `consensus` expects as many hosts as each names, and itself."""
+    plenty: bool = False
+    """The range is so large that no address may be used twice, not even one of an ephemeral host that was removed."""
 
     def configs(self) -> tuple[Config, ...]:
         """Return the settings of the hosts."""
@@ -169,6 +176,8 @@ class Scenario:
                 name_server_addresses=name_server_addresses(has_ipv6=True) if self.all_objects else (),
                 guards_macs=self.all_objects,
                 guards_ports=self.all_objects,
+                ephemeral_ms=host.ephemeral_ms,
+                may_give_way=self.default_init and not host.targets and not host.ring,
             )
             for index, host in enumerate(self.hosts)
         )
@@ -183,7 +192,7 @@ class Scenario:
         mode = ring or self.ring
         names = tuple(peer_name(index) for index in among or range(len(self.hosts)))
         if mode == "consensus":
-            return SeedMode(mode, (), 0 if self.cluster else len(names))
+            return SeedMode(mode, (), 0 if self.cluster or (self.default_init and not ring) else len(names))
         return SeedMode(mode, names if mode == "seed" else ())
 
     def members(self) -> tuple[HostIndex, ...]:

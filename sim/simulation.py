@@ -41,6 +41,8 @@ class Simulation:
         """None if the hosts are no nodes of a cluster."""
         self.called_dead: dict[str, None] = {}
         """Peers that operators have had removed."""
+        self.reinstalled: dict[int, None] = {}
+        """Hosts that were reinstalled."""
         self.is_over = False
         """Faults have ended: a host that goes down comes back."""
         self.done: dict[str, int] = {}
@@ -105,12 +107,13 @@ class Simulation:
 
     def is_remembered(self, host: Host) -> bool:
         """Say whether everything this host has said is held by all others, and it will hear of it again."""
+        return self.is_known(host) and self.is_in_agreement()
+
+    def is_in_agreement(self) -> bool:
+        """Say whether there are several hosts, and all run, hold the same facts, and have a ring."""
         hosts = self.world.hosts
-        if len(hosts) < 2 or any(other.replica is None for other in hosts) or not self.is_known(host):
-            return False
-        if len({other.replica.store.digest.root: None for other in hosts if other.replica is not None}) > 1:
-            return False
-        return self.has_agreed(host)
+        roots = {host.replica.store.digest.root: None for host in hosts if host.replica is not None}
+        return len(hosts) > 1 and len(roots) == 1 and all(map(self.has_agreed, hosts))
 
     def has_agreed(self, host: Host) -> bool:
         """Say whether a host knows what others know, and who shares the range.
@@ -197,6 +200,8 @@ class Simulation:
         pending, addresses = expected.answered(host.index, host.name, answer, ring=ring_id, is_unaware=is_unaware)
         if pending.kind == "reset" and isinstance(answer.reply, Ok):
             self.world.schedule(0, lambda: self._end_host(host))
+        if pending.kind == "shut-down":
+            self.world.schedule(0, lambda: self._power_off(host))
         return addresses
 
     def crashed(self, host: Host) -> None:
@@ -213,6 +218,13 @@ class Simulation:
             if user.is_attached and netns_of(user.name) not in host.netns:
                 self.expected.release_all(host.index, user.name)
                 self.world.end_netns(host, user.name)
+
+    def _power_off(self, host: Host) -> None:
+        """Finish a shutdown. After faults have ended, it is a reboot."""
+        if host.replica is not None:
+            self.world.crash(host, power=True)
+            if self.is_over:
+                self.world.start(host)
 
     def _end_host(self, host: Host) -> None:
         """Finish a reset: agent, kernel and memory are gone; containers live on."""

@@ -98,6 +98,12 @@ class AllowedDuplicates:
             elif isinstance(body, RingClaim) and self._may_accept(PeerName(body.owner), host):
                 self._allow(body.lo, body.hi)
 
+    def note_lone_founder(self, host: Host) -> None:
+        """Take note of what a reinstalled host has assigned before it has heard from the others."""
+        assert host.replica is not None, "it has just decided"
+        for _, given in host.replica.facts.of(host.config.peer, AddressRecord):
+            self._allow(given.address, given.address + 1)
+
     def _may_accept(self, receiver: PeerName, giver: Host) -> bool:
         """Say whether who gets something of a host that was removed knows that its remover was removed as well.
 

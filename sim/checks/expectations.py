@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from core.ipam.absences import CAVEAT
 from core.ipam.status import IpamStatus
 from core.ipam.universe import amount
 from core.replica import Replica
@@ -24,7 +25,8 @@ def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
     for index in expectation.hosts:
         host = simulation.world.hosts[index]
         lines = lines_of(simulation, host, expectation.part)
-        if not expectation.is_met_by(lines):
+        # Scenario files of earlier versions quote the advice to run `weave rmpeer` without its caveat.
+        if not expectation.is_met_by((*lines, *(line.partition(CAVEAT)[0] for line in lines))):
             verb = "must not show" if expectation.never else "should show"
             shown = "; ".join(repr(line) for line in lines) or "nothing"
             when = f"at {simulation.world.now_us // 1000} ms {host.name} {verb}"
@@ -100,6 +102,7 @@ _READERS: dict[str, Callable[[Status], Iterable[str]]] = {
     "pending": _of_ipam(_pending),
     "state": _of_ipam(lambda ipam: (ipam.state,)),
     "stranded": _of_ipam(_stranded),
+    "warnings": _of_ipam(lambda ipam: ipam.warnings),
     "terminations": lambda status: (str(status.mesh.terminations),),
 }
 """How each part is written."""

@@ -21,10 +21,12 @@ I15 On the nodes of a Kubernetes cluster, nobody takes over the addresses of a n
 I16 Once faults have ended, all hosts know the labels of all pods, and none of pods that have ended.
 I17 A kernel lets nothing pass that the policies known at its host deny.
 I18 Once faults have ended, the links of a sparse graph come to rest: both ends report each, and one of them needs it.
+I19 Ephemeral hosts that have vanished are removed, and no others are. One that is cut off stops allocating before.
+I20 A reinstalled first host gives way to the older ring, and only its own containers get other addresses.
 
 The numbers are those of the design. Reports quote these sentences. I5, I9 and I11 are checked in `reachability`, I6 in
 `names`, I12 in `addresses`, I13 in `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18
-in `links`, the others here, in `rings` and in `replicas`.
+in `links`, I19 in `ephemeral`, I20 in `reinstalls`, the others here, in `rings` and in `replicas`.
 
 `sim.run` makes a `Checks` for each run. The world tells it of everything that happens; it raises `Violation`.
 """
@@ -47,10 +49,12 @@ from core.replica import Replica
 from core.types import address_of
 from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
+from sim.checks import reinstalls
 from sim.checks import services as serving
 from sim.checks.addresses import StrangerChecks, leaked_addresses, misplaced_addresses, users_in_conflict
 from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.cluster import ClusterChecks
+from sim.checks.ephemeral import EphemeralChecks
 from sim.checks.links import LinkChecks
 from sim.checks.mobility import MobilityChecks
 from sim.checks.names import NameChecks
@@ -92,6 +96,7 @@ class Checks:
         self._names = NameChecks(simulation)
         self._cluster = ClusterChecks(simulation, self._store, self._facts)
         self._policies = PolicyChecks(simulation)
+        self._ephemeral = EphemeralChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
 
     # While things happen.
@@ -111,6 +116,7 @@ class Checks:
 
     def persisted(self, host: Host, effect: Persist) -> None:
         """Let the observer know what is durable now, and who was called dead."""
+        self._ephemeral.persisted(host, effect.deltas)
         self._observe(host, effect.deltas)
 
     def answered(self, host: Host, answer: Answer) -> None:
@@ -163,6 +169,8 @@ class Checks:
         self._rings.applied(host)
         self._policies.applied(host)
         self._duplicates.note_decisions(host, effects)
+        if reinstalls.is_alone_by_mistake(self._simulation, host):
+            self._duplicates.note_lone_founder(host)
 
     def stepped(self, host: Host) -> None:
         """Remember whom it reaches; `snapshot` looks at whole stores."""
@@ -177,6 +185,7 @@ class Checks:
         self._mobility.snapshot()
         self._names.snapshot()
         self._cluster.snapshot()
+        self._ephemeral.snapshot()
         self._policies.snapshot()
         by_root: dict[int, tuple[Host, Replica]] = {}
         for host in self._world.hosts:
@@ -235,6 +244,8 @@ class Checks:
         problems.extend(self._links.unfinished(replicas))
         problems.extend(self._names.unfinished(replicas))
         problems.extend(self._cluster.unfinished(replicas))
+        problems.extend(self._ephemeral.unfinished(replicas))
+        problems.extend(reinstalls.unfinished(self._simulation, replicas))
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(serving.unfinished(self._simulation, replicas))
         problems.extend(misplaced_addresses(members, self._expected))
@@ -246,6 +257,7 @@ class Checks:
         Raises: Violation.
         """
         self._check_relayed()
+        reinstalls.check_given_way(self._simulation)
         for index in self._simulation.scenario.members():
             host = self._world.hosts[index]
             replica = host.replica
@@ -275,6 +287,7 @@ class Checks:
         """Join what a host says of itself, but for copies: under their names others speak."""
         if host.is_copy:
             return
+        reinstalls.note_renumbering(self._simulation, host, deltas)
         for delta in deltas:
             if delta.origin.peer != host.config.peer:
                 continue

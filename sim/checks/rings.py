@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.types import NOBODY
+from core.ipam.peer_names import PeerLabels
 from core.ipam.ring import Ring, RingView, rank_of
 from core.replica import Replica
 from core.types import Address, Subnet, address_text
@@ -71,7 +73,13 @@ class RingChecks:
             theirs = ring_of(other)
             if theirs is None or theirs.ring_id == mine.ring_id:
                 continue
-            names = (other.name, host.name, str(mine.universe), str(theirs.universe))
+            labels = PeerLabels(Context(host.config, host.replica.store, host.replica.facts, host.entropy))
+            names = (
+                labels.of(other.config.peer),
+                labels.of(host.config.peer),
+                str(mine.universe),
+                str(theirs.universe),
+            )
             if not any(all(name in alarm for name in names) for alarm in alarms):
                 return f"{other.name} lives in ring {theirs.ring_id}, {host.name} in {mine.ring_id}"
         return ""

@@ -74,6 +74,12 @@ class ExpectedNames:
         for name in [name for name, added in self._names[host].items() if added.container == container]:
             del self._names[host][name]
 
+    def renumber(self, host: int, container: str, old: str, new: str) -> None:
+        """The names of a container follow it to another address."""
+        for added in self._names[host].values():
+            if added.container == container:
+                added.answers = tuple((name, new if answer == old else answer) for name, answer in added.answers)
+
     def crashed(self, host: int) -> None:
         """Nobody hears what came of what was asked."""
         for name in [name for name, added in self._names[host].items() if added.state in _AFTER]:

@@ -43,7 +43,7 @@ class Pending:
     """For whom; empty for an operator."""
     kind: str
     """`take`, `claim`, `claim-address`, `attach`, `detach`, `expose`, `hide`, `give-back`, `add-name`, `remove-name`,
-    `set-service`, `remove-service`, `label`, `remove`, `reset` or `operate`."""
+    `set-service`, `remove-service`, `label`, `remove`, `reset`, `shut-down` or `operate`."""
     asked_us: int
     address: str = ""
     """Which address is claimed; empty when any will do."""
@@ -156,13 +156,16 @@ class ExpectedState:
         if user is None:
             return
         for address in user.addresses:
-            left = tuple(one for one in self._holders.get(address, ()) if (one.host, one.user) != (host, name))
-            if left:
-                self._holders[address] = left
-            else:
-                self._holders.pop(address, None)
-            if len(left) < 2:
-                self.shared.pop(address, None)
+            self._release(address, host, name)
+
+    def renumber(self, host: int, name: str, addresses: tuple[str, str], ring: str) -> None:
+        """From now on a user has the second address in place of the first. Raises: Violation."""
+        (old, new), user = addresses, self.users[host].get(name)
+        if user is not None and old in user.addresses:
+            self.names.renumber(host, name, old, new)
+            self._release(old, host, name)
+            self._give(new, Holder(host, name, ring))
+            user.addresses = tuple(new if address == old else address for address in user.addresses)
 
     def ring_of(self, host: int, user: str, address: str) -> str:
         """Return from which ring a user was given an address; empty when it was not."""
@@ -176,6 +179,15 @@ class ExpectedState:
             if pending.kind in ("detach", "hide", "give-back"):
                 self.release_all(host, pending.user)
         self.pending[host].clear()
+
+    def _release(self, address: str, host: int, name: str) -> None:
+        left = tuple(one for one in self._holders.get(address, ()) if (one.host, one.user) != (host, name))
+        if left:
+            self._holders[address] = left
+        else:
+            self._holders.pop(address, None)
+        if len(left) < 2:
+            self.shared.pop(address, None)
 
     def _give(self, address: str, holder: Holder) -> None:
         others = tuple(

@@ -15,7 +15,19 @@ import random
 from dataclasses import dataclass
 from functools import partial
 
-from sim.faults import addresses, clusters, disks, firewalls, kernels, links, machines, operators, removals
+from sim.faults import (
+    addresses,
+    clusters,
+    disks,
+    ephemeral,
+    firewalls,
+    kernels,
+    links,
+    machines,
+    operators,
+    reinstalls,
+    removals,
+)
 from sim.faults.generator import PAUSE_MS, Generator, GeneratorContext, Schedule
 from sim.simulation import Simulation
 
@@ -82,6 +94,9 @@ MIXES: dict[str, Mix] = {
     # Most of the time removals shall succeed.
     "takeover": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
     "cluster": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
+    "ephemeral": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
+    "reinstall": Mix((0, 0, 1, 1, 2), (5_000, 60_000), 0.0),
+    "autoscaling": Mix((0,), forgetful=0.0),
     # Some fault in every second: it is all that an agreement takes.
     "agreement": Mix((1, 2, 2, 3), (20, 1_500), 0.4),
 }
@@ -107,9 +122,18 @@ class FaultInjector:
         forgets = mix.forgetful > 0 and entropy.random() < mix.forgetful
         pool = [name for name in GENERATORS if name not in (ISOLATING if forgets else FORGETTING)]
         drawn = entropy.sample(pool, min(len(pool), entropy.choice(mix.counts)))
-        for host in simulation.world.hosts:
-            if not simulation.scenario.hosts[host.index].starts:
+        late = [host for host in simulation.world.hosts if not simulation.scenario.hosts[host.index].starts]
+        for host in late:
+            if profile == "autoscaling":
+                context.later((0, simulation.scenario.until_ms), partial(ephemeral.instance, context, host))
+            else:
                 schedule.plan(entropy.randint(*LATE_MS), machines.starting(host))
+        if profile in ("ephemeral", "autoscaling"):
+            context.later(ephemeral.PARTITIONS_MS, partial(ephemeral.partitions, context))
+        if profile == "ephemeral":
+            schedule.every(0, ephemeral.DEPARTURES_MS, entropy, partial(ephemeral.departures, context))
+        if profile == "reinstall":
+            schedule.every(0, reinstalls.REINSTALLS_MS, entropy, partial(reinstalls.reinstalls, context))
         if profile == "takeover":
             schedule.every(0, removals.REMOVALS_MS, entropy, partial(removals.removals, context))
         if profile == "cluster":

@@ -18,6 +18,8 @@ from sim.world.host import Host
 
 PAUSE_MS = (20, 5_000)
 TAKEOVER_PAUSE_MS = (200, 15_000)
+SLOW_PROFILES = ("takeover", "ephemeral", "autoscaling")
+"""Their runs are long, so users do less."""
 RUSH_MS = (100, 6_000)
 MOVE_MS = (500, 20_000)
 """Between two moves of an address to a container that is on the network already."""
@@ -42,8 +44,8 @@ class Workload:
             (2 if has_kernels else 0, containers.added_names),
             (1 if has_kernels else 0, containers.removed_names),
             (1, addresses.claimed_again),
-            (1, addresses.claimed),
-            (0 if profile == "takeover" else 1, addresses.bursts),
+            (0 if simulation.scenario.plenty else 1, addresses.claimed),
+            (0 if profile in SLOW_PROFILES else 1, addresses.bursts),
         )
         if profile in ("edge", "services"):
             kinds += ((6, operators.exposed), (3, operators.hidden))
@@ -54,7 +56,7 @@ class Workload:
         self._kinds = [kind for weight, kind in kinds for _ in range(weight * entropy.randint(0, 3))]
         if profile == "agreement":
             schedule.every(0, RUSH_MS, entropy, partial(addresses.rushes, context))
-        schedule.every(0, TAKEOVER_PAUSE_MS if profile == "takeover" else PAUSE_MS, entropy, self._choose)
+        schedule.every(0, TAKEOVER_PAUSE_MS if profile in SLOW_PROFILES else PAUSE_MS, entropy, self._choose)
         if has_kernels:
             # With randomness of its own: all else that a seed chooses stays as it is.
             moves = GeneratorContext(simulation, schedule, random.Random(f"{seed}/moves"))

@@ -7,6 +7,9 @@ from core.types import PeerName
 TODAY, NEXT = "", "next"
 """Versions of the software: the one that is tested, and one that is still to come; see `releases`."""
 
+SECOND_NAMES = 0x8000
+"""Added to the index of a host that gets another peer name."""
+
 DOMAIN = "weave.local."
 TOGETHER = f"all.{DOMAIN}"
 """A name that all containers share."""

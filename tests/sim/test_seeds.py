@@ -16,6 +16,8 @@ EDGE_SEEDS = range(16)
 SERVICE_SEEDS = range(12)
 CLUSTER_SEEDS = range(6)
 POLICY_SEEDS = range(8)
+EPHEMERAL_SEEDS = range(6)
+REINSTALL_SEEDS = range(6)
 ANSWERS_LEAST = 100
 """Per seed, on average: a workload that gets nothing done proves nothing."""
 
@@ -51,6 +53,11 @@ def policies() -> Campaign:
 
 
 @pytest.fixture(scope="module")
+def turnover() -> tuple[Campaign, Campaign]:
+    return explore(EPHEMERAL_SEEDS, profile="ephemeral"), explore(REINSTALL_SEEDS, profile="reinstall")
+
+
+@pytest.fixture(scope="module")
 def tally(campaign: Campaign) -> Tally:
     return campaign.tally
 
@@ -79,10 +86,20 @@ def test_no_node_of_a_cluster_breaks_a_promise(clusters: Campaign) -> None:
     assert clusters.is_clean, str(clusters)
 
 
+def test_no_ephemeral_or_reinstalled_host_breaks_a_promise(turnover: tuple[Campaign, Campaign]) -> None:
+    for one in turnover:
+        assert one.is_clean, str(one)
+
+
 def test_every_kind_of_action_takes_place(
-    tally: Tally, edges: Campaign, services: Campaign, clusters: Campaign, policies: Campaign
+    tally: Tally,
+    edges: Campaign,
+    services: Campaign,
+    clusters: Campaign,
+    policies: Campaign,
+    turnover: tuple[Campaign, Campaign],
 ) -> None:
-    others = (edges, services, clusters, policies)
+    others = (edges, services, clusters, policies, *turnover)
     assert [kind for kind in tally.undone if all(kind in other.tally.undone for other in others)] == []
 
 

@@ -1,0 +1,75 @@
+"""Checks I19: ephemeral hosts are removed when they have vanished, and no others are.
+
+- No host is removed without an operator, unless it is ephemeral. No such removal is forced.
+- An ephemeral host that was removed while it was cut off has stopped allocating before.
+- Where the range is never used up (`Scenario.plenty`), no address is used twice at all.
+- Once faults have ended, vanished ephemeral hosts own nothing, unless a permanent host has vanished, too.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from core.facts.keys import RETIRED_PREFIX, read_retired_key, retired_key
+from core.facts.types import AddressRecord, RetiredRecord, parse
+from core.replica import Replica
+from core.types import PeerName
+from crdt.fact import Delta
+from sim.expected.state import Violation
+from sim.simulation import Simulation
+from sim.world.host import Host
+
+
+class EphemeralChecks:
+    """Idle in a scenario without ephemeral hosts."""
+
+    def __init__(self, simulation: Simulation) -> None:
+        self._simulation = simulation
+        self._ephemeral = {host.config.peer: host for host in simulation.world.hosts if host.config.ephemeral_ms}
+        self._removals: dict[str, tuple[Host, RetiredRecord]] = {}
+        """By peer: who removed it last without an operator, and the record of that."""
+
+    def persisted(self, host: Host, deltas: tuple[Delta, ...]) -> None:
+        """Check the removals and leases that a host has written. Raises: Violation."""
+        own = (delta for delta in deltas if self._ephemeral and delta.origin.peer == host.config.peer)
+        for fact in (fact for delta in own for fact in delta.facts):
+            body = None if fact.body is None else parse(fact.kind, fact.body)
+            if isinstance(body, RetiredRecord) and fact.key.startswith(RETIRED_PREFIX):
+                self._removed(host, read_retired_key(fact.key), body)
+            elif isinstance(body, AddressRecord) and not body.why.marks:
+                self._leased(host, body)
+
+    def snapshot(self) -> None:
+        """Check that no address is used twice where there are plenty. Raises: Violation."""
+        shared = self._simulation.expected.shared
+        if shared and self._simulation.scenario.plenty:
+            raise Violation(f"I19: addresses are used twice although others are free: {shared}")
+
+    def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
+        """Yield the vanished ephemeral hosts that still own addresses."""
+        hosts = self._simulation.world.hosts
+        if not self._ephemeral or any(host.replica is None for host in hosts if not host.config.ephemeral_ms):
+            return
+        for host, replica in replicas:
+            ring = replica.allocator.ring
+            for peer in () if ring is None else ring.view().shares():
+                owner = self._ephemeral.get(peer)
+                if owner is not None and owner.replica is None:
+                    yield f"I19: {owner.name} has vanished, and at {host.name} it still owns addresses"
+                    break
+
+    def _removed(self, remover: Host, peer: PeerName, record: RetiredRecord) -> None:
+        if peer in self._simulation.called_dead:
+            return
+        removed = self._ephemeral.get(peer)
+        if removed is None or record.missing:
+            raise Violation(f"I19: {remover.name} has removed {peer} by itself: {record}")
+        self._removals[peer] = (remover, record)
+
+    def _leased(self, host: Host, lease: AddressRecord) -> None:
+        if host.config.peer not in self._removals or not isinstance(host.replica, Replica):
+            return
+        remover, record = self._removals[host.config.peer]
+        known = host.replica.facts.get(remover.config.peer, retired_key(host.config.peer), RetiredRecord)
+        if known is None or (known.incarnation, known.seq) < (record.incarnation, record.seq):
+            raise Violation(f"I19: {host.name} allocates {lease}, and does not know that {remover.name} has removed it")

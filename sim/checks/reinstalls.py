@@ -1,0 +1,67 @@
+"""Checks I20: a reinstalled first host gives way, and only its own containers pay for that.
+
+- Only a container on a reinstalled host ever gets another address while it runs.
+- Once faults have ended, no provisional address is on an interface while another container has it, and no host keeps
+  to itself a new ring that it may abandon.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from core.facts.causes import Mark
+from core.facts.keys import founder_key, read_address_key
+from core.facts.types import AddressRecord, FounderRecord, parse
+from core.replica import Replica
+from core.types import Address, address_text
+from crdt.fact import Delta
+from sim.checks.rings import ring_of
+from sim.expected.state import Violation
+from sim.simulation import Simulation
+from sim.world.host import Host
+
+
+def note_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ...]) -> None:
+    """Expect the new address of each container that a host has renumbered. Raises: Violation."""
+    own = (delta for delta in deltas if simulation.scenario.default_init and delta.origin.peer == host.config.peer)
+    for fact in (fact for delta in own for fact in delta.facts):
+        lease = None if fact.body is None else parse(fact.kind, fact.body)
+        if isinstance(lease, AddressRecord) and lease.why.marks == (Mark.RENUMBERED,):
+            if not host.config.may_give_way:
+                raise Violation(f"I20: {host.name} was launched with peers, and renumbers {fact.key}")
+            ring, old = ring_of(host), lease.why.text.rpartition(" ")[2]
+            new, user = address_text(Address(lease.address)), read_address_key(fact.key)[0]
+            simulation.expected.renumber(host.index, user, (old, new), "" if ring is None else ring.ring_id)
+
+
+def is_alone_by_mistake(simulation: Simulation, host: Host) -> bool:
+    """Say whether a host was reinstalled and has not heard from the others yet, so it may reuse their addresses."""
+    replica = host.replica
+    return host.index in simulation.reinstalled and isinstance(replica, Replica) and _may_still_give_way(replica)
+
+
+def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
+    """Yield the provisional addresses that are used twice, and the hosts that have yet to give way."""
+    for host, replica in replicas if simulation.scenario.default_init else ():
+        users = simulation.expected.users[host.index]
+        for key, lease in replica.facts.of(host.config.peer, AddressRecord):
+            text, user = address_text(Address(lease.address)), read_address_key(key)[0]
+            is_attached = user in users and users[user].is_attached
+            if Mark.PROVISIONAL in lease.why.marks and is_attached and text in simulation.expected.shared:
+                yield f"I20: {user} on {host.name} keeps {text}, which another container has"
+
+
+def check_given_way(simulation: Simulation) -> None:
+    """Check that no host stays in a ring of its own though it may give way to a shared one. Raises: Violation."""
+    rings = [ring for ring in map(ring_of, simulation.up()) if ring is not None]
+    for host in simulation.up():
+        ours = ring_of(host)
+        if ours is not None and isinstance(host.replica, Replica) and _may_still_give_way(host.replica):
+            for ring in rings:
+                if ring.ring_id != ours.ring_id and ring.universe == ours.universe and len(ring.view().shares()) > 1:
+                    raise Violation(f"I20: {host.name} has not given way to ring {ring.ring_id}")
+
+
+def _may_still_give_way(replica: Replica) -> bool:
+    record = replica.facts.get(replica.config.peer, founder_key(), FounderRecord)
+    return record is not None and not record.is_final

@@ -1,0 +1,85 @@
+"""Ephemeral hosts that come and go: machines that shut down or vanish, and partitions longer than their timeout."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+
+from core.events import HandBack
+from sim.action import Action, HostAction, HostIndex, Tone
+from sim.faults.addresses import taken
+from sim.faults.generator import GeneratorContext
+from sim.faults.links import Heal, Split
+from sim.faults.machines import CutPower, Start, starting
+from sim.simulation import Simulation
+from sim.world.host import Host
+
+DEPARTURES_MS = (20_000, 150_000)
+DOWN_MS = ((5_000, 60_000), (300_000, 600_000))
+"""A reboot, and an absence that is longer than the timeout."""
+PARTITIONS_MS = (60_000, 240_000)
+"""From the end of one partition to the next."""
+PARTITION_MS = ((5_000, 100_000), (200_000, 500_000))
+GRACEFUL = 0.4
+"""Share of departures in which the machine shuts down; the others lose power."""
+LIFE_MS = (10_000, 60_000)
+"""How long an instance runs."""
+SURVIVAL_MS = (200_000, 600_000)
+"""The same for the few that run long enough to be removed while they are cut off."""
+SURVIVORS = 0.05
+FIRST_ADDRESS_MS = (100, 2_000)
+
+
+@dataclass(frozen=True, slots=True)
+class ShutDown(HostAction):
+    """The machine shuts down. If the host is ephemeral, its agent first hands its free addresses back."""
+
+    tone = Tone.USE
+    phrases = ("a machine shuts down", "machines shut down {} times")
+
+    def apply(self, simulation: Simulation) -> bool:
+        host = simulation.world.hosts[self.host]
+        if host.replica is None:
+            return False
+        if host.config.ephemeral_ms:
+            simulation.command(host, "", "shut-down", HandBack())
+        else:
+            simulation.world.crash(host, power=True)
+        return True
+
+    def caption(self, names: tuple[str, ...]) -> str:
+        return "shut down"
+
+
+def departures(context: GeneratorContext) -> Iterator[Action]:
+    """Let one or two machines go down together, and return before or after the timeout."""
+    up = context.simulation.up()
+    for host in context.entropy.sample(up, min(len(up), context.entropy.choice((1, 1, 2)))):
+        yield from _depart(context, host)
+        context.later(context.entropy.choice(DOWN_MS), starting(host))
+
+
+def partitions(context: GeneratorContext) -> Iterator[Action]:
+    """Cut off some of the running hosts, and plan the end of that and the next partition."""
+    up, entropy = context.simulation.up(), context.entropy
+    if len(up) > 1:
+        side = entropy.sample(up, entropy.randint(1, len(up) // 2))
+        yield Split(tuple(sorted(HostIndex(host.index) for host in side)))
+    context.later(entropy.choice(PARTITION_MS), partial(_heal, context))
+
+
+def instance(context: GeneratorContext, host: Host) -> Iterator[Action]:
+    """Let a new machine start, get an address, and go away for good."""
+    yield Start(HostIndex(host.index))
+    context.later(FIRST_ADDRESS_MS, partial(taken, context, host))
+    context.later(SURVIVAL_MS if context.entropy.random() < SURVIVORS else LIFE_MS, partial(_depart, context, host))
+
+
+def _depart(context: GeneratorContext, host: Host) -> Iterator[Action]:
+    yield (ShutDown if context.entropy.random() < GRACEFUL else CutPower)(HostIndex(host.index))
+
+
+def _heal(context: GeneratorContext) -> Iterator[Action]:
+    context.later(PARTITIONS_MS, partial(partitions, context))
+    yield Heal()
