@@ -56,10 +56,11 @@ from adapters.agent.page.event_stream import EventStream
 from adapters.agent.page.live_source import LiveSource
 from adapters.agent.page.past import PictureHistory
 from adapters.agent.page.routes import PageRoutes
-from adapters.agent.part import AgentPart, StartError
+from adapters.agent.part import AgentPart, Alarm, StartError
 from adapters.agent.recorder import RecordedReplica, Recorder, Recording
 from adapters.agent.requests import Requests
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
+from adapters.agent.runtimes.bridges import RuntimeBridges
 from adapters.agent.runtimes.cni.install import READY
 from adapters.agent.runtimes.cni.plugin import CniPlugin
 from adapters.agent.runtimes.connector import Connector
@@ -234,6 +235,7 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
         ),
         KernelWatch(Monitor(config.bridge, config.port + 1), loop.report),
         ForeignRulesWatch(driver, legacy_fingerprint, loop.report),
+        RuntimeBridges(settings.proxy, driver, loop.report),
         SleeveWatch(sleeve, loop.report, log.write),
         AddressProber(Prober(config.bridge), loop.report, log.write),
         TrafficWatch(replica, driver.take_talked, loop.report),
@@ -264,12 +266,13 @@ def parts_for_users(
     requests, kernel = Requests(report), KernelAccess(loop, driver)
     commands, containers = Commands(requests), AttachmentReader(replica, settings, kernel)
     connector = Connector(containers, requests.ask, report)
-    name_server = None
+    name_server, redirect, ports = None, RedirectTable(), PortsTable(config.bridge)
     if config.dns:
         options, namespace = settings.name_server, driver.name_server_namespace
-        listeners = Listeners(options, config.name_server_addresses, namespace, RedirectTable())
+        listeners = Listeners(options, config.name_server_addresses, namespace, redirect)
         name_server = NameServer(options, settings.runtime, listeners, report=report, note=note)
-    others = [docker_proxy(settings, note), docker_plugin(settings, note), *more]
+    others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
+    others += more
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:
@@ -287,7 +290,7 @@ def parts_for_users(
         ServiceRoutes(status, commands),
         PolicyRoutes(status, commands, containers, kernel),
         CniPlugin(containers, requests.ask, connector, node),
-        NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, PortsTable(config.bridge)), name_server),
+        NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), name_server),
         PageRoutes(EventStream(LiveSource(replica, status, kernel)), PictureHistory.of(settings), history.answer),
         *others,
     ]
@@ -305,8 +308,6 @@ async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config,
         log.write("INFO", f"VXLAN cannot be encrypted here, the sleeve carries all: {why_no_esp()}")
     how = "via untrusted networks is encrypted" if config.has_password else "is unencrypted"
     log.write("INFO", f"Communication between peers {how}.")
-    if not config.guards_ports:
-        log.write("WARN", f"containers can reach port {config.port} of hosts: install nftables, or use a password")
     loop.begin(parts)
     works = [asyncio.create_task(_work(part, log)) for part in parts]
     works.append(asyncio.create_task(tell_when_ready(parts, log, tell)))
@@ -369,7 +370,8 @@ def _adapted_to_host(settings: Settings) -> Settings:
             learns_mtu=True,
             mtu=max(mtu_min(config.universe), underlay_mtu(config.targets, ignore_device=config.bridge) - MTU_OVERHEAD),
         )
-    config = replace(config, guards_macs=True, guards_ports=agent_ports.is_supported())
+    # Without a password only these rules keep containers out of the mesh, so failing to write them raises an alarm.
+    config = replace(config, guards_macs=True, guards_ports=not config.has_password or agent_ports.is_supported())
     if config.dns:
         addresses = name_server_addresses(has_ipv6=has_ipv6())
         config = replace(config, name_server_addresses=addresses)

@@ -56,3 +56,6 @@ def remove_all(settings: Settings) -> None:
         main.reset(settings)
     except JournalError as error:
         raise Failure(str(error)) from error
+    except OSError as error:
+        reason = ": ".join(filter(None, (error.filename, error.strerror or str(error))))
+        raise Failure(f"the reset is incomplete: {reason}; fix that, then run 'weave reset --force'") from error
