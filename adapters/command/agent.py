@@ -95,13 +95,17 @@ def stop(words: list[str]) -> int:
 
 def reset(words: list[str]) -> int:
     """End the agent, and remove all that there is of weave on this host. Raises: Failure."""
-    from adapters.command.launch import container, systemd
+    from adapters.command.launch import container, running, systemd
 
     if words not in ([], ["--force"]):
         raise Misuse
     runtime = runtime_directory()
     pid = agent_process.running_pid(runtime)
-    has_journal = any(last_settings().data.glob("journal.db"))
+    settings = last_settings()
+    if pid is None and running.is_weave_net_running(settings.config.port):
+        text = "Weave Net is running on this host, and a reset would disconnect its containers"
+        raise Failure(f"{text}; migrate it with 'weave import'")
+    has_journal = any(settings.data.glob("journal.db"))
     if pid is None and has_journal and not words:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")

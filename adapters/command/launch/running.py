@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import socket
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,9 +20,12 @@ from adapters.shared.agent_client import AgentError, NotThere, Refused, ask
 from adapters.shared.agent_process import last_options
 from adapters.shared.agent_queries import ask_peers
 from adapters.shared.command_line import warn
+from adapters.shared.host_network import listening_on
 from adapters.shared.launch_options import describe, settings_of
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 
+WEAVE_NET_DEVICE = "vethwe-bridge"
+"""Connects the bridge of Weave Net to its datapath."""
 TIMEOUT_S = 10.0
 """An agent that hangs must not prevent `weave stop`."""
 
@@ -32,6 +36,15 @@ def key_fingerprints() -> list[str] | None:
         return list(json.loads(ask(control_socket(), "GET", "/key-fingerprints", timeout_s=TIMEOUT_S)))
     except (NotThere, Refused):
         return None
+
+
+def is_weave_net_running(port: int) -> bool:
+    """Return whether Weave Net's router is running, given that no agent of ours is."""
+    try:
+        socket.if_nametoindex(WEAVE_NET_DEVICE)
+    except OSError:
+        return False
+    return bool(listening_on([("tcp", port)]))
 
 
 def current_config(runtime: Path, data: Path, pid: int | None) -> SavedConfig:

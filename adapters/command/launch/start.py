@@ -30,6 +30,7 @@ This agent will not start again when the host boots, because the systemd unit is
   weave stop
 
 and launch again."""
+WEAVE_NET = "Weave Net is running on this host; migrate it with 'weave import'."
 NO_TOKEN = (
     "this host has no join token: it was not launched with --secure or --join, or its password has changed since; "
     "launch the next host with the password in WEAVE_PASSWORD, if there is one"
@@ -102,8 +103,9 @@ def _start(plan: Plan, secret: str) -> int | str:
             started = systemd.launch(plan.launch, plan.key)
         else:
             started = daemon.launch(settings.runtime, plan.words, plan.key)
-    except (DockerError, OSError) as error:
-        raise Failure(str(error)) from error
+    except (agent_process.LaunchError, DockerError, OSError) as error:
+        is_blocked = running.is_weave_net_running(settings.config.port)
+        raise Failure(f"{error}\n{WEAVE_NET}" if is_blocked else str(error)) from error
     if plan.unit is not None and {systemd.DECLINED, container.OPTION} & set(plan.words):
         # The unit would start a second agent at boot.
         systemd.leave(os.environ)
