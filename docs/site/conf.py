@@ -1,10 +1,11 @@
-"""What `make docs` needs to make a site of the manual: Sphinx reads this file.
+"""Sphinx configuration for `make docs`, which builds the manual as a static site.
 
-The pages are the README, CONTRIBUTING, SECURITY and `docs/`. The menu follows the README's table of the manual.
+The pages are README, CONTRIBUTING, SECURITY and `docs/`. The navigation menu is generated from `docs/index.md`.
 """
 
 from __future__ import annotations
 
+import posixpath
 import re
 from pathlib import Path
 
@@ -14,7 +15,7 @@ project = "weavenet"
 copyright = "the weavenet authors"
 extensions = ["myst_parser"]
 root_doc = "README"
-include_patterns = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/**/*.md"]
+include_patterns = ["README.md", "CONTRIBUTING.md", "SECURITY.md", "docs/*.md", "docs/**/*.md"]
 myst_heading_anchors = 4
 html_theme = "furo"
 html_title = "weavenet"
@@ -23,35 +24,36 @@ html_css_files = ["wide.css"]
 html_copy_source = False
 html_show_sphinx = False
 pygments_dark_style = "github-dark"
-# `text` and `toml lab.toml` are no mistakes: what does not colour, stays plain.
+# Code blocks that Pygments cannot highlight are shown as plain text.
 suppress_warnings = ["misc.highlighting_failure"]
 
-GROUP = re.compile(r"\| \*\*(.+?)\*\* \| \|$")
-PAGE = re.compile(r"\]\((docs/[^)#]+|CONTRIBUTING|SECURITY)\.md\)")
+INDEX = "docs/index"
+ROW = re.compile(r"^\| \[.+?\]\(([^)#]+)\.md\)", re.MULTILINE)
 
 
-def menu(readme: str) -> str:
-    """Return the menu of all pages that the README's table names, under the table's own headings."""
-    lines = []
-    for line in readme.partition("\n## The manual\n")[2].partition("\n## ")[0].splitlines():
-        if group := GROUP.match(line):
-            lines += ["```", "", "```{toctree}", ":hidden:", f":caption: {group[1]}", ""]
-        else:
-            lines += PAGE.findall(line)
-    return "\n".join([*lines[1:], "```", ""])
+def menu(index: str) -> str:
+    """Return one toctree for each section of the index, with the pages that its table lists."""
+    trees = [f":hidden:\n\n{INDEX}"]
+    for section in index.split("\n## ")[1:]:
+        caption = section.partition("\n")[0]
+        pages = "\n".join(posixpath.normpath(f"docs/{page}") for page in ROW.findall(section))
+        trees.append(f":hidden:\n:caption: {caption}\n\n{pages}")
+    return "".join(f"\n```{{toctree}}\n{tree}\n```\n" for tree in trees)
 
 
 def setup(app: Sphinx) -> None:
-    """Give the first page its menu."""
+    """Append the menu to the README, which is the site's first page."""
 
-    def add_menu(_app: Sphinx, page: str, source: list[str]) -> None:
+    def add_menu(app: Sphinx, page: str, source: list[str]) -> None:
         if page == root_doc:
-            source[0] += "\n" + menu(source[0])
+            index = Path(app.srcdir) / f"{INDEX}.md"
+            app.env.note_dependency(str(index))
+            source[0] += menu(index.read_text("utf-8"))
 
     app.connect("source-read", add_menu)
-    app.connect("build-finished", lambda app, _error: add_index(Path(app.outdir)))
+    app.connect("build-finished", lambda app, _error: add_redirect(Path(app.outdir)))
 
 
-def add_index(site: Path) -> None:
-    """Lead who opens the folder to the first page."""
+def add_redirect(site: Path) -> None:
+    """Redirect `index.html` to the first page."""
     (site / "index.html").write_text(f'<!doctype html><meta http-equiv="refresh" content="0; url={root_doc}.html">\n')

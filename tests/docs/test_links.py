@@ -1,12 +1,14 @@
-"""Links between pages lead to a file and a heading that exist, and the README links every page."""
+"""Every link points to an existing file and heading, the index lists every page, and no two pages share a title."""
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGES = (ROOT / "README.md", ROOT / "CONTRIBUTING.md", *sorted((ROOT / "docs").rglob("*.md")))
+PAGES = (ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *sorted((ROOT / "docs").rglob("*.md")))
+INDEX = ROOT / "docs" / "index.md"
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 CODE = re.compile(r"```.*?```|`[^`\n]+`", re.DOTALL)
 
@@ -35,7 +37,13 @@ def test_every_link_leads_to_a_page_and_to_a_heading_in_it() -> None:
     assert not broken, "\n".join(broken)
 
 
-def test_every_page_is_in_the_readme() -> None:
-    linked = {(ROOT / path).resolve() for path, _ in links(ROOT / "README.md") if path}
+def test_the_readme_links_the_index_which_lists_every_page() -> None:
+    assert ("docs/index.md", "") in links(ROOT / "README.md")
+    linked = {INDEX, *((INDEX.parent / path).resolve() for path, _ in links(INDEX))}
     missing = [str(page.relative_to(ROOT)) for page in PAGES[1:] if page not in linked]
     assert not missing, "\n".join(missing)
+
+
+def test_no_two_pages_share_a_title() -> None:
+    titles = Counter(page.read_text("utf-8").partition("\n")[0] for page in PAGES)
+    assert [title for title, count in titles.items() if count > 1] == []
