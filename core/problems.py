@@ -44,6 +44,8 @@ class Problem(StrEnum):
     """Another host has this host's peer name."""
     NAME_CONFLICT = "name-conflict"
     """Two other hosts have the same peer name."""
+    FORMER_CLUSTER = "former-cluster"
+    """A node of this host's previous Kubernetes cluster still dials it."""
     PEER_DEPARTED = "peer-departed"
 
     # The transports that carry container traffic to a neighbour.

@@ -46,6 +46,7 @@ from core.mesh.transport_selection import AWAY_TELL_MS, AWAY_TIMER, TransportSel
 from core.messages import PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
 from core.problems import Problem
 from core.types import LinkId, PeerName
+from crdt.fact import Origin
 
 HEARTBEAT_MS = 10_000
 SILENCE_MS = 30_000
@@ -322,6 +323,8 @@ class Sessions(Component):
             self.close(session, OURSELF, Problem.OWN_ADDRESS)
         elif hello.peer == context.me:
             self.close(session, self.duplicate_peers.met_duplicate(hello, session.remote), Problem.NAME_IN_USE)
+        elif not session.outbound and Origin(hello.peer, hello.incarnation) in context.config.former_peers:
+            self.close(session, "the peer belongs to this node's previous cluster", Problem.FORMER_CLUSTER)
         elif hello.peer not in self._by_peer and len(self._by_peer) >= limit_of(context.config):
             self.close(session, f"Connection limit reached ({limit_of(context.config)})", Problem.CONNECTION_LIMIT)
         else:

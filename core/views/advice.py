@@ -32,6 +32,7 @@ ADVICE = {
     ),
     Problem.CONNECTION_LIMIT: "raise --conn-limit on the host that reports the limit",
     Problem.PROTOCOL_VIOLATION: "see the agent's log on both hosts",
+    Problem.FORMER_CLUSTER: "run 'kubectl delete node' for this host in its previous cluster",
     Problem.NOT_PROBED: "wait a few seconds",
     Problem.ENCRYPTION_CHANGING: "wait a few seconds",
     Problem.ESP_UNSUPPORTED: (

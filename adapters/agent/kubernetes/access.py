@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import hashlib
 import json
 import os
 import ssl
@@ -18,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from adapters.agent.part import StartError
+from adapters.shared.options.kubernetes import KubernetesOptions
 from core.types import address_of
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
@@ -60,6 +62,15 @@ class Access:
             raise AccessError(f"{self.token_file or 'the kubeconfig'} has no token, but other characters")
         return {"Authorization": f"Bearer {token}"}
 
+    def fingerprint(self) -> str:
+        """Return a hash of the URL and the CA; empty if the CA cannot be read. Other clusters have another one."""
+        try:
+            ca = _read(self.ca_file) if self.ca_file else self.ca
+        except AccessError:
+            # Every request fails with the same error, and reports it.
+            return ""
+        return hashlib.sha256(f"{self.url} {ca}".encode(errors="replace")).hexdigest()
+
     def context(self) -> ssl.SSLContext | None:
         """Return how to encrypt, by the certificates as they are now; None for plain HTTP. Raises: AccessError."""
         if not self.url.startswith("https:"):
@@ -74,6 +85,11 @@ class Access:
                 # Errors of TLS are errors of the system, too.
                 raise AccessError(f"the certificates for {self.url} are of no use: {error}") from error
         return self._context[1]
+
+
+def access_for(options: KubernetesOptions, env: Mapping[str, str]) -> Access:
+    """Return the API server of a node, from its kubeconfig or its service account. Raises: AccessError."""
+    return from_kubeconfig(options.kubeconfig) if options.kubeconfig else from_service_account(env)
 
 
 def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) -> Access:

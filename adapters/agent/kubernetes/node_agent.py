@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from adapters.agent.kubernetes.access import Access, from_kubeconfig, from_service_account
+from adapters.agent.kubernetes.access import Access, access_for
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, metadata_of, pause
 from adapters.agent.kubernetes.objects import (
     CONFIG_HASH,
@@ -31,7 +31,7 @@ from adapters.agent.kubernetes.objects import (
     pod_of,
     without_impostors,
 )
-from adapters.agent.kubernetes.policies import PolicyWatch
+from adapters.agent.kubernetes.policies import ClusterPolicyHints, PolicyWatch
 from adapters.agent.kubernetes.range_division import RangeDivision
 from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart
@@ -77,6 +77,7 @@ class AgentSide:
     """Among which peers it is divided, see `ClusterNodes.division`."""
     policy_copy: Callable[[str, str], str] = lambda _key, _cluster: ""
     """The JSON of a policy as the facts have it; empty if they have none."""
+    cluster_policies: Callable[[], ClusterPolicyHints] = ClusterPolicyHints
 
 
 def node_agent(
@@ -92,11 +93,24 @@ def node_agent(
         record = replica.policy.registry.newest(key, cluster)
         return "" if record is None else record.document
 
-    access = from_kubeconfig(options.kubeconfig) if options.kubeconfig else from_service_account(os.environ)
+    def cluster_policies() -> ClusterPolicyHints:
+        return ClusterPolicyHints(replica.policy.is_writer(), replica.policy.registry.cluster_policy_copies())
+
     bootstrap, nodes = replica.allocator.bootstrap, replica.cluster_nodes
     universe = str(bootstrap.universe) if bootstrap is not None and bootstrap.is_kept_by_api_server else ""
-    side = AgentSide(ask, report, lambda: nodes.wants_list, workloads, universe, nodes.division, policy_copy)
-    return NodeAgent(access, options, side, note)
+    side = AgentSide(
+        ask, report, lambda: nodes.wants_list, workloads, universe, nodes.division, policy_copy, cluster_policies
+    )
+    return NodeAgent(access_for(options, os.environ), options, side, note)
+
+
+async def read_cluster_identity(client: ApiClient) -> str:
+    """Return the identity of the cluster. Raises: ApiError."""
+    items, _ = await client.items(NAMESPACES, f"metadata.name={FIRST_NAMESPACE}")
+    for item in items:
+        if isinstance(uid := metadata_of(item).get("uid"), str) and uid:
+            return uid
+    raise ApiError(f"it has no namespace {FIRST_NAMESPACE}")
 
 
 class NodeAgent(AgentPart):
@@ -112,6 +126,7 @@ class NodeAgent(AgentPart):
         self._agent = agent
         self._note = note
         self._cluster = ""
+        self._is_identified = asyncio.Event()
         self._nodes: dict[str, Node] = {}
         self._said: tuple[object, ...] = ()
         self._version = 0
@@ -134,7 +149,12 @@ class NodeAgent(AgentPart):
             trouble=lambda why: self._set_trouble("nodes", why),
         )
         self._policies = PolicyWatch(
-            self._client, agent.report, self._set_trouble, lambda key: agent.policy_copy(key, self._cluster)
+            self._client,
+            agent.report,
+            self._set_trouble,
+            lambda key: agent.policy_copy(key, self._cluster),
+            node_count=lambda: len(self._nodes),
+            hints=agent.cluster_policies,
         )
         self._pod_watcher = Watcher(
             self._client,
@@ -177,6 +197,11 @@ class NodeAgent(AgentPart):
             await asyncio.gather(*tasks, return_exceptions=True)
             await self._client.close()
 
+    async def cluster_identity(self) -> str:
+        """Wait until the API server has reported the identity of the cluster, and return it."""
+        await self._is_identified.wait()
+        return self._cluster
+
     async def workload(self, namespace: str, name: str, uid: str) -> WorkloadIs:
         """Return the command that publishes what runs in a pod's containers; its `container` is empty.
 
@@ -216,14 +241,12 @@ class NodeAgent(AgentPart):
     async def _follow_nodes(self) -> None:
         while not self._cluster:
             try:
-                items, _ = await self._client.items(NAMESPACES, f"metadata.name={FIRST_NAMESPACE}")
-                found = (metadata_of(item).get("uid") for item in items)
-                self._cluster = next((uid for uid in found if isinstance(uid, str)), "")
-                self._set_trouble("nodes", "" if self._cluster else f"it has no namespace {FIRST_NAMESPACE}")
+                self._cluster = await read_cluster_identity(self._client)
             except ApiError as error:
                 self._set_trouble("nodes", str(error))
-            if not self._cluster:
                 await pause(RETRY_S)
+        self._set_trouble("nodes", "")
+        self._is_identified.set()
         await self._node_watcher.run()
 
     def _nodes_listed(self, items: Sequence[Json], version: int) -> None:

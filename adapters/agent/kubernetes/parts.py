@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 
 from adapters.agent.kubernetes.api_client import ApiClient
+from adapters.agent.kubernetes.cluster_change import ClusterChange
 from adapters.agent.kubernetes.network_offer import NetworkOffer
 from adapters.agent.kubernetes.node_agent import Ask, NodeAgent, Note
 from adapters.agent.kubernetes.node_plugins import NodePlugins
@@ -23,6 +24,7 @@ def node_parts(node: NodeAgent, settings: Settings, ask: Ask, connector: Connect
     plugins = NodePlugins(os.environ, lambda: node.with_host_port)
     return [
         node,
+        ClusterChange(settings.data, node.access, node.cluster_identity, note),
         plugins,
         NetworkOffer(ask, connector, options.expose, plugins.offer, note),
         ServiceRanges(ApiClient(node.access), () if universe is None else tuple(map(str, universe.parts)), os.environ),

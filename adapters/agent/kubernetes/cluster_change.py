@@ -1,0 +1,194 @@
+"""Handles a node that joins another cluster, as after `kubeadm reset`, which leaves /var/lib/weave and the bridge.
+
+The journal holds the address ring of the previous cluster. A node that kept it would assign addresses that the new
+cluster assigns, too, and would gossip the previous cluster's facts into the new one. So the identity of the cluster is
+saved beside the journal, and `prepare_node` compares it with that of the API server before the journal is opened:
+
+- If it has changed and no pod is attached, the journal and the kernel objects are discarded. The agents of the previous
+  cluster may still dial this node, so they are remembered and refused (`Config.former_peers`).
+- If pods are attached, or the API server responds only later, nothing is discarded. `ClusterChange` raises an alarm.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import sqlite3
+from collections.abc import Awaitable, Callable
+from contextlib import closing
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from adapters.agent.kubernetes.access import Access, access_for
+from adapters.agent.kubernetes.api_client import ApiClient, ApiError
+from adapters.agent.kubernetes.node_agent import Note, read_cluster_identity
+from adapters.agent.part import AgentPart, StartError
+from adapters.shared.identity import JOURNAL_FILE
+from adapters.shared.options.kubernetes import CLUSTER_FILE, KubernetesOptions
+from adapters.shared.options.settings import Settings
+from core.facts.keys import node_key
+from core.facts.types import NodeRecord, parse
+from crdt.fact import Origin
+
+SAME_SERVER_S = 2.0
+"""How long the start waits for the API server as long as its URL and CA are unchanged. Restarts must not need it."""
+OTHER_SERVER_S = 90.0
+"""The same if they have changed. On a node that has just joined, kube-proxy has to start first."""
+RETRY_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Membership:
+    """The contents of `CLUSTER_FILE`."""
+
+    cluster: str
+    """The identity of the cluster to which the journal belongs."""
+    server: str = ""
+    """`Access.fingerprint` of its API server; empty if unknown."""
+    former_peers: tuple[Origin, ...] = ()
+    """The agents of the cluster before that."""
+
+
+def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Callable[[], None]) -> tuple[Settings, str]:
+    """Discard the state of a previous cluster if that is safe; return the settings to start with, and a warning.
+
+    `discard` removes the journal and the kernel objects. Call this before the event loop starts. Raises: StartError.
+    """
+    options, data = settings.of(KubernetesOptions), settings.data
+    saved = None if options is None else _load(data)
+    if options is None or (known := saved or _membership_in_journal(data)) is None:
+        return settings, ""
+    access, warning = access_for(options, os.environ), ""
+    try:
+        is_in_use = has_pods()
+    except OSError as error:
+        is_in_use, warning = True, f"cannot list interfaces, so the cluster's identity is not checked: {error}"
+    cluster = known.cluster if is_in_use else asyncio.run(_current_cluster(access, known))
+    if cluster != known.cluster:
+        warning = f"this node has moved from cluster {known.cluster} to {cluster}; its previous state was discarded"
+        peers = tuple(origin for origin in _origins_in_journal(data) if origin.peer != settings.config.peer)
+        known = replace(known, former_peers=peers or known.former_peers)
+        try:
+            # The new identity is saved last, so that a start that is interrupted here is repeated.
+            _save(data, known)
+            discard()
+            _save(data, Membership(cluster, access.fingerprint(), known.former_peers))
+        except OSError as error:
+            raise StartError(f"cannot discard the state of this node's previous cluster: {error}") from error
+    elif saved is None:
+        # The journal is about to be updated with whatever cluster the API server reports.
+        warning = _try_to_save(data, known) or warning
+    return replace(settings, config=replace(settings.config, former_peers=known.former_peers)), warning
+
+
+class ClusterChange(AgentPart):
+    """Saves the identity of the cluster, or raises an alarm if it is not the one to which the journal belongs."""
+
+    def __init__(self, data: Path, access: Access, identity: Callable[[], Awaitable[str]], note: Note) -> None:
+        """`data` is the directory of the journal. `identity` waits until the API server has reported it."""
+        self._data = data
+        self._access = access
+        self._identity = identity
+        self._note = note
+        self._alarm = ""
+
+    def alarm(self) -> str:
+        return self._alarm
+
+    async def run(self) -> None:
+        """Compare the identities once."""
+        cluster, saved = await self._identity(), _load(self._data)
+        if saved is not None and saved.cluster != cluster:
+            self._alarm = (
+                f"this node has joined another Kubernetes cluster ({cluster}), but still allocates from the IPAM ring "
+                f"of its previous cluster ({saved.cluster}), so pod addresses may be duplicated. Remove all pods from "
+                "this node, run 'weave reset' on it, and restart its agent. If the cluster was only rebuilt around "
+                f"the same nodes, delete {self._data / CLUSTER_FILE} and restart the agent"
+            )
+            self._note("WARN", self._alarm)
+            return
+        current = Membership(cluster, self._access.fingerprint(), saved.former_peers if saved else ())
+        if current != saved and (warning := await asyncio.to_thread(_try_to_save, self._data, current)):
+            self._note("WARN", warning)
+
+
+async def _current_cluster(access: Access, known: Membership) -> str:
+    """Return the identity of the cluster; the known one if its API server does not respond. Raises: StartError."""
+    is_same_server = known.server in ("", access.fingerprint())
+    client, why = ApiClient(access), "no response"
+    try:
+        async with asyncio.timeout(SAME_SERVER_S if is_same_server else OTHER_SERVER_S):
+            while True:
+                try:
+                    return await read_cluster_identity(client)
+                except ApiError as error:
+                    why = str(error)
+                await asyncio.sleep(RETRY_S)
+    except TimeoutError:
+        if is_same_server:
+            return known.cluster
+        raise StartError(
+            f"the URL or the CA of the API server has changed, so this node may have joined another cluster, and "
+            f"{access.url} is not available to confirm that: {why}. Start the agent again when it is"
+        ) from None
+    finally:
+        await client.close()
+
+
+def _load(data: Path) -> Membership | None:
+    """Read the file; None if it is missing or damaged."""
+    try:
+        fields = json.loads((data / CLUSTER_FILE).read_bytes())
+        peers = tuple(Origin(str(peer), int(incarnation)) for peer, incarnation in fields["former_peers"])
+        return Membership(str(fields["cluster"]), str(fields["server"]), peers)
+    except (OSError, ValueError, LookupError, TypeError):
+        return None
+
+
+def _save(data: Path, membership: Membership) -> None:
+    """Replace the file atomically. Raises: OSError."""
+    temporary = data / f"{CLUSTER_FILE}.new"
+    try:
+        with temporary.open("w", encoding="utf-8") as file:
+            json.dump(asdict(membership), file)
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(data / CLUSTER_FILE)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+def _try_to_save(data: Path, membership: Membership) -> str:
+    """Save the file; return a warning if that fails."""
+    try:
+        _save(data, membership)
+    except OSError as error:
+        return f"cannot save the identity of the cluster in {data / CLUSTER_FILE}: {error.strerror or error}"
+    return ""
+
+
+def _membership_in_journal(data: Path) -> Membership | None:
+    """Return the cluster that this node has last published. Agents before 0.7.0 saved it nowhere else."""
+    query = (
+        "SELECT kind, body FROM facts JOIN streams ON stream = id JOIN self USING (peer) "
+        "WHERE key = ? AND body IS NOT NULL ORDER BY streams.incarnation DESC"
+    )
+    records = (parse(kind, body) for kind, body in _query(data, query, node_key()) if isinstance(body, bytes))
+    return next((Membership(record.cluster) for record in records if isinstance(record, NodeRecord)), None)
+
+
+def _origins_in_journal(data: Path) -> list[Origin]:
+    return [Origin(*row) for row in _query(data, "SELECT peer, incarnation FROM streams ORDER BY peer, incarnation")]
+
+
+# Any: the types of SQLite's columns.
+def _query(data: Path, query: str, *values: str) -> list[Any]:
+    """Read from the journal; nothing if it is missing or damaged, which `Journal.open` reports."""
+    try:
+        with closing(sqlite3.connect(f"file:{quote(str(data / JOURNAL_FILE))}?mode=ro", uri=True)) as database:
+            return database.execute(query, values).fetchall()
+    except sqlite3.Error:
+        return []
