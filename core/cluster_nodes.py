@@ -34,6 +34,7 @@ from core.context import Context
 from core.events import ClusterNode, NodesListed, RemovePeers
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord, put
+from core.ipam.absences import removal_caveat
 from core.ipam.allocator import Allocator
 from core.ipam.bootstrap import NAMES_MAX
 from core.ipam.peer_names import PeerLabels
@@ -179,7 +180,7 @@ class ClusterNodes(Component):
         return (
             f"the nodes of {self._labels.listed(lost)} were deleted, but their addresses cannot be taken over before "
             f"{self._labels.listed(waits_for)} has answered: bring that up, or if it is dead, too, delete its node or "
-            f"run 'weave rmpeer {self._labels.typed((*lost, *waits_for))}'",
+            f"run 'weave rmpeer {self._labels.typed((*lost, *waits_for))}'{removal_caveat(self._context, waits_for)}",
         )
 
     def _own(self, event: NodesListed) -> ClusterNode | None:
