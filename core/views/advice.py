@@ -23,7 +23,8 @@ ADVICE = {
     ),
     Problem.HANDSHAKE_TIMEOUT: "the port is open, but the other end does not respond: check the load on both hosts",
     Problem.NOT_A_PEER: "the other end is not a weavenet agent: check the address and the port",
-    Problem.VERSION_MISMATCH: "upgrade the older host; a Weave Net router cannot connect to weavenet",
+    Problem.VERSION_MISMATCH: "upgrade the older host",
+    Problem.WEAVE_NET_PEER: "migrate that host with 'weave import'",
     Problem.PASSWORD_MISSING: SAME_PASSWORD,
     Problem.WRONG_PASSWORD: f"{SAME_PASSWORD}; a trailing newline is part of the password",
     Problem.THROTTLED: (

@@ -69,6 +69,9 @@ def _name_server(status: Status) -> Iterator[Trouble]:
 
 def _connections(status: Status) -> Iterator[Trouble]:
     lines = [line for line in status.mesh.connections if line.code not in NOT_LISTED]
+    if status.config.seed.is_imported:
+        # During a migration, the routers of Weave Net and the migrated hosts keep dialling each other.
+        lines = [line for line in lines if line.code is not Problem.WEAVE_NET_PEER]
     # A host whose inbound connections were refused is listed once, and not at all if it has connected since.
     seen = {_host(line): None for line in lines if line.peer is not None}
     peers = status.mesh.peers if any(line.peer is None for line in lines) else ()
@@ -125,6 +128,8 @@ def _no_connection(line: ConnectionStatus, own_port: int) -> Trouble:
 
 
 def _containers(status: Status) -> Iterator[Trouble]:
+    for text in () if status.ipam is None else status.ipam.warnings:
+        yield Trouble(LOOK, "addresses", text, code=Problem.ADDRESS_SPACE)
     waiting = () if status.ipam is None else status.ipam.pending
     for wait in waiting:
         text = f"{wait.ident} waits for an address: {wait.why}"

@@ -57,11 +57,13 @@ from core.problems import Problem
 
 MAGIC = b"weave"
 VERSION_MIN, VERSION_MAX = 3, 3
+WEAVE_NET_VERSION_MAX = 2
 """Versions 1 and 2 are Weave Net's. Its handshake begins in the same way, so each side can say why it refuses."""
 HAS_PASSWORD, WANTS_NEW, HAS_TWO, THROTTLED = 0x01, 0x02, 0x04, 0x08
 """Flags. Only a dialler sets the second, only an acceptor the last two. Older versions ignore unknown flags."""
 RANDOM_SIZE = 32
-PREAMBLE_SIZE = len(MAGIC) + 3 + RANDOM_SIZE
+VERSIONS_SIZE = 2
+PREAMBLE_SIZE = len(MAGIC) + VERSIONS_SIZE + 1 + RANDOM_SIZE
 SHARE_SIZE = 32
 PROOF_SIZE = 32
 SECRET_SIZE = 32
@@ -73,6 +75,7 @@ ONLY_THEY = "no password specified, but peer requested an encrypted connection"
 """The messages of Weave Net."""
 NOT_ACCEPTED = "authentication failed: the peer rejected this host's password"
 WRONG = "authentication failed: the peer has a different password"
+WEAVE_NET = "the peer runs Weave Net"
 TOO_MANY = "rate limited: too many failed handshakes with this address"
 PEER_THROTTLES = "rate limited by the peer: too many failed handshakes from this host's address"
 
@@ -140,7 +143,7 @@ class Handshake:
         if is_dialler:
             tried = attempts(self._keys, peer_has_two=True)[attempt]
             self._use(tried.key, WANTS_NEW * tried.wants_new)
-        self._share = b""
+        self._share = self._their_versions = b""
         self._transcript = b""
         self._version = VERSION_MAX
         self._agreed: Agreed | None = None
@@ -187,7 +190,7 @@ class Handshake:
     def throttle(self) -> bytes:
         """End the handshake of an acceptor without looking at the share; return the bytes that tell the dialler why."""
         self._refuse(Problem.THROTTLED, TOO_MANY)
-        return MAGIC + bytes((VERSION_MIN, VERSION_MAX, HAS_PASSWORD | THROTTLED)) + self._preamble[-RANDOM_SIZE:]
+        return _refusing_preamble(HAS_PASSWORD | THROTTLED)
 
     def _use(self, key: bytes | None, flags: int) -> None:
         """Settle on one of our keys, and make the preamble."""
@@ -199,7 +202,7 @@ class Handshake:
     def _on_magic(self, data: bytes) -> bytes:
         # The first five bytes are read alone. So a client of another protocol is refused before it has sent 40 bytes.
         if data == MAGIC:
-            self.wants, self._next = PREAMBLE_SIZE - len(MAGIC), self._on_preamble
+            self.wants, self._next = VERSIONS_SIZE, self._on_versions
         elif data == ASKS_FOR_STREAM and not self._is_dialler:
             self.wants, self._next = STREAM_TAG_SIZE, self._on_stream_tag
         else:
@@ -210,7 +213,17 @@ class Handshake:
         self.outcome = StreamAsked(data)
         return b""
 
-    def _on_preamble(self, data: bytes) -> bytes:
+    def _on_versions(self, data: bytes) -> bytes:
+        # Weave Net's header ends here, and its router sends nothing more until it has ours.
+        if data[1] <= WEAVE_NET_VERSION_MAX:
+            self._refuse(Problem.WEAVE_NET_PEER, WEAVE_NET)
+            return b"" if self._is_dialler else _refusing_preamble(0)
+        self._their_versions = data
+        self.wants, self._next = 1 + RANDOM_SIZE, self._on_preamble
+        return b""
+
+    def _on_preamble(self, rest: bytes) -> bytes:
+        data = self._their_versions + rest
         least, greatest, flags = data[:3]
         has_password, self._peer_has_two = bool(flags & HAS_PASSWORD), bool(flags & HAS_TWO)
         if not self._is_dialler:
@@ -287,6 +300,11 @@ class Handshake:
         self.outcome = refused = Refused(reason, code, self._peer_has_two)
         self._spake = self._agreed = None
         return refused
+
+
+def _refusing_preamble(flags: int) -> bytes:
+    """Return a preamble that only tells the dialler why the connection is closed. No key depends on it."""
+    return MAGIC + bytes((VERSION_MIN, VERSION_MAX, flags)) + bytes(RANDOM_SIZE)
 
 
 def _spake(key: bytes, *, is_dialler: bool, entropy: Entropy) -> Any:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from core.config import WEAVE_NET, SeedMode
 from core.diagnostic import LOOK, WRONG
 from core.mesh.status import OURSELF, ConnectionStatus
 from core.naming.status import ServerStatus
@@ -120,3 +121,9 @@ def test_advice_follows_the_code_and_not_the_message(line: ConnectionStatus, exp
     assert problem.code in (line.code, *line.path_codes)
     assert expected in problem.advice
     assert unexpected not in problem.advice
+
+
+def test_a_weave_net_router_is_a_problem_except_during_a_migration() -> None:
+    status = status_with(failed("the peer runs Weave Net", Problem.WEAVE_NET_PEER))
+    assert ["weave import" in one.advice for one in troubles(status)] == [True]
+    assert troubles(replace(status, config=replace(status.config, seed=SeedMode("seed", (WEAVE_NET,))))) == ()

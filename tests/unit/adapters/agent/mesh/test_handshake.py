@@ -27,6 +27,7 @@ from adapters.agent.mesh.handshake import (
     Refused,
     StreamAsked,
 )
+from core.problems import Problem
 
 KEY = b"k" * 32
 OTHER = b"o" * 32
@@ -167,10 +168,14 @@ def test_a_newer_and_an_older_peer_speak_what_both_know(monkeypatch: pytest.Monk
 
 def test_weave_net_s_own_peers_learn_that_they_are_too_old() -> None:
     acceptor = Side(Handshake(is_dialler=False, key=None))
-    assert acceptor.hear(b"weave\1\2" + bytes(33)).startswith(b"weave")
-    refused = acceptor.end()
-    assert isinstance(refused, Refused)
-    assert "incompatible handshake versions: the peer supports 1..2, this host 3..3" in refused.reason
+    assert acceptor.hear(b"weave\1\2").startswith(b"weave\3\3")
+    dialler = Side(Handshake(is_dialler=True, key=KEY))
+    dialler.machine.begin()
+    assert dialler.hear(b"weave\1\2") == b""
+    for side in (acceptor, dialler):
+        assert isinstance(side.machine.outcome, Refused)
+        assert side.machine.outcome.code is Problem.WEAVE_NET_PEER
+        assert not side.machine.is_guess
 
 
 def test_a_recorded_session_opens_nothing_in_either_role() -> None:

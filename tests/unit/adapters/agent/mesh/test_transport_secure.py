@@ -258,7 +258,8 @@ def test_nothing_can_be_put_into_a_sealed_connection() -> None:
     ("said", "reason"),
     [
         (b"GET / HTTP/1.1\r\n\r\n", "handshake failed: not the weavenet protocol"),
-        (b"weave\1\2" + bytes(40), "incompatible handshake versions: the peer supports 1..2, this host 3..3"),
+        (b"weave\1\2", "the peer runs Weave Net"),
+        (b"weave\4\5" + bytes(40), "incompatible handshake versions: the peer supports 4..5, this host 3..3"),
         (b"weave\3\3\0", "EOF before the handshake"),
         (b"", "EOF before the handshake"),
         (b"weave\3\3\1" + bytes(50), "EOF in the handshake"),
