@@ -113,6 +113,8 @@ class Config:
     """Containers cannot send from MAC addresses of others. Recordings of older versions do not say so."""
     guards_ports: bool = False
     """Containers cannot reach the ports at which hosts join the network. That takes nftables."""
+    runs_gateway: bool = False
+    """This host runs the gateway of a migration from Weave Net (`core.migration`)."""
     full_mesh_max: int = 32
     """Hosts up to which each is linked to each (`core.mesh.sparse_graph`)."""
     circles: int = 6

@@ -26,7 +26,7 @@ from core.types import RequestId
 SHOWN_MAX = 50
 """Hosts that the fact lists by name."""
 NICKNAME_MAX = 64
-RETAIN_MS = 30_000
+RETAIN_MS = 60_000
 """How long a record stays that has vanished from Weave Net without a tombstone. Weave Net drops all records of a router
 that stops, and a host that is being migrated registers its own again within seconds."""
 

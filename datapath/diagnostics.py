@@ -161,7 +161,11 @@ def _devices(case: Case) -> Iterator[Finding]:
     left = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
     if left:
         text = f"{', '.join(left)} of an earlier Weave Net are still there"
-        yield Finding(WRONG, "devices", text, "stop it, and remove them with its own 'weave reset'")
+        if left == ["datapath"]:
+            yield Finding(LOOK, "devices", text, "'weave import --clean' removes it after the migration")
+        else:
+            advice = "migrate this host with 'weave import'; a 'weave reset' would disconnect its containers"
+            yield Finding(WRONG, "devices", text, advice)
     if bridge is None and not left:
         yield Finding(OK, "devices", f"no bridge {case.bridge} yet, and nothing in its way")
     elif (

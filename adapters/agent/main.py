@@ -50,6 +50,7 @@ from adapters.agent.kubernetes.parts import node_parts
 from adapters.agent.loop import Loop, StateMachine
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
+from adapters.agent.migration import MigrationPart
 from adapters.agent.name_server.listeners import Listeners
 from adapters.agent.name_server.process import NameServer, check_address
 from adapters.agent.page.event_stream import EventStream
@@ -79,13 +80,15 @@ from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.recording import RecordingOptions
 from adapters.shared.options.settings import FEATURES, Settings
 from adapters.shared.options.values import mtu_min
+from adapters.shared.weave_net.handover import await_turn
+from adapters.shared.weave_net.paths import gateway_socket
 from core.config import Config
 from core.defaults import MTU_OVERHEAD
 from core.diagnostic import Finding
 from core.kernel.desired import name_server_addresses
 from core.replica import Replica
 from core.types import IPV6
-from datapath import agent_ports, name_server_redirect, published_ports, tap
+from datapath import agent_ports, gateway_link, name_server_redirect, published_ports, tap
 from datapath.driver import KernelDriver
 from datapath.duplicate_address_detection import Prober
 from datapath.iptables_accept import legacy_fingerprint
@@ -118,6 +121,10 @@ def run(start: Start, ready_fd: int | None = None) -> int:
         # This must come before the event loop starts: netlink sockets cannot be opened inside one.
         warning = _check_host(start.settings)
         start = replace(start, settings=_adapted_to_host(start.settings))
+        if not await_turn(start.settings.runtime):
+            raise StartError("'weave import' has ended before it stopped Weave Net")
+        if start.settings.config.dns:
+            check_address(start.settings.name_server, start.settings.runtime)
         asyncio.run(_serve(start, warning, lambda text: report_to_launcher(ready_fd, text)))
     except StartError as error:
         print(f"FATA: {error}", file=sys.stderr, flush=True)
@@ -273,6 +280,7 @@ def parts_for_users(
         name_server = NameServer(options, settings.runtime, listeners, report=report, note=note)
     others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
     others += more
+    others.append(MigrationPart(settings, replica, requests, gateway_link.ensure, note))
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:
@@ -372,6 +380,7 @@ def _adapted_to_host(settings: Settings) -> Settings:
         )
     # Without a password only these rules keep containers out of the mesh, so failing to write them raises an alarm.
     config = replace(config, guards_macs=True, guards_ports=not config.has_password or agent_ports.is_supported())
+    config = replace(config, runs_gateway=gateway_socket(settings.data).parent.exists())
     if config.dns:
         addresses = name_server_addresses(has_ipv6=has_ipv6())
         config = replace(config, name_server_addresses=addresses)
@@ -381,7 +390,7 @@ def _adapted_to_host(settings: Settings) -> Settings:
 def _check_host(settings: Settings) -> str:
     """Check that an agent can work on this host; return a warning, or an empty text.
 
-    Raises: StartError, NameServerError.
+    Raises: StartError.
     """
     missing = missing_features()
     if missing:
@@ -389,8 +398,6 @@ def _check_host(settings: Settings) -> str:
     config = settings.config
     if config.has_password and (why := why_no_guard()):
         raise StartError(why)
-    if config.dns:
-        check_address(settings.name_server, settings.runtime)
     if config.universe is None:
         return ""
     if any(part.family == IPV6 for part in config.universe.parts) and not has_ipv6():

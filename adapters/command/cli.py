@@ -115,11 +115,9 @@ def _ipam(words: list[str]) -> int:
 
 
 def _import(words: list[str]) -> int:
-    from adapters.command import import_weave_net
+    from adapters.command.migration import command
 
-    text, status = import_weave_net.run(words)
-    show(text)
-    return status
+    return command.run(words)
 
 
 def _env(words: list[str]) -> int:

@@ -57,7 +57,9 @@ weave dns-add       [<ip> ...] <container> [-h <name>] | <ip> ... -h <name>
 
 weave ipam gc       [--dry-run] [<ident> ...]
 
-weave import        [--dry-run] <report> <ps> | --names <report>   (of Weave Net, by files)
+weave import        [--dry-run] [--first | --clean]
+      import        [--dry-run] --finish | --revert [--dead <host> ...]
+      import        [--dry-run] <report> <ps> | --names <report>
 
 weave env           [--restore]
       config
@@ -150,7 +152,7 @@ VERBS = {
         "docker run $(weave dns-args) nginx",
     ),
     "ipam": ("Free addresses whose containers or processes are gone.", "weave ipam gc --dry-run"),
-    "import": ("Take over running containers from Weave Net.", "weave import --dry-run weave-report.json weave-ps"),
+    "import": ("Migrate this host from Weave Net while its containers keep running.", "weave import --first --dry-run"),
     "env": ("Print what makes this shell's Docker client put containers on the network.", "eval $(weave env)"),
     "config": ("Print the option that does the same for one Docker command.", "docker $(weave config) run nginx"),
     "docker-bridge-ip": ("Print the address of Docker's bridge.", "weave docker-bridge-ip"),

@@ -18,7 +18,7 @@ from core.context import Context
 from core.effects import ServeNames
 from core.events import NamesAsked
 from core.facts.causes import Mark
-from core.facts.types import LinkRecord, NameRecord, PortRecord, TextRecord
+from core.facts.types import LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
 from core.naming.answer_types import HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
 from core.naming.fqdn import TTL_MAX_S, is_within, key_of, problem_of
 from core.naming.reachability_hold import TIMER, ReachabilityHold
@@ -163,13 +163,17 @@ class Zone(Component):
         self._changed.clear()
         if not self._context.config.dns:
             return
-        self._has_caught_up = self._has_caught_up or self._context.in_sync
+        self._has_caught_up = self._has_caught_up or (self._context.in_sync and self._has_copied_records())
         is_whole, is_partial = self._is_asked, not self._has_caught_up
         if is_whole:
             news = [self._told[key] for key in sorted(self._told)]
         if is_whole or news or (self._is_partial_at_server and not is_partial):
             self._is_asked, self._is_partial_at_server = False, is_partial
             self._context.emit(ServeNames(tuple(news), is_whole, is_partial))
+
+    def _has_copied_records(self) -> bool:
+        """Return False while the records of hosts on Weave Net are missing. Its gateway's first fact follows them."""
+        return not self._context.config.runs_gateway or self._context.facts.has(MigrationRecord)
 
     def _answers(self, key: str) -> NameAnswers:
         hosts: dict[tuple[int, str, int], HostAnswer] = {}

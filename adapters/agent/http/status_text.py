@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from adapters.agent.http.sanitize import lines_of
 from adapters.agent.part import Entry
 from adapters.shared.container_ids import ENDPOINT, with_short_ids
+from core.config import WEAVE_NET
 from core.ipam.status import OwnerStatus, PartStatus
 from core.ipam.universe import amount
 from core.mesh.status import ConnectionStatus
@@ -113,6 +114,8 @@ def _owner_line(owner: OwnerStatus, index: int, part: PartStatus, whole: str, *,
     count, active = owner.parts[index]
     info = f"({active} active)" if is_us else "" if owner.is_reachable else "- unreachable!"
     name = f"{owner.peer}({owner.nickname})"
+    if owner.peer == WEAVE_NET:
+        name, info = f"{WEAVE_NET}(not migrated)", ""
     return f"{name:<37} {amount(count):>8} IPs ({100 * count / part.size:04.1f}% of {whole}) {info}"
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from adapters.command.files import FileError, read_json, read_text
 from adapters.command.lab.file import LabError, load
-from adapters.command.weave_net_report import read_ps, read_report
+from adapters.command.migration.report_files import read_ps, read_report
 from adapters.shared.command_line import Failure
 
 LAB = '[lab]\nname = "büro"\n'

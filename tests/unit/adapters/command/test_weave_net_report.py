@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from adapters.command.weave_net_report import OldContainer, options_of, read_ps, read_report
+from adapters.command.migration.report_files import OldContainer, options_of, read_ps, read_report
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import parse
-from core.config import SeedMode
+from core.config import WEAVE_NET, SeedMode
 
 REPORT = Path(__file__).parents[3] / "docker" / "weave_net" / "report.json"
 
@@ -32,8 +32,14 @@ def test_the_launch_that_follows_has_what_was_before(tmp_path: Path) -> None:
     assert (config.peer, config.nickname, config.port) == ("8a:3e:3e:3e:3e:3e", "nicknamington", 6783)
     assert str(config.universe) == "10.32.0.0/12"
     assert (config.targets, config.trusted) == (("host2", "10.1.1.3:6790"), ("10.1.0.0/16",))
-    assert config.seed == SeedMode("consensus", (), 3)
+    (whole,) = config.universe.parts
+    assert config.seed == SeedMode("seed", (WEAVE_NET,), 0, ((whole.lo, whole.hi),))
     assert (config.mtu, config.domain, config.discovery) == (1376, "weave.local.", True)
+
+
+def test_hosts_without_a_ring_agree_on_one_by_majority(tmp_path: Path) -> None:
+    words = options_of(read_report(changed(tmp_path, "IPAM", Entries=None)), None)
+    assert parse([*words, "--docker-api="], {}).config.seed == SeedMode("consensus", (), 1)
 
 
 def test_what_was_switched_off_stays_off(tmp_path: Path) -> None:
@@ -50,7 +56,7 @@ def test_what_was_switched_off_stays_off(tmp_path: Path) -> None:
 
 def test_names_of_this_host_that_live_are_read_and_ranges_in_either_form(tmp_path: Path) -> None:
     report = read_report(changed(tmp_path, "IPAM", Range="10.32.0.0-10.47.255.255"))
-    assert [name for name, _, _ in report.names] == ["db.weave.local.", "printer.weave.local."]
+    assert [entry.name for entry in report.own_entries] == ["db.weave.local.", "printer.weave.local."]
     assert report.universe == "10.32.0.0/12"
 
 

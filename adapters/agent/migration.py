@@ -1,0 +1,181 @@
+"""The agent's part in a migration from Weave Net (`core.migration`).
+
+On every migrated host it shows which hosts remain. On the host that runs the gateway it also keeps the gateway linked
+to the bridge, copies DNS records in both directions, and publishes the remaining hosts. Copies have a holder of their
+own on both sides, so none is copied back.
+
+The gateway also holds copies of the old side's own records: Weave Net drops the records of a router that stops, and
+its hosts must go on resolving the containers of a host that is being migrated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+import time
+from collections.abc import Callable, Iterable
+
+from aiohttp import web
+
+from adapters.agent.http.commands import answer
+from adapters.agent.part import AgentPart, Audience, Entry, Route, routes_for
+from adapters.agent.requests import Requests
+from adapters.shared.docker.events import Note
+from adapters.shared.http_client import connected
+from adapters.shared.options.settings import Settings
+from adapters.shared.weave_net.api import TIMEOUT_S, RouterApi, RouterError
+from adapters.shared.weave_net.paths import gateway_socket
+from adapters.shared.weave_net.report import OldReport
+from core.defaults import COPIED_RECORDS
+from core.effects import Refusal
+from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, SetRemainingHosts
+from core.facts.keys import peer_key
+from core.facts.types import PeerRecord
+from core.migration import DnsRecord, RetainedRecords, progress, remaining, unclaimed, usurpers
+from core.replica import Replica
+from core.types import IPV4, PeerName, address_text, family_of
+
+POLL_S = 0.5
+RETRY_S = 0.05
+"""Until the bridge exists; traffic between the two sides waits for the link."""
+REPORT_EVERY_S = 2.0
+QUIET_S = 5.0
+"""A gateway that fails for less than this is just starting."""
+PEER_CREDENTIALS = struct.Struct("3i")
+
+EnsureLink = Callable[[str, str], bool]
+"""See `datapath.gateway_link.ensure`."""
+
+
+class MigrationPart(AgentPart):
+    """Does nothing on a host that was not migrated."""
+
+    def __init__(self, settings: Settings, replica: Replica, requests: Requests, link: EnsureLink, note: Note) -> None:
+        self._config = settings.config
+        self._socket = gateway_socket(settings.data)
+        self._api = RouterApi(f"unix://{self._socket}")
+        self._replica = replica
+        self._requests = requests
+        self._link = link
+        self._note = note
+        self._retained: RetainedRecords | None = None
+        self._report: OldReport | None = None
+        self._report_due_s = 0.0
+        self._worked_s = time.monotonic()
+        self._failure = ""
+        self._busy = asyncio.Lock()
+        self._is_active = settings.config.runs_gateway
+
+    def routes(self) -> Iterable[Route]:
+        """Return those that `weave import` uses."""
+        return routes_for(Audience.ROOT, [("GET", "/migration", self._show), ("DELETE", "/migration", self._finish)])
+
+    def entry(self) -> Entry | None:
+        """Return which hosts remain, while a gateway runs anywhere."""
+        published = progress(self._replica.facts)
+        if published is None:
+            return None
+        peer, record = published
+        host = self._replica.facts.get(PeerName(peer), peer_key(), PeerRecord)
+        gateway = peer if host is None else host.nickname
+        hosts = ", ".join((*record.remaining, *(["..."] * (record.count > len(record.remaining)))))
+        left = f"{record.count} ({hosts})" if record.count else f"none; run 'weave import --finish' on {gateway}"
+        lines = (("Service", "migration"), ("Gateway", gateway), ("OnWeaveNet", left))
+        return Entry(lines, "Migration", {"Gateway": gateway, "Remaining": record.remaining, "Count": record.count})
+
+    def alarm(self) -> str:
+        """Report a gateway that fails, and ranges that both sides allocate from."""
+        if not self._is_active:
+            return ""
+        if self._failure:
+            return (
+                f"the migration gateway is not working, so hosts on Weave Net are unreachable: {self._failure}; "
+                "see 'docker logs weave-gateway'"
+            )
+        ring = self._replica.allocator.ring
+        if self._report is None or ring is None or not (peers := usurpers(self._report.peers, unclaimed(ring))):
+            return ""
+        return (
+            f"{', '.join(peer.label for peer in peers)} on Weave Net owns ranges of migrated hosts, probably after "
+            "'weave rmpeer' there, so addresses may be allocated twice; start no containers on it, and migrate it now"
+        )
+
+    async def run(self) -> None:
+        """Serve the gateway until the migration is finished."""
+        while self._config.runs_gateway:
+            pause_s = POLL_S
+            try:
+                async with self._busy:
+                    if self._is_active:
+                        await self._synchronise()
+                self._worked_s, failure = time.monotonic(), ""
+            except (OSError, RouterError) as error:
+                is_lasting = time.monotonic() - self._worked_s > QUIET_S
+                failure, pause_s = (str(error), POLL_S) if is_lasting else ("", RETRY_S)
+            if failure != self._failure:
+                self._note("WARN" if failure else "INFO", f"migration gateway: {failure or 'working again'}")
+            self._failure = failure
+            await asyncio.sleep(pause_s)
+
+    async def _synchronise(self) -> None:
+        """Raises: OSError, RouterError."""
+        if await asyncio.to_thread(lambda: self._link(self._config.bridge, self._netns())):
+            self._note("INFO", "the migration gateway is linked to the bridge")
+        is_due = time.monotonic() >= self._report_due_s
+        if self._report is None or is_due:
+            self._report = await asyncio.to_thread(self._api.report)
+            self._report_due_s = time.monotonic() + REPORT_EVERY_S
+        if self._config.dns and self._report.domain:
+            await self._copy_records(self._report.name)
+        if is_due:
+            await self._requests.command(Prime())
+            peers = remaining(self._report.peers, unclaimed(self._replica.allocator.ring))
+            hosts = (peer.label if peer.is_connected else f"{peer.label} (unreachable)" for peer in peers)
+            await self._command(SetRemainingHosts(tuple(sorted(hosts))))
+
+    async def _copy_records(self, gateway: str) -> None:
+        entries = await asyncio.to_thread(self._api.entries)
+        old = {(one.name, one.address) for one in entries if one.origin != gateway and not one.is_deleted}
+        deleted = {(one.name, one.address) for one in entries if one.origin != gateway and one.is_deleted}
+        at_gateway = {(one.name, one.address) for one in entries if one.origin == gateway and not one.is_deleted}
+        ours, copies = set[DnsRecord](), set[DnsRecord]()
+        for one in self._replica.zone.describe():
+            if one.is_present and family_of(one.address) == IPV4:
+                (copies if one.container == COPIED_RECORDS else ours).add((one.name, address_text(one.address)))
+        now_ms = int(time.monotonic() * 1000)
+        if self._retained is None:
+            # They may be records of a host that is being migrated, such as this one.
+            self._retained = RetainedRecords()
+            self._retained.update(sorted(copies | at_gateway), (), now_ms)
+        theirs = set(self._retained.update(sorted(old), deleted | ours, now_ms))
+        added = (NameAdd(COPIED_RECORDS, name, (address,)) for name, address in sorted(theirs - copies))
+        removed = (NameRemove(COPIED_RECORDS, name, (address,)) for name, address in sorted(copies - theirs))
+        await asyncio.gather(*map(self._command, added), *map(self._command, removed))
+        await asyncio.to_thread(self._api.copy_records, ours | theirs, at_gateway)
+
+    async def _command(self, command: Command) -> None:
+        """A refusal, as of a name that Weave Net accepts and DNS does not, concerns only that command."""
+        reply = await self._requests.command(command)
+        if isinstance(reply, Refusal):
+            self._note("DEBU", f"migration gateway: {reply.why}")
+
+    def _netns(self) -> str:
+        """Return the network namespace of the process that serves the gateway's API. Raises: OSError."""
+        with connected(self._api.address, TIMEOUT_S) as connection:
+            credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, PEER_CREDENTIALS.size)
+        return f"/proc/{PEER_CREDENTIALS.unpack(credentials)[0]}/ns/net"
+
+    async def _show(self, _request: web.Request) -> web.Response:
+        await self._requests.command(Prime())
+        entry = self.entry()
+        gateway = "" if entry is None else entry.section["Gateway"]
+        return web.json_response({"Gateway": gateway, "Unclaimed": unclaimed(self._replica.allocator.ring)})
+
+    async def _finish(self, _request: web.Request) -> web.Response:
+        async with self._busy:
+            reply = await self._requests.command(FinishMigration())
+            if not isinstance(reply, Refusal):
+                self._is_active = False
+                await self._command(NameRemove(COPIED_RECORDS, "", ()))
+        return answer(reply)

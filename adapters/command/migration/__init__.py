@@ -1,0 +1,1 @@
+"""The command `weave import`: migrates a host from Weave Net, and back. `core/migration.py` explains the design."""

@@ -1,0 +1,78 @@
+"""Parses the arguments of `weave import`, and runs the step that they name."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+from collections.abc import Iterator, MutableMapping
+from pathlib import Path
+
+from adapters.command.common import Misuse, runtime_directory
+from adapters.command.migration import finish, from_files, leftovers, move, revert
+from adapters.command.migration.report_files import read_ps, read_report, report_text
+from adapters.shared.command_line import Failure, be_root, protect_files
+from adapters.shared.docker.client import DockerError
+from adapters.shared.options.docker_proxy import SOCKET
+from adapters.shared.weave_net.api import RouterError
+
+STEPS = ("--first", "--finish", "--clean", "--revert", "--names")
+PROXY_PORT = ":12375"
+
+
+def run(words: list[str]) -> int:
+    """Run the command; return the exit status. Raises: Failure, Misuse."""
+    is_dry = "--dry-run" in words
+    words = [word for word in words if word != "--dry-run"]
+    step, operands = (words[0], words[1:]) if words and words[0] in STEPS else ("", words)
+    bypass_proxy(os.environ)
+    try:
+        return _run_step(step, operands, is_dry=is_dry)
+    except (DockerError, RouterError, OSError) as error:
+        raise Failure(f"weave import: {error}") from error
+
+
+def bypass_proxy(env: MutableMapping[str, str]) -> None:
+    """Undo `eval $(weave env)`: the proxy of either product stops during a migration."""
+    host = env.get("DOCKER_HOST", "")
+    if "ORIG_DOCKER_HOST" in env or host.endswith((f"/{SOCKET}", PROXY_PORT)):
+        env.pop("DOCKER_HOST", None)
+        if original := env.pop("ORIG_DOCKER_HOST", ""):
+            env["DOCKER_HOST"] = original
+
+
+def _run_step(step: str, operands: list[str], *, is_dry: bool) -> int:
+    is_plain = not any(word.startswith("-") for word in operands)
+    if step == "--names" and len(operands) == 1 and not is_dry:
+        return from_files.add_names(read_report(Path(operands[0])))
+    if not step and len(operands) == 2 and is_plain:
+        return from_files.take_over(report_text(Path(operands[0])), read_ps(Path(operands[1])), is_dry=is_dry)
+    dead = [word for word in operands if word != "--dead"]
+    has_dead = operands[:1] == ["--dead"] and bool(dead) and not any(word.startswith("-") for word in dead)
+    if step == "--names" or (operands and not (has_dead and step in ("--finish", "--revert"))):
+        raise Misuse
+    be_root()
+    protect_files()
+    with _alone():
+        match step:
+            case "--finish":
+                finish.finish(dead, is_dry=is_dry)
+            case "--clean":
+                leftovers.clean(is_dry=is_dry)
+            case "--revert":
+                revert.revert(dead, is_dry=is_dry)
+            case _:
+                return move.move(is_first=step == "--first", is_dry=is_dry)
+    return 0
+
+
+@contextlib.contextmanager
+def _alone() -> Iterator[None]:
+    """Keep a second `weave import` on this host out. Raises: Failure."""
+    runtime_directory().mkdir(parents=True, exist_ok=True, mode=0o700)
+    with (runtime_directory() / "import.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError as error:
+            raise Failure("another 'weave import' is running on this host; wait for it") from error
+        yield

@@ -1,0 +1,110 @@
+"""`weave import REPORT PS` and `--names`: migrate a host whose Weave Net is stopped, from its saved output.
+
+There is no gateway, so migrated hosts cannot reach the others. The interfaces are marked before the first launch, and
+the `weave launch` that adopts them is printed.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+
+from adapters.command.common import ask_or_fail, container_of
+from adapters.command.migration import autostart, interfaces
+from adapters.command.migration.host import cidrs_of, docker, is_agent_running, links, log, run
+from adapters.command.migration.report_files import HOST, OldContainer, options_of
+from adapters.command.migration.router import Router
+from adapters.command.migration.state import Phase, State, load
+from adapters.shared.command_line import Failure, show
+from adapters.shared.options.values import MTU_MAX, MTU_MIN
+from adapters.shared.weave_net.report import OldReport, parse_report
+from core.kernel.desired import mac_of
+from core.types import PeerName
+
+BRIDGE = "weave"
+EXTERN = "weave:extern"
+
+
+def take_over(report_text: str, containers: tuple[OldContainer, ...], *, is_dry: bool) -> int:
+    """Mark what runs on this host, and print the launch; return the exit status. Raises: Failure, DockerError."""
+    report = parse_report(json.loads(report_text))
+    if not is_dry:
+        _refuse_beside_an_agent(report.port)
+    # Without Docker no container could be adopted, so nothing may be removed either.
+    router = Router.find()
+    adopted = [_adopt(report, item, is_dry=is_dry) for item in containers if item.name != HOST]
+    for item in containers:
+        if item.name == HOST and item.cidrs:
+            log(f"{HOST} {' '.join(item.cidrs)}: after the launch, run 'weave expose {' '.join(item.cidrs)}'")
+    if not is_dry:
+        _retire(router, report_text, report)
+    if report.is_encrypted:
+        log("the password is in no report: launch with WEAVE_PASSWORD, or --password, on all hosts")
+    mtus = {min(interface.mtu, MTU_MAX) for found in adopted for interface in found}
+    words = options_of(report, mtus.pop() if len(mtus) == 1 and min(mtus) >= MTU_MIN else None)
+    if router is not None:
+        words[: len(words) - len(report.targets)] += router.options.of_proxy(router.host_path)
+    show(f"weave launch {shlex.join(words)}\n")
+    return 0 if all(adopted) else 1
+
+
+def add_names(report: OldReport) -> int:
+    """Register the DNS records that Weave Net had on this host; return the exit status. Raises: Failure."""
+    known = {(entry["Hostname"], entry["Address"]) for entry in json.loads(ask_or_fail("GET", "/name"))}
+    status = 0
+    for entry in report.own_entries:
+        if (entry.name, entry.address) in known:
+            continue
+        try:
+            holder = entry.holder if entry.holder in (EXTERN, HOST) else container_of(entry.holder).name
+            ask_or_fail("POST", f"/name/{holder}", [("fqdn", entry.name), ("address", entry.address)])
+            show(f"{entry.name} {entry.address} {holder[:12]}\n")
+        except Failure as failure:
+            log(f"{entry.name} {entry.address}: not registered, {failure}")
+            status = 1
+    return status
+
+
+def _adopt(report: OldReport, item: OldContainer, *, is_dry: bool) -> list[interfaces.Interface]:
+    """Mark the interfaces of one container; return none, and print what to do, if that fails."""
+    try:
+        container_of(item.name)
+        endpoints = interfaces.endpoints_of(docker("GET", f"/containers/{item.name}/json"))
+        found = list(interfaces.of_container(item.name, item.name, interfaces.ports(BRIDGE), endpoints))
+        if not found:
+            raise Failure(f"it has no interface that is connected to the bridge {BRIDGE}")
+        if missing := set(item.cidrs).difference(*(interface.cidrs for interface in found)):
+            raise Failure(f"its interface {found[0].ifname} has lost the address {' '.join(sorted(missing))}")
+        for interface in () if is_dry else found:
+            # Without a ring to inherit, the agent adopts only the MAC addresses that it would have chosen.
+            keeps_mac = report.has_ring or not report.universe or bool(interface.endpoint)
+            own_mac = mac_of(PeerName(report.name), interface.container, interface.ifname)
+            interfaces.mark(interface, "" if keeps_mac else own_mac)
+    except Failure as failure:
+        hint = f"after the launch, run 'weave attach {' '.join(item.cidrs)} {item.name}'"
+        log(f"{item.name} {' '.join(item.cidrs)}: not taken over, {failure}; {hint}")
+        return []
+    cidrs = " ".join(cidr for interface in found for cidr in interface.cidrs)
+    log(f"{item.name} {cidrs}: {'would be taken over' if is_dry else 'taken over'}")
+    return found
+
+
+def _retire(router: Router | None, report_text: str, report: OldReport) -> None:
+    """Keep Weave Net from coming back, and record its ring for `weave import --finish`."""
+    saved = load() or State(Phase.MIGRATED, report_text, restart_policy=router.restart_policy if router else "no")
+    saved.save()
+    if router is not None:
+        router.set_restart_policy("no")
+    autostart.retire(saved)
+    interfaces.remove_router_devices(report.port)
+    if cidrs_of(links().get(BRIDGE, {})):
+        interfaces.mark_exposed(BRIDGE)
+    if report.has_ring:
+        log("when all hosts are migrated, run 'weave import --finish' on one of them")
+
+
+def _refuse_beside_an_agent(port: int) -> None:
+    if is_agent_running():
+        raise Failure("weave is running, and takes over containers only when it starts: run 'weave stop' first")
+    if run("ss", "-Hltn", "sport", "=", f":{port}"):
+        raise Failure(f"something listens on port {port}: stop Weave Net first, with its own 'weave stop'")

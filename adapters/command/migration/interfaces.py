@@ -1,0 +1,139 @@
+"""Finds the interfaces that Weave Net has given to containers, and marks them so that an agent adopts them.
+
+Marking changes only the name and the alias of a veth pair's host end, which Weave Net ignores. The interface keeps its
+index, addresses and connections. An agent finds it at its start, as it finds its own interfaces after the loss of its
+journal (`core.attach.orphans`). The aliases are those of `datapath.endpoints` and `datapath.libnetwork_veth`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from adapters.command.common import container_of
+from adapters.command.migration.host import Description, cidrs_of, docker, ip, links, run
+from adapters.shared.command_line import Failure
+from adapters.shared.container_ids import ENDPOINT
+from core.kernel.desired import host_ifname, inner_ifname
+
+DEVICE = "ethwe"
+ROUTER_PORT = "vethwe-bridge"
+"""Weave Net's link from the bridge to its datapath."""
+GSO_SIZE_MAX = "59700"
+"""Bytes, as the agent sets for new interfaces."""
+
+
+@dataclass(frozen=True, slots=True)
+class Interface:
+    """A container's veth pair on the bridge."""
+
+    container: str
+    """The id of the container that owns the network namespace."""
+    label: str
+    """Its name for people."""
+    netns: str
+    ifname: str
+    outer: str
+    """The name of the host end."""
+    mac: str
+    mtu: int
+    cidrs: tuple[str, ...]
+    endpoint: str = ""
+    """The id of its endpoint, if it belongs to a Docker network."""
+
+
+def ports(bridge: str) -> dict[int, Description]:
+    """Return the ports of the bridge by index, without the router's own. Raises: Failure."""
+    every = links().values()
+    return {link["ifindex"]: link for link in every if link.get("master") == bridge and link["ifname"] != ROUTER_PORT}
+
+
+def find_all(bridge: str) -> tuple[list[Interface], list[str]]:
+    """Return the interfaces of Docker's containers, and the names of the bridge's other ports. Raises: DockerError."""
+    outer, found = ports(bridge), list[Interface]()
+    for item in docker("GET", "/containers/json"):
+        # It may have ended meanwhile, or use the host's network.
+        with contextlib.suppress(Failure):
+            for interface in of_container(item["Id"], item["Names"][0].removeprefix("/"), outer, endpoints_of(item)):
+                found.append(interface)
+                outer = {index: port for index, port in outer.items() if port["ifname"] != interface.outer}
+    return found, [port["ifname"] for port in outer.values()]
+
+
+def endpoints_of(container: Description) -> dict[str, str]:
+    """Return the ids of a container's endpoints on Docker's networks, by MAC address."""
+    networks = (container["NetworkSettings"].get("Networks") or {}).values()
+    return {str(one.get("MacAddress")): str(one.get("EndpointID")) for one in networks}
+
+
+def of_container(
+    name: str, label: str, outer: Mapping[int, Description], endpoints: Mapping[str, str]
+) -> Iterator[Interface]:
+    """Yield the interfaces of a container that lead to one of the ports `outer`. Raises: Failure."""
+    container = container_of(name)
+    for ifname, inner in links(container.netns).items():
+        port, mac = outer.get(inner.get("link_index", 0)), str(inner.get("address"))
+        if port is not None and port.get("link_index") == inner["ifindex"]:
+            pair = (ifname, port["ifname"], mac, int(inner["mtu"]), cidrs_of(inner))
+            yield Interface(container.name, label, container.netns, *pair, endpoints.get(mac, ""))
+
+
+def mark(interface: Interface, mac: str = "") -> None:
+    """Mark an interface, and change its MAC address if one is given. This can be repeated. Raises: Failure."""
+    name = host_ifname(interface.container, interface.ifname)
+    alias = f"weave:{interface.container}/{interface.ifname}@{interface.netns}"
+    if interface.endpoint:
+        holder = ENDPOINT + interface.endpoint
+        name, inner = host_ifname(holder, DEVICE), inner_ifname(holder, DEVICE)
+        alias = f"weave-handed:{holder}/{DEVICE}>{inner}@{interface.mac}={','.join(interface.cidrs)}"
+    if interface.outer != name:
+        _rename(interface.outer, name)
+    # The alias of the inner end lists the addresses of an earlier agent.
+    inside = ("alias", "", "gso_max_size", GSO_SIZE_MAX, *(("address", mac) if mac else ()))
+    ip("link", "set", "dev", interface.ifname, *inside, netns=interface.netns)
+    ip("link", "set", "dev", name, "alias", alias)
+
+
+def unmark(port: str) -> None:
+    """Make a port of the bridge a plain one again, which `weave reset` leaves alone. Raises: Failure."""
+    ip("link", "set", "dev", port, "alias", "")
+    if "clsact" in run("tc", "qdisc", "show", "dev", port):
+        run("tc", "qdisc", "del", "dev", port, "clsact")
+
+
+def mark_exposed(bridge: str) -> None:
+    """Give the bridge's addresses the label by which an agent adopts them (`datapath.exposed_addresses`).
+
+    A label cannot be changed, so each address is added again. A copy with another prefix length keeps the address, and
+    the routes through the bridge, alive meanwhile. Raises: Failure.
+    """
+    label, lines = f"{bridge}:expose"[:15], []
+    Path("/proc/sys/net/ipv4/conf", bridge, "promote_secondaries").write_text("1")
+    for one in links()[bridge].get("addr_info") or ():
+        if one["family"] == "inet" and one.get("label") != label:
+            cidr, copy = f"{one['local']}/{one['prefixlen']}", f"{one['local']}/{32 - (one['prefixlen'] == 32)}"
+            steps = (f"add {copy}", f"del {cidr}", f"add {cidr} label {label}", f"del {copy}")
+            lines += [f"address {step} dev {bridge}\n" for step in steps]
+    if lines:
+        run("ip", "-batch", "-", stdin="".join(lines))
+
+
+def remove_router_devices(port: int) -> None:
+    """Remove the two devices of a stopped router that are in an agent's way. Raises: Failure."""
+    for device in links().keys() & {ROUTER_PORT, f"vxlan-{port + 1}"}:
+        ip("link", "del", device)
+
+
+def _rename(old: str, new: str) -> None:
+    try:
+        ip("link", "set", "dev", old, "name", new)
+    except Failure as failure:
+        # Before Linux 6.2, an interface that is up cannot be renamed.
+        steps = (f"{old} down", f"{old} name {new}", f"{new} up")
+        try:
+            run("ip", "-batch", "-", stdin="".join(f"link set dev {step}\n" for step in steps))
+        except Failure:
+            ip("link", "set", "dev", old, "up")
+            raise failure from None

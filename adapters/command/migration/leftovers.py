@@ -1,0 +1,106 @@
+"""`weave import --clean`: removes what Weave Net has left on a migrated host. After it there is no way back."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+from adapters.command.common import ask_or_fail
+from adapters.command.migration import iptables_rules, state
+from adapters.command.migration.host import docker, inspect, links, log, remove_container, run
+from adapters.command.migration.router import Router
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.proxy import MOUNT, WAIT, WAIT_NO_MULTICAST
+from adapters.shared.launch_options import last_settings
+from adapters.shared.options.settings import Settings
+
+VOLUMES_LABEL = "weavevolumes"
+"""Weave Net gives it to its containers `weavedb` and `weavevolumes-VERSION`."""
+CNI_DIRECTORY = Path("/opt/cni/bin")
+DATAPATH = "datapath"
+
+Step = tuple[str, Callable[[], object]]
+"""What is removed, and how."""
+
+
+def clean(*, is_dry: bool) -> None:
+    """Remove the leftovers. Raises: Failure, DockerError, OSError."""
+    router, settings = Router.find(), last_settings()
+    if router is not None and router.is_running:
+        raise Failure("Weave Net is running on this host; migrate it with 'weave import' first")
+    migration = json.loads(ask_or_fail("GET", "/migration"))
+    if migration["Gateway"] or migration["Unclaimed"]:
+        where = migration["Gateway"] or "one host"
+        raise Failure(f"the migration is not finished; run 'weave import --finish' on {where} first")
+    steps = [*rule_steps(settings), *_container_steps(router), *_cni_steps(), *_shim_steps(settings)]
+    for text, action in steps:
+        log(f"{'Would remove' if is_dry else 'Removing'} {text}")
+        if not is_dry:
+            action()
+    if not is_dry:
+        state.forget()
+        log("Weave Net is removed from this host, except for its images" if steps else "Nothing of Weave Net is left")
+
+
+def rule_steps(settings: Settings) -> Iterator[Step]:
+    """Yield the removal of each of Weave Net's iptables rules. Raises: Failure."""
+    bridge, docker_bridge, port = settings.config.bridge, settings.name_server.docker_bridge, settings.config.port
+    for program, saved in iptables_rules.saved_rules().items():
+        for words in iptables_rules.removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
+            yield f"rules: {program} {shlex.join(words)}", partial(run, program, "-w", *words)
+
+
+def _container_steps(router: Router | None) -> Iterator[Step]:
+    if router is not None:
+        datapath = router.options.value(DATAPATH, DATAPATH)
+        if datapath in links():
+            yield f"the Open vSwitch device {datapath}", partial(router.weaveutil, "delete-datapath", datapath)
+        yield f"the container {router.name}", partial(remove_container, router.name)
+    for item in docker("GET", "/containers/json?all=1"):
+        if VOLUMES_LABEL in (item.get("Labels") or {}):
+            action = partial(remove_container, item["Id"], with_volumes=True)
+            yield f"the container {item['Names'][0][1:]} and its volumes", action
+
+
+def _cni_steps() -> Iterator[Step]:
+    for path in (CNI_DIRECTORY / "weave-net", CNI_DIRECTORY / "weave-ipam"):
+        if path.is_symlink() and os.readlink(path).startswith("weave-plugin-"):
+            yield str(path), path.unlink
+    yield from ((str(path), path.unlink) for path in sorted(CNI_DIRECTORY.glob("weave-plugin-*")))
+
+
+def _shim_steps(settings: Settings) -> Iterator[Step]:
+    """Yield what lets the containers of Weave Net's proxy restart without its volume.
+
+    They mount `/w` from the volume's directory by path. A symbolic link in its place leads to our shim, and Docker does
+    not take a link for a volume, so pruning leaves it alone.
+    """
+    volumes, proxy = Path(docker("GET", "/info")["DockerRootDir"], "volumes"), settings.proxy
+    descriptions = filter(None, (inspect(item["Id"]) for item in docker("GET", "/containers/json?all=1")))
+    binds = (mount for one in descriptions for mount in one["Mounts"] if mount["Type"] == "bind")
+    sources = {Path(mount["Source"]) for mount in binds if mount["Destination"] == MOUNT}
+    for source in sorted(sources):
+        if source.name == "_data" and source.parents[1] == volumes and not source.parent.is_symlink():
+            shim = settings.data / "shim" / (WAIT if proxy is None or proxy.multicast_route else WAIT_NO_MULTICAST)
+            yield f"the dependency of containers on {source}", partial(_link_to_shim, source.parent, shim)
+
+
+def _link_to_shim(volume: Path, shim: Path) -> None:
+    if not (shim / "w").exists():
+        log(f"WARNING: this agent runs without the Docker proxy, so containers that mount {volume} cannot restart")
+        return
+    if any(one["Name"] == volume.name for one in docker("GET", "/volumes")["Volumes"] or ()):
+        docker("DELETE", f"/volumes/{volume.name}")
+    if volume.exists():
+        # Docker creates the source of a bind mount that is missing.
+        shutil.rmtree(volume)
+    stand_in = shim.with_name(f"weave-net-{shim.name}")
+    stand_in.mkdir(exist_ok=True)
+    if not (stand_in / "_data").is_symlink():
+        (stand_in / "_data").symlink_to(f"../{shim.name}")
+    volume.symlink_to(stand_in)

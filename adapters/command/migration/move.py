@@ -1,0 +1,212 @@
+"""`weave import [--first]`: moves this host from the running Weave Net to weavenet.
+
+    check -> start the gateway (first host) -> mark interfaces -> switch (`switch.py`) -> carry the rest over
+
+Until the agent is connected, a failure puts the host back on Weave Net. From then on other hosts know that it has
+claimed its ranges, so the only way is forward: repeating the command completes what is missing.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+import socket
+from collections.abc import Sequence
+
+from adapters.command.common import ask_or_fail
+from adapters.command.migration import autostart, gateway, interfaces, leftovers, revert, state, switch
+from adapters.command.migration.host import cidrs_of, is_agent_running, links, log, wait_until_empty
+from adapters.command.migration.router import Router
+from adapters.command.migration.router_options import identity_options
+from adapters.command.migration.state import Phase, State
+from adapters.shared.command_line import Failure
+from adapters.shared.docker.client import DockerError
+from adapters.shared.launch_options import settings_of
+from adapters.shared.options.values import MTU_MAX
+from adapters.shared.weave_net.api import RouterError
+from adapters.shared.weave_net.report import OldReport
+
+DIAL_TIMEOUT_S = 10.0
+CONNECT_TIMEOUT_S = 90.0
+ATTEMPTS_MAX = 5
+"""A switch is tried again when Weave Net has moved a range while the agent was loading."""
+NO_ROUTER = (
+    "there is no container 'weave' with Weave Net's router; set WEAVE_CONTAINER_NAME if it has another name. "
+    "Weave Net must be running for a live migration"
+)
+ERRORS = (Failure, DockerError, RouterError, OSError)
+
+
+def move(*, is_first: bool, is_dry: bool) -> int:
+    """Migrate this host, or complete an interrupted attempt; return the exit status. Raises: one of `ERRORS`."""
+    saved, router = state.load(), Router.find()
+    if saved is not None and saved.phase == Phase.REVERTING:
+        raise Failure("this host is going back to Weave Net; run 'weave import --revert' to complete that")
+    is_running = router is not None and router.is_running
+    if saved is not None and saved.phase == Phase.MIGRATED and not is_running:
+        log("This host is migrated already")
+        return 0
+    if router is None:
+        raise Failure(NO_ROUTER)
+    if saved is not None and saved.phase == Phase.SWITCHING and not is_running:
+        log("Would complete the interrupted migration" if is_dry else "Completing the interrupted migration")
+        return 0 if is_dry else _switch(router, saved)
+    if not is_running:
+        raise Failure(f"Weave Net is not running; start it with 'docker start {router.name}', and try again")
+    if is_agent_running():
+        raise Failure("weavenet's agent is running beside Weave Net; run 'weave stop', and try again")
+    new = _plan(router, is_first=is_first, is_dry=is_dry)
+    if is_dry:
+        _describe(router, new, is_first=is_first)
+        return 0
+    if saved is not None:
+        # An interrupted attempt may have changed these already.
+        new.restart_policy, new.renamed = saved.restart_policy, saved.renamed
+        new.was_unit_enabled = saved.was_unit_enabled
+    return _switch(router, new, is_first=is_first)
+
+
+def _plan(router: Router, *, is_first: bool, is_dry: bool) -> State:
+    """Check that this host can be migrated, and return how. Raises: Failure."""
+    router.options.check()
+    report = router.api.report()
+    if report.is_encrypted and not router.password:
+        raise Failure(f"Weave Net is encrypted, but its container {router.name} has no password that can be read")
+    if is_first and (set(report.gateways) - {gateway.peer_name(report)}):
+        raise Failure(f"the migration has begun on {gateway.first_host(report)}; run 'weave import' without --first")
+    if not is_first:
+        _check_first_host(report)
+    if report.universe and not report.has_ring and not is_dry:
+        log("Weave Net has not divided its address range yet; asking it to")
+        router.api.request("GET", "/ring")
+    new = State(Phase.PREPARING, router.api.report_text(), restart_policy=router.restart_policy)
+    new.launch = _launch_options(router, new.old, is_first=is_first)
+    settings_of(new.launch)
+    return new
+
+
+def _check_first_host(report: OldReport) -> None:
+    first = gateway.first_host(report)
+    if not first or report.gateways == (gateway.peer_name(report),):
+        raise Failure(
+            "Weave Net has no connection to a migration gateway: begin with 'weave import --first' on one host. If you "
+            "have, check that this host and that one are up and connected"
+        )
+    if cut_off := report.cut_off_from(report.gateways[0], without=report.name):
+        hosts = ", ".join(peer.label for peer in cut_off)
+        raise Failure(f"{hosts} can reach the gateway only through this host; migrate that first")
+    try:
+        socket.create_connection((first.strip("[]"), report.port), DIAL_TIMEOUT_S).close()
+    except OSError as error:
+        text = f"cannot connect to the first host at {first}:{report.port}: {error.strerror or 'timed out'}"
+        raise Failure(f"{text}; nothing was changed") from error
+
+
+def _launch_options(router: Router, report: OldReport, *, is_first: bool) -> list[str]:
+    devices = links()
+    bridge = devices.get(router.options.value("weave-bridge", "weave"))
+    if bridge is None:
+        raise Failure("Weave Net's bridge is missing; restart Weave Net, and try again")
+    docker_bridge = devices.get(router.options.value("docker-bridge"), {})
+    default_dns = [f"{cidr.partition('/')[0]}:53" for cidr in cidrs_of(docker_bridge)]
+    # Open connections across the gateway hang if one side has a smaller MTU than they have negotiated.
+    words = [*identity_options(report), "--mtu", str(min(int(bridge["mtu"]), MTU_MAX))]
+    words += router.options.translated(router.host_path, default_dns)
+    # An agent waits for its peers before it allocates, so Weave Net's are added only once it runs.
+    return words if is_first else [*words, gateway.first_host(report)]
+
+
+def _describe(router: Router, plan: State, *, is_first: bool) -> None:
+    """Print what a migration would do."""
+    found, others = interfaces.find_all(settings_of(plan.launch).config.bridge)
+    if is_first:
+        log(f"Would start the migration gateway, the container {gateway.NAME}")
+    for interface in found:
+        log(f"Would adopt {interface.label}: {' '.join(interface.cidrs)}")
+    _warn_of(others)
+    for path in [*([autostart.OLD_UNIT] if autostart.has_old_unit() else ()), *autostart.old_scripts()]:
+        log(f"Would rename {path}, which is Weave Net's")
+    log(f"Would stop the container {router.name}, and carry over {len(plan.old.own_entries)} DNS records")
+    log(f"Would run{', with the same password' if router.password else ''}: weave launch {shlex.join(plan.launch)}")
+
+
+def _switch(router: Router, saved: State, *, is_first: bool = False) -> int:
+    try:
+        if saved.phase == Phase.PREPARING:
+            _prepare_and_switch(router, saved, is_first=is_first)
+        elif not is_agent_running():
+            switch.launch_after_router(router, saved)
+        _await_first_host(saved)
+    except (*ERRORS, KeyboardInterrupt) as error:
+        log(f"The migration has failed: {error or 'interrupted'}")
+        with switch.uninterrupted():
+            revert.roll_back(router, saved)
+        raise Failure("this host remains on Weave Net; remove the cause, and try again") from error
+    is_whole = _carry_over(saved)
+    saved.phase = Phase.MIGRATED
+    saved.save()
+    log("This host is migrated. 'weave status' shows the hosts that remain")
+    return 0 if is_whole else 1
+
+
+def _prepare_and_switch(router: Router, saved: State, *, is_first: bool) -> None:
+    saved.save()
+    if is_first:
+        gateway.start(router, saved.old)
+    found, others = interfaces.find_all(settings_of(saved.launch).config.bridge)
+    for interface in found:
+        interfaces.mark(interface)
+        log(f"Adopting {interface.label}: {' '.join(interface.cidrs)}")
+    _warn_of(others)
+    autostart.retire(saved)
+    for _ in range(ATTEMPTS_MAX):
+        if switch.switch(router, saved):
+            return
+        saved.report = router.api.report_text()
+        saved.launch = _launch_options(router, saved.old, is_first=is_first)
+    raise Failure("Weave Net keeps moving address ranges between hosts; try again when fewer containers are starting")
+
+
+def _await_first_host(saved: State) -> None:
+    """Wait until the agent has a connection, unless this is the first host. Raises: Failure."""
+
+    def obstacle() -> str:
+        connections = json.loads(ask_or_fail("GET", "/report?format=%7B%7Bjson%20.Router.Connections%7D%7D")) or ()
+        if any(one["State"] in ("established", "pending") for one in connections):
+            return ""
+        return "no connection to the first host: " + "; ".join(f"{one['Address']} {one['Info']}" for one in connections)
+
+    if not gateway.is_here() and (why := wait_until_empty(obstacle, CONNECT_TIMEOUT_S)):
+        raise Failure(why)
+
+
+def _carry_over(saved: State) -> bool:
+    """Give the agent what the kernel does not tell it, and remove Weave Net's rules; return whether all succeeded."""
+    settings, requests = settings_of(saved.launch), list[tuple[str, str, list[tuple[str, str]]]]()
+    for holder, cidrs in saved.leases.items():
+        requests += [("PUT", f"/ip/{holder}/{cidr}", []) for cidr in cidrs]
+    for cidr, is_masqueraded in saved.exposed.items():
+        requests.append(("POST", "/expose", [("address", cidr), ("masquerade", str(is_masqueraded).lower())]))
+    for holder, name, address in saved.records:
+        requests.append(("POST", f"/name/{holder}", [("fqdn", name), ("address", address)]))
+    ask_or_fail("GET", "/ring")
+    failures = []
+    for method, path, form in requests:
+        try:
+            ask_or_fail(method, path, form)
+        except Failure as failure:
+            failures.append(f"{path.split('/')[1]} {' '.join(value for _, value in form) or path}: {failure}")
+    for _, remove in leftovers.rule_steps(settings):
+        remove()
+    try:
+        ask_or_fail("POST", "/connect", [("peer", target) for target in saved.old.targets])
+    except Failure as failure:
+        failures.append(f"peers: {failure}")
+    for text in failures:
+        log(f"WARNING: not carried over: {text}")
+    return not failures
+
+
+def _warn_of(ports: Sequence[str]) -> None:
+    for port in ports:
+        log(f"Cannot adopt {port}, which belongs to no Docker container: it stays connected, but is not managed")

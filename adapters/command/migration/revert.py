@@ -1,0 +1,220 @@
+"""Puts a host back on Weave Net: after a failed migration (`roll_back`), or with all migrated hosts (`revert`).
+
+Migrated hosts exchange ranges, so a container may have an address that Weave Net's ring gives to another host. That
+host must not allocate before the address is claimed. So each host first runs a copy of its router without proxy and
+plugin, which allocates nothing, and claims its addresses through it. Then it registers a DNS record as a signal. The
+real routers start when all migrated hosts have signalled.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import sys
+from collections.abc import Sequence
+
+from adapters.command.common import ask_or_fail
+from adapters.command.migration import autostart, gateway, interfaces, state
+from adapters.command.migration.host import (
+    WEAVE,
+    cidrs_of,
+    inspect,
+    ip,
+    is_agent_running,
+    links,
+    log,
+    remove_container,
+    run,
+    wait_until_empty,
+)
+from adapters.command.migration.router import Router, await_api
+from adapters.command.migration.state import Phase, State
+from adapters.shared.command_line import Failure
+from adapters.shared.container_ids import ENDPOINT
+from adapters.shared.docker.hosts import BEGIN, HostsError, change_file
+from adapters.shared.docker.resolv_conf import pointed
+from adapters.shared.launch_options import settings_of
+from adapters.shared.weave_net.api import RouterApi, RouterError, parse_leases
+from adapters.shared.weave_net.report import parse_entries
+from core.config import WEAVE_NET
+from core.defaults import COPIED_RECORDS, DOCKER_HOLDER
+
+STAND_IN = "weave-revert"
+"""The container of the router's copy."""
+SIGNAL = "weave:reverted"
+"""The holder of the DNS record by which a host says that it has claimed its addresses."""
+WAIT_TIMEOUT_S = 600.0
+
+
+def roll_back(router: Router, saved: State) -> None:
+    """Undo the migration of a host that no other migrated host has heard of. Raises: Failure, DockerError."""
+    if saved.phase == Phase.SWITCHING and not router.is_running:
+        log("Starting Weave Net again")
+        _remove_weavenet(router, saved)
+        router.start()
+        _connect_ports(saved)
+        _restore_names_and_exposure(router.api, saved)
+    gateway.remove()
+    autostart.restore(saved, router)
+    state.forget()
+
+
+def revert(dead: Sequence[str], *, is_dry: bool) -> None:
+    """Go back together with all other migrated hosts, except those declared `dead`. Raises: Failure, DockerError."""
+    saved, router = state.load(), Router.find()
+    if saved is None or router is None or not saved.launch:
+        raise Failure("this host cannot go back: it was not migrated live, or Weave Net's container has been removed")
+    if saved.phase != Phase.REVERTING:
+        _note_agent_state(saved, router)
+    others = {name: label for name, label in saved.others.items() if name not in dead and label not in dead}
+    if others and not saved.old.domain:
+        raise Failure("hosts that go back signal each other through Weave Net's DNS, which was off (--no-dns)")
+    log(f"{'Would go' if is_dry else 'Going'} back to Weave Net")
+    if others:
+        log(f"Run 'weave import --revert' on these hosts, too: {', '.join(others.values())}")
+    if is_dry:
+        return
+    if not router.is_running:
+        _claim_through_stand_in(router, saved, others)
+        router.start()
+    _signal(router.api, saved)
+    _restore_names_and_exposure(router.api, saved)
+    _point_resolvers(router.api, saved)
+    autostart.restore(saved, router)
+    state.forget()
+    log("This host runs Weave Net again")
+
+
+def _note_agent_state(saved: State, router: Router) -> None:
+    if router.is_running or not is_agent_running():
+        raise Failure("the agent is not running, so its addresses are unknown; run 'weave launch --resume' first")
+    report = json.loads(ask_or_fail("GET", "/report?format=%7B%7Bjson%20.%7D%7D"))
+    me, ipam = report["Router"]["Name"], report.get("IPAM") or {}
+    peers = {entry["Peer"]: entry["Nickname"] for entry in ipam.get("Entries") or ()}
+    peers |= {peer["Name"]: peer["NickName"] for peer in report["Router"]["Peers"]}
+    saved.others = {name: label or name for name, label in peers.items() if name not in (me, WEAVE_NET)}
+    saved.leases = parse_leases(json.loads(ask_or_fail("GET", "/ip"))) if ipam else {}
+    bridge = settings_of(saved.launch).config.bridge
+    containers = {ENDPOINT + one.endpoint: one.container for one in interfaces.find_all(bridge)[0]}
+    saved.records = [
+        [containers.get(one.holder, one.holder), one.name, one.address]
+        for one in parse_entries((report.get("DNS") or {}).get("Entries"))
+        if one.origin == me and one.holder != COPIED_RECORDS and ":" not in one.address
+    ]
+    saved.exposed = {cidr: saved.exposed.get(cidr, True) for cidr in cidrs_of(links()[bridge])}
+
+
+def _claim_through_stand_in(router: Router, saved: State, others: dict[str, str]) -> None:
+    saved.phase = Phase.REVERTING
+    saved.save()
+    remove_container(STAND_IN)
+    _remove_weavenet(router, saved)
+    gateway.remove()
+    arguments = [word for word in router.options.arguments() if not word.startswith(("--resume", "-H="))]
+    peers = dict.fromkeys((*saved.old.targets, *gateway.addresses_of_others(saved.old)))
+    host_config = {**router.description["HostConfig"], "RestartPolicy": {"Name": "no"}}
+    router.sibling(STAND_IN, [*arguments, "--proxy=false", "--plugin=false", *peers], host_config)
+    await_api(router.api, STAND_IN)
+    _connect_ports(saved)
+    _release_stale_leases(router.api, saved)
+    if why := wait_until_empty(lambda: _obstacle(router.api, saved, others), WAIT_TIMEOUT_S):
+        raise Failure(f"{why}. Run 'weave import --revert' here again; name hosts that are gone for good after --dead")
+    router.stop(STAND_IN)
+    remove_container(STAND_IN)
+
+
+def _remove_weavenet(router: Router, saved: State) -> None:
+    """Remove all of weavenet but the containers' interfaces. The router creates its bridge and datapath again."""
+    bridge = settings_of(saved.launch).config.bridge
+    run(*WEAVE, "stop")
+    ports = [port["ifname"] for port in interfaces.ports(bridge).values()]
+    saved.ports = sorted({*saved.ports, *ports})
+    saved.save()
+    for port in ports:
+        interfaces.unmark(port)
+    interfaces.remove_router_devices(saved.old.port)
+    run(*WEAVE, "reset", "--force")
+    datapath, devices = router.options.value("datapath"), links()
+    if bridge in devices:
+        ip("link", "del", bridge)
+    if datapath in devices:
+        router.weaveutil("delete-datapath", datapath)
+
+
+def _connect_ports(saved: State) -> None:
+    bridge = settings_of(saved.launch).config.bridge
+    for port in links().keys() & set(saved.ports):
+        # Its container may have ended meanwhile.
+        with contextlib.suppress(Failure):
+            ip("link", "set", "dev", port, "master", bridge)
+    for one in interfaces.find_all(bridge)[0]:
+        with contextlib.suppress(Failure):
+            run("nsenter", f"--net={one.netns}", "--", sys.executable, "-m", "datapath.checksum_offload", one.ifname)
+
+
+def _wanted_leases(saved: State) -> dict[str, str]:
+    """Return the holder of each IPv4 CIDR, as Weave Net calls it: for Docker's networks, the address itself."""
+    return {
+        cidr: cidr.partition("/")[0] if holder.startswith(DOCKER_HOLDER) else holder
+        for holder, cidrs in saved.leases.items()
+        for cidr in cidrs
+        if ":" not in cidr
+    }
+
+
+def _release_stale_leases(api: RouterApi, saved: State) -> None:
+    wanted = _wanted_leases(saved)
+    for holder, cidrs in api.leases().items() if saved.old.universe else ():
+        for cidr in cidrs:
+            if wanted.get(cidr) != holder:
+                api.request("DELETE", f"/ip/{holder}/{cidr.partition('/')[0]}")
+
+
+def _obstacle(api: RouterApi, saved: State, others: dict[str, str]) -> str:
+    """Claim what is missing; return why the real router may not start yet."""
+    report = api.report()
+    connected = {peer.name for peer in report.peers if peer.is_connected}
+    if absent := [label for name, label in others.items() if name not in connected]:
+        return f"'weave import --revert' has not been run on {', '.join(absent)}"
+    held = {cidr for cidrs in api.leases().values() for cidr in cidrs} if saved.old.universe else set()
+    for cidr, holder in _wanted_leases(saved).items():
+        owner = report.owner_of(cidr.partition("/")[0])
+        # Nobody allocates from the ranges of a dead host, and nobody can be asked for them.
+        if cidr not in held and (owner is None or owner.is_connected):
+            try:
+                api.request("PUT", f"/ip/{holder}/{cidr}")
+            except RouterError as error:
+                return str(error)
+    _signal(api, saved)
+    done = {one.origin for one in report.entries if one.holder == SIGNAL and not one.is_deleted}
+    late = [label for name, label in others.items() if name not in done]
+    return f"{', '.join(late)} must still claim addresses" if late else ""
+
+
+def _signal(api: RouterApi, saved: State) -> None:
+    if saved.old.domain:
+        api.request("PUT", f"/name/{SIGNAL}/127.0.0.1", fqdn=f"reverted.weavenet.{saved.old.domain}")
+
+
+def _restore_names_and_exposure(api: RouterApi, saved: State) -> None:
+    for cidr, is_masqueraded in saved.exposed.items():
+        api.request("POST", f"/expose/{cidr}", skipNAT=str(not is_masqueraded).lower())
+    for holder, name, address in saved.records:
+        api.request("PUT", f"/name/{holder}/{address}", fqdn=name)
+
+
+def _point_resolvers(api: RouterApi, saved: State) -> None:
+    """Let the containers that weavenet has attached use Weave Net's DNS server, until they restart."""
+    if not saved.old.domain:
+        return
+    server, search = api.request("GET", "/dns-address"), [saved.old.domain]
+
+    def change(text: str) -> str:
+        return pointed(text, [server], search) if BEGIN in text else text
+
+    for one in interfaces.find_all(settings_of(saved.launch).config.bridge)[0]:
+        path = (inspect(one.container) or {}).get("ResolvConfPath", "")
+        try:
+            change_file(path, one.container, "resolv.conf", change)
+        except HostsError as error:
+            log(f"WARNING: {one.label} cannot resolve container names until it is recreated: {error}")

@@ -1,0 +1,198 @@
+"""The moment of a migration in which Weave Net's router stops and weavenet's agent starts.
+
+The agent loads while the router still forwards (`adapters/shared/weave_net/handover.py`). Then the router's control
+connections are blocked, so that it can grant no range after its last report: both sides would allocate from that range.
+Frames go on flowing until it stops.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ipaddress
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import tempfile
+import time
+from collections.abc import Iterator
+
+from adapters.command.common import runtime_directory
+from adapters.command.migration import gateway, interfaces, iptables_rules, state
+from adapters.command.migration.host import POLL_S, WEAVE, cidrs_of, inspect, links, log, run
+from adapters.command.migration.router import Router
+from adapters.command.migration.state import Phase, State
+from adapters.shared.command_line import Failure
+from adapters.shared.container_ids import ENDPOINT
+from adapters.shared.identity import JOURNAL_FILE
+from adapters.shared.launch_options import settings_of
+from adapters.shared.password import VARIABLE
+from adapters.shared.saved_config import CONFIG, KEY, TOKEN
+from adapters.shared.weave_net import handover
+from adapters.shared.weave_net.report import parse_report
+from core.kept_for_restart import DOCKER_ID
+from core.kernel.plan import EXPOSED
+
+TABLE = "inet weave-import"
+BLOCK = "table %s { chain input { type filter hook input priority -30; tcp dport %d drop; tcp sport %d drop; }; }"
+DRAIN_S = 0.2
+"""For the router to handle the requests that had arrived before its connections were blocked."""
+
+
+def switch(router: Router, saved: State) -> bool:
+    """Replace the running router by an agent; return False, with nothing changed, if its ranges have changed.
+
+    Raises: Failure, DockerError, RouterError, OSError.
+    """
+    _set_earlier_trial_aside()
+    log("Loading the agent")
+    with _Launch(saved.launch, router.password) as launch, uninterrupted():
+        known = _prepare(router, saved)
+        with _blocked(saved.old.port):
+            time.sleep(DRAIN_S)
+            report = router.api.report_text()
+            if parse_report(json.loads(report)).ranges != saved.old.ranges:
+                return False
+            saved.report, saved.phase = report, Phase.SWITCHING
+            _note_what_to_carry_over(router, saved, known)
+            saved.save()
+            router.set_restart_policy("no")
+            log("Stopping Weave Net")
+            router.stop()
+        _hand_over(launch, saved)
+    return True
+
+
+def launch_after_router(router: Router, saved: State) -> None:
+    """Start the agent on a host whose router was stopped by an interrupted attempt. Raises: as `switch`."""
+    router.set_restart_policy("no")
+    with _Launch(saved.launch, router.password) as launch, uninterrupted():
+        _hand_over(launch, saved)
+
+
+@contextlib.contextmanager
+def uninterrupted() -> Iterator[None]:
+    """Ignore Control-C, a closed terminal and SIGTERM while a host is on neither network."""
+    numbers = (signal.SIGINT, signal.SIGHUP, signal.SIGTERM)
+    # Unlike SIG_IGN, a handler is not inherited by the programs that are started meanwhile.
+    handlers = [signal.signal(number, lambda *_: None) for number in numbers]
+    try:
+        yield
+    finally:
+        for number, handler in zip(numbers, handlers, strict=True):
+            signal.signal(number, handler)
+
+
+class _Launch:
+    """`weave launch`, whose agent is loaded on entering the block. It starts only if `proceed` is called."""
+
+    def __init__(self, words: list[str], password: str) -> None:
+        self._words = words
+        self._env = {name: value for name, value in os.environ.items() if name != "WEAVE_JOIN"} | {VARIABLE: password}
+        self._path = runtime_directory() / handover.SOCKET
+        self._stack = contextlib.ExitStack()
+
+    def __enter__(self) -> _Launch:
+        with contextlib.ExitStack() as stack:
+            self._output = stack.enter_context(tempfile.TemporaryFile("w+"))
+            self._path.unlink(missing_ok=True)
+            with socket.create_server(str(self._path), family=socket.AF_UNIX) as listener:
+                stack.callback(self._path.unlink, missing_ok=True)
+                self._process = subprocess.Popen(
+                    (*WEAVE, "launch", *self._words),
+                    env=self._env,
+                    stdin=subprocess.DEVNULL,
+                    stdout=subprocess.DEVNULL,
+                    stderr=self._output,
+                    start_new_session=True,
+                )
+                stack.callback(self._process.wait)
+                # Also after Control-C: an agent that finds no listener would start beside the router.
+                with uninterrupted():
+                    while not select.select([listener], [], [], POLL_S)[0]:
+                        if self._process.poll() is not None:
+                            raise Failure(f"the agent does not start: {self._messages()}")
+                self._agent = stack.enter_context(listener.accept()[0])
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stack.close()
+
+    def proceed(self) -> None:
+        """Let the agent start, and wait until it works. Raises: Failure, OSError."""
+        self._agent.sendall(handover.PROCEED)
+        if self._process.wait():
+            raise Failure(f"the agent does not start: {self._messages()}")
+        for line in self._messages().splitlines():
+            if line.startswith("WARNING"):
+                log(line)
+
+    def _messages(self) -> str:
+        self._output.seek(0)
+        return self._output.read().strip()
+
+
+def _prepare(router: Router, saved: State) -> list[interfaces.Interface]:
+    """Do what takes time while the router still runs; return the containers' interfaces."""
+    bridge = settings_of(saved.launch).config.bridge
+    found, _ = interfaces.find_all(bridge)
+    marked = {port["ifname"] for port in interfaces.ports(bridge).values() if port.get("ifalias")}
+    for interface in found:
+        if interface.outer not in marked:
+            interfaces.mark(interface)
+    networks = {cidr: str(ipaddress.ip_interface(cidr).network) for cidr in cidrs_of(links()[bridge])}
+    saved.exposed = {cidr: iptables_rules.is_masqueraded(network) for cidr, network in networks.items()}
+    interfaces.mark_exposed(bridge)
+    if gateway.is_here() and saved.old.domain:
+        gateway.hold_records(router.api.report())
+    return found
+
+
+def _note_what_to_carry_over(router: Router, saved: State, known: list[interfaces.Interface]) -> None:
+    """Record the DNS records, and the leases that have no interface that the agent will find."""
+    endpoints = {cidr.partition("/")[0]: one.endpoint for one in known if one.endpoint for cidr in one.cidrs}
+    saved.records = [
+        [ENDPOINT + endpoints[one.address] if one.address in endpoints else one.holder, one.name, one.address]
+        for one in saved.old.own_entries
+    ]
+    adopted = {cidr for interface in known for cidr in interface.cidrs}
+    saved.leases = {
+        holder: rest
+        for holder, cidrs in (router.api.leases() if saved.old.universe else {}).items()
+        if (rest := [cidr for cidr in cidrs if cidr not in adopted])
+        and holder != EXPOSED[0]
+        and not (DOCKER_ID.fullmatch(holder) and inspect(holder))
+    }
+
+
+def _hand_over(launch: _Launch, saved: State) -> None:
+    """Traffic to other hosts is paused during this."""
+    config = settings_of(saved.launch).config
+    interfaces.remove_router_devices(config.port)
+    unmarked = {port["ifname"] for port in interfaces.ports(config.bridge).values() if not port.get("ifalias")}
+    if unmarked:
+        # Containers may have started in the router's last moments.
+        for interface in interfaces.find_all(config.bridge)[0]:
+            if interface.outer in unmarked:
+                interfaces.mark(interface)
+    launch.proceed()
+
+
+@contextlib.contextmanager
+def _blocked(port: int) -> Iterator[None]:
+    """Drop the router's control traffic. A child process lifts the block, so it ends even if this one is killed."""
+    command = ("sh", "-c", f"read line; nft delete table {TABLE}")
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True):
+        run("nft", "-f", "-", stdin=BLOCK % (TABLE, port, port))
+        yield
+
+
+def _set_earlier_trial_aside() -> None:
+    """The files of an earlier trial of weavenet would keep the agent in that trial's ring, or with its password."""
+    data = state.data_directory()
+    for pattern in (f"{JOURNAL_FILE}*", CONFIG, KEY, TOKEN):
+        for path in data.glob(pattern):
+            path.replace(path.with_name(f"before-import.{path.name}"))

@@ -1,0 +1,28 @@
+"""Holds a starting agent until `weave import` has stopped Weave Net's router.
+
+Loading and checking the host take most of an agent's start. Doing both while the router still forwards shortens the
+pause, and an agent that cannot run is found out before anything has changed. `weave import` listens on a socket; an
+agent that can connect to it waits for one byte. If the command dies instead, the agent does not start.
+"""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+SOCKET = "import.sock"
+"""In the runtime directory."""
+PROCEED = b"1"
+
+
+def await_turn(runtime: Path) -> bool:
+    """Return whether the agent may start; at once unless `weave import` is launching it."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        try:
+            connection.connect(str(runtime / SOCKET))
+        except OSError:
+            return True
+        try:
+            return connection.recv(1) == PROCEED
+        except ConnectionError:
+            return False

@@ -1,0 +1,15 @@
+"""Where `weave import` and the agent meet."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+
+def migration_directory(data: Path) -> Path:
+    """Return the directory with the state of this host's migration."""
+    return data / "weave-net"
+
+
+def gateway_socket(data: Path) -> Path:
+    """Return the socket of the gateway's HTTP API. Its directory exists only on the host that runs the gateway."""
+    return migration_directory(data) / "gateway" / "api.sock"

@@ -1,0 +1,178 @@
+"""Parses the JSON report of a Weave Net router. Source: Weave Net's `prog/weaver/http.go` and `mesh/status.go`."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from core.migration import OldPeer, Range
+from core.types import address_of
+
+GATEWAY_NICKNAME = "weavenet-gateway"
+"""Identifies the migration gateway in Weave Net's topology."""
+MALFORMED = (ValueError, KeyError, TypeError, AttributeError)
+"""What the parsers raise for anything but a report."""
+
+
+@dataclass(frozen=True, slots=True)
+class DnsEntry:
+    """One address of one name."""
+
+    name: str
+    address: str
+    holder: str
+    """A container id, `weave:expose` or `weave:extern`."""
+    origin: str
+    """The peer that has registered it."""
+    is_deleted: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Connection:
+    """An established connection, as the peer `source` sees it."""
+
+    source: str
+    target: str
+    host: str
+    """The target's IP address."""
+    port: int
+    """The port on which the target listens; 0 if the connection is inbound, which does not show it."""
+
+
+@dataclass(frozen=True, slots=True)
+class OldReport:
+    """The parts of a report that a migration needs."""
+
+    name: str
+    """The peer name: a MAC address."""
+    nickname: str
+    port: int
+    targets: tuple[str, ...]
+    is_encrypted: bool
+    has_discovery: bool
+    trusted: tuple[str, ...]
+    """CIDRs."""
+    universe: str
+    """The allocation range as a CIDR; empty if IPAM is off."""
+    subnet: str
+    """The default subnet."""
+    domain: str
+    """Empty if DNS is off."""
+    ttl_s: int
+    entries: tuple[DnsEntry, ...]
+    peers: tuple[OldPeer, ...]
+    """Those that are connected or own addresses, including this one, but without gateways."""
+    gateways: tuple[str, ...]
+    """The peer names of migration gateways."""
+    connections: tuple[Connection, ...]
+    """Of all connected peers."""
+
+    @property
+    def has_ring(self) -> bool:
+        """Whether the routers have divided the allocation range."""
+        return any(peer.ranges for peer in self.peers)
+
+    @property
+    def ranges(self) -> tuple[Range, ...]:
+        """The ranges that this peer owns."""
+        return next((peer.ranges for peer in self.peers if peer.name == self.name), ())
+
+    @property
+    def own_entries(self) -> tuple[DnsEntry, ...]:
+        """The live DNS records that this peer has registered."""
+        return tuple(entry for entry in self.entries if entry.origin == self.name and not entry.is_deleted)
+
+    def owner_of(self, address: str) -> OldPeer | None:
+        """Return the peer that owns an address; None outside the allocation range."""
+        at = address_of(address)
+        return next((peer for peer in self.peers if any(lo <= at < hi for lo, hi in peer.ranges)), None)
+
+    def cut_off_from(self, start: str, *, without: str) -> tuple[OldPeer, ...]:
+        """Return the connected peers that `start` would not reach once the peer `without` has stopped."""
+        neighbours: dict[str, list[str]] = {}
+        for one in self.connections:
+            neighbours.setdefault(one.source, []).append(one.target)
+        reached, queue = {start, without}, [start]
+        while queue:
+            new = [peer for peer in neighbours.get(queue.pop(), ()) if peer not in reached]
+            reached.update(new)
+            queue += new
+        return tuple(peer for peer in self.peers if peer.is_connected and peer.name not in reached)
+
+
+def parse_report(report: Any) -> OldReport:  # JSON of any kind
+    """Parse a report. Raises: one of `MALFORMED`."""
+    router, ipam, dns = report["Router"], report.get("IPAM") or {}, report.get("DNS") or {}
+    topology, universe = router.get("Peers") or (), _cidr(str(ipam.get("Range") or ""))
+    return OldReport(
+        name=str(router["Name"]),
+        nickname=str(router["NickName"]),
+        port=int(router["Port"]),
+        targets=tuple(map(str, router.get("Targets") or ())),
+        is_encrypted=bool(router.get("Encryption")),
+        has_discovery=bool(router.get("PeerDiscovery", True)),
+        trusted=tuple(map(str, router.get("TrustedSubnets") or ())),
+        universe=universe,
+        subnet=str(ipam.get("DefaultSubnet") or ""),
+        domain=str(dns.get("Domain") or ""),
+        ttl_s=int(dns.get("TTL") or 0),
+        entries=parse_entries(dns.get("Entries")),
+        peers=_peers(topology, ipam.get("Entries") or (), universe),
+        gateways=tuple(str(peer["Name"]) for peer in topology if peer.get("NickName") == GATEWAY_NICKNAME),
+        connections=tuple(_connections(topology)),
+    )
+
+
+def parse_entries(entries: Any) -> tuple[DnsEntry, ...]:  # JSON of any kind
+    """Parse the DNS entries of a report. Raises: one of `MALFORMED`."""
+    fields = ("Hostname", "Address", "ContainerID", "Origin")
+    return tuple(
+        DnsEntry(name, address, holder, origin, bool(entry.get("Tombstone")))
+        for entry in entries or ()
+        for name, address, holder, origin in [[str(entry[field]) for field in fields]]
+    )
+
+
+def _peers(topology: Iterable[Mapping[str, Any]], ring: Iterable[Mapping[str, Any]], cidr: str) -> tuple[OldPeer, ...]:
+    connected = {str(peer["Name"]): str(peer.get("NickName") or "") for peer in topology}
+    nicknames, ranges = dict(connected), dict[str, list[Range]]()
+    for entry in ring:
+        name = str(entry["Peer"])
+        nicknames.setdefault(name, str(entry.get("Nickname") or ""))
+        ranges.setdefault(name, []).extend(_ranges(str(entry["Token"]), int(entry["Size"]), cidr))
+    return tuple(
+        OldPeer(name, nickname, name in connected, tuple(sorted(ranges.get(name, ()))))
+        for name, nickname in sorted(nicknames.items())
+        if nickname != GATEWAY_NICKNAME
+    )
+
+
+def _ranges(token: str, size: int, cidr: str) -> Iterator[Range]:
+    """Yield the addresses of a ring entry. The last entry may wrap around the end of the allocation range."""
+    network = ipaddress.IPv4Network(cidr)
+    start, lo = address_of(str(network.network_address)), address_of(token)
+    end = start + network.num_addresses
+    if not (start <= lo < end and 0 < size <= network.num_addresses):
+        raise ValueError(f"{size} addresses from {token} are not in {cidr}")
+    yield lo, min(lo + size, end)
+    if lo + size > end:
+        yield start, start + lo + size - end
+
+
+def _connections(topology: Iterable[Mapping[str, Any]]) -> Iterator[Connection]:
+    for peer in topology:
+        for one in peer.get("Connections") or ():
+            if one.get("Established"):
+                host, _, port = str(one["Address"]).rpartition(":")
+                yield Connection(str(peer["Name"]), str(one["Name"]), host, int(port) if one.get("Outbound") else 0)
+
+
+def _cidr(text: str) -> str:
+    """Return a range as a CIDR; earlier versions report its first and last address."""
+    first, dash, last = text.partition("-")
+    if not dash:
+        return text
+    (network,) = ipaddress.summarize_address_range(ipaddress.IPv4Address(first), ipaddress.IPv4Address(last))
+    return str(network)
