@@ -1,4 +1,4 @@
-"""Writes the parts of the reference that follow from the code: `python docs/reference/make.py`."""
+"""Generates the reference pages that are derived from the code: `python docs/reference/make.py`."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from unittest import mock
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 SIM = (
-    "Exit status: 0 if all went well, 1 if anything failed or a word or file was wrong, 130 after Ctrl-C. A campaign "
-    "writes a\nJSON object per seed: `seed`, `profile`, `hosts`, `proof` (hash of the trace), `virtual_ms`, `cpu_ms`, "
-    "`events`,\n`converged_ms`, `violation` (empty if all is well), `marks`, `actions` and `outcomes` (counts by name)."
+    "The exit status is 0 on success, 1 if a run failed or an argument or file was invalid, and 130 after Ctrl-C.\n"
+    "A campaign writes one JSON object per seed, with the fields `seed`, `profile`, `hosts`, `proof` (the trace\n"
+    "hash), `virtual_ms`, `cpu_ms`, `events`, `converged_ms`, `violation` (empty on success), and `marks`,\n"
+    "`actions` and `outcomes` (counts by name)."
 )
-EXIT_STATUS = "0 if all went well, 1 if not (the reason is on standard error), 3 from launch if weave runs already."
-RUNTIME_DIR = "which agent is meant, if several run on one machine."
+EXIT_STATUS = "0 on success, 1 on failure (with the reason on standard error), or 3 if launch finds a running agent."
+RUNTIME_DIR = "selects the agent if several run on one machine."
 SHELLS = """\
-`weave status --json` prints the whole report, `weave status PART --json` what the report has of that part, and
-`weave ps --json` a list of `Container`, `MAC` and `Addresses`.
+`weave status --json` prints the full report, and `weave status PART --json` prints one section of it.
+`weave ps --json` prints a list of objects with the fields `Container`, `MAC` and `Addresses`.
 
-| To have | Run |
+| To install | Run |
 |---|---|
-| completion in bash, with the package `bash-completion` | `weave completion bash >/etc/bash_completion.d/weave` |
-| completion in zsh | `weave completion zsh >/usr/local/share/zsh/site-functions/_weave` |
-| completion in fish | `weave completion fish >/etc/fish/completions/weave.fish` |
-| the manual page | `install -Dm644 docs/reference/weave.1 /usr/local/share/man/man1/weave.1` |
+| Bash completion (requires `bash-completion`) | `weave completion bash >/etc/bash_completion.d/weave` |
+| Zsh completion | `weave completion zsh >/usr/local/share/zsh/site-functions/_weave` |
+| Fish completion | `weave completion fish >/etc/fish/completions/weave.fish` |
+| The man page | `install -Dm644 docs/reference/weave.1 /usr/local/share/man/man1/weave.1` |
 
-Completion works in shells that are started afterwards. It also knows the names of containers; of peers and services
-only as root."""
+Completion takes effect in new shells. It also completes container names and, for root, peer and service names."""
 sys.path.insert(0, str(ROOT))
 
 
@@ -41,10 +41,10 @@ def facts() -> str:
 
     described = _described(ROOT / "core" / "facts" / "types.py")
     lines = [
-        "# Facts",
+        "# Fact types",
         "",
-        "Every kind of fact that hosts write, with key, meaning and the fields of its body, a MessagePack map. The",
-        "number in a kind's name is its schema. Kinds and fields that a host does not know are kept and passed on.",
+        "This page lists each type of fact with its key and the fields of its body, which is a MessagePack map.",
+        "The number in a type's name is its schema version. Hosts store and forward unknown types and fields.",
     ]
     for kind, shape in KINDS.items():
         title, notes = described[shape.__name__]
@@ -86,7 +86,7 @@ def man() -> str:
     )
     return (
         f'.TH WEAVE 1 "" "weavenet {VERSION}" "User Commands"\n'
-        ".SH NAME\nweave \\- join containers on many hosts into one network\n"
+        ".SH NAME\nweave \\- connect containers on multiple hosts into one network\n"
         f".SH SYNOPSIS\n.nf\n{_roff(USAGE.removeprefix('Usage:').strip())}\n.fi\n"
         f".SH COMMANDS\n{verbs}"
         f".SH OPTIONS OF LAUNCH AND AGENT\n.nf\n{_roff(launch.rstrip())}\n.fi\n"
