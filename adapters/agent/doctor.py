@@ -17,22 +17,17 @@ import time
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from adapters.agent import ping
+from adapters.agent.container_checks import container_findings
 from adapters.agent.runtimes.cni import install
 from adapters.shared import systemd_unit
 from adapters.shared.agent_client import AgentError, NotAllowed, NotThere, ask
 from adapters.shared.agent_process import MARKER, running_pid
+from adapters.shared.agent_queries import ask_peers
 from adapters.shared.container_ids import with_short_ids
-from adapters.shared.docker.client import DockerError, checked
-from adapters.shared.docker.off_network import off_network
-from adapters.shared.docker.proxy import ProxyError, tls_contexts
-from adapters.shared.docker.socket_holders import SocketHolders
-from adapters.shared.http_client import exchange
 from adapters.shared.name_server.resolv_conf import servers_of
 from adapters.shared.name_server.sockets import socket_address
-from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.troubles import TIMEOUT_S, ask_troubles
@@ -55,7 +50,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 def settings_in_use(settings: Settings) -> Settings:
     """Return the settings with what the options do not tell: whether the agent has a password, and its neighbours."""
     try:
-        router = _report(settings)["Router"]
+        router = ask_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]
     except AgentError:
         return settings
     linked = [item["Address"] for item in router["Connections"] if item["State"] == "established"]
@@ -85,19 +80,13 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     yield _disk(settings)
 
 
-def _report(settings: Settings) -> dict[str, Any]:
-    """Return the report of the running agent, as JSON of any kind. Raises: AgentError."""
-    found: dict[str, Any] = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))
-    return found
-
-
 def _running_agent(settings: Settings) -> Iterator[Finding]:
     """Yield what the agent knows to be wrong, and what is wrong around it. Raises: AgentError."""
-    report = _report(settings)
+    report = ask_peers(settings.socket, timeout_s=TIMEOUT_S)
     try:
         troubles = ask_troubles(settings.socket)
     except NotThere as error:
-        ours = report["Weavenet"]
+        ours = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))["Weavenet"]
         texts = [*ours["Alarms"], *(f"{item['What']}: {item['Why']}" for item in ours["KernelTroubles"])]
         troubles = [*(Trouble(WRONG, "agent", text) for text in texts), Trouble(LOOK, "peers", f"not checked: {error}")]
     answering = ping.answering([one.host_to_ping for one in troubles if one.host_to_ping])
@@ -112,30 +101,19 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
         yield Finding(OK, "peers", f"connections: {count}, peers in all: {len(report['Router']['Peers'])}")
     if not any(one.verdict == WRONG for one in troubles):
         yield Finding(OK, "agent", f"version {report['Version']} is running, without alarms")
-    yield from _sockets(report.get("Proxy", {}).get("Addresses", ()), is_running=True)
-    if settings.proxy is not None and "Proxy" in report:
-        yield from _docker(settings.proxy, [item["Container"] for item in report["Weavenet"]["Attachments"]])
+    listen = _proxy_addresses(settings)
+    yield from _sockets(listen, is_running=True)
+    yield from container_findings(settings.socket, settings.proxy if listen else None)
     if not settings.config.is_node and not (settings.runtime / MARKER).exists():
         yield from _next_boot()
 
 
-def _docker(options: ProxyOptions, attached: list[str]) -> Iterator[Finding]:
-    """Yield the containers that Docker runs off the network, unless their settings ask for that."""
-
-    def look(path: str) -> Any:  # JSON of any kind
-        answer = exchange(options.docker, "GET", path, timeout_s=TIMEOUT_S, context=tls_contexts(options)[1])
-        return json.loads(checked(path, answer))
-
-    kind, _, path = options.docker.partition("://")
-    if kind == "unix" and SocketHolders(path).is_daemon_stopped():
-        return
+def _proxy_addresses(settings: Settings) -> list[str]:
+    """Return the addresses at which the Docker proxy listens. Raises: AgentError."""
     try:
-        found = [one for one in off_network(look, attached) if not one.is_intended]
-    except (OSError, DockerError, ProxyError, ValueError, LookupError, TypeError) as error:
-        yield Finding(LOOK, "containers", f"Docker at {options.docker} does not list them: {error}", "see 'docker ps'")
-        return
-    for one in found:
-        yield Finding(LOOK, "containers", f"{one.name} is not on the network: {one.why}", one.remedy)
+        return ask(settings.socket, "GET", "/proxyaddrs", timeout_s=TIMEOUT_S).splitlines()
+    except NotThere:
+        return []
 
 
 def _sockets(listen: Iterable[str], *, is_running: bool) -> Iterator[Finding]:
