@@ -1,74 +1,115 @@
-# Every target sets up what it needs: `make demo` and `make test` work on a fresh Debian 12.
+# Every target installs what it needs: `make demo` and `make test` work on a fresh Debian 12.
 VENV := .venv
 PY := $(VENV)/bin/python
 
-# Tests start hundreds of processes: compiled once, each begins in two thirds of the time.
+# Tests start hundreds of processes, and each starts a third faster from cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo test test-kernel test-docker test-pure test-kubernetes test-kernel-then-kubernetes kubernetes
-.PHONY: lint bench mutants setup bpf image deb docs docker-plugin release test-release play clean
+.PHONY: test test-system test-machines test-migration test-full-node test-passwords test-release soak lint
+.PHONY: system-kernel-then-kubernetes system-kernel system-kubernetes system-daemons system-compute
+.PHONY: setup constraints demo play kubernetes bench mutants bpf docs image deb docker-plugin release clean
 
-SLOWEST := --durations=12 --durations-min=5
-# Two files at a time run in each part: tests of kernels and daemons mostly wait, and the others use what is left.
-# They begin in the order of tests/conftest.py. Otherwise those with the fewest tests would come last, and these are long.
-BESIDE := --numprocesses=2 --dist=loadfile --no-loadscope-reorder
-
-KUBERNETES = $(PY) -m tests.kubernetes.programs
-
-# On a busy machine a test may miss its time limit. So what has failed is tried once more, when its part is over.
-define tested
-$(2) $(PY) -m pytest $(1) -o cache_dir=.pytest_cache/$@ $(SLOWEST) || \
-	$(2) $(PY) -m pytest $(1) -o cache_dir=.pytest_cache/$@ --last-failed --last-failed-no-failures=none
-endef
+RESULTS := build/test-results
+# Workers take whole files, which share fixtures, in the order that tests/conftest.py gives them.
+BY_FILE := --dist=loadfile --no-loadscope-reorder
+KUBERNETES := $(PY) -m tests.kubernetes.programs
+COMPUTE := tests/arch tests/laws tests/sim tests/unit
+SETUP_FILES := setup.sh pyproject.toml constraints.txt
+# Without root the Debian packages are not installed, so a later run as root must set up again.
+READY_QUICK := $(VENV)/.ready-quick-$(shell id -u)
 
 setup: $(VENV)/.ready
 
-$(VENV)/.ready: pyproject.toml setup.sh
+$(VENV)/.ready: $(SETUP_FILES)
 	@./setup.sh $(VENV)
 	@touch $@
 
-$(VENV)/.ready-test: $(VENV)/.ready
-	./setup.sh $(VENV) test
-	touch $@
+$(READY_QUICK): $(SETUP_FILES)
+	@./setup.sh $(VENV) quick
+	@touch $@
 
-# Three parts side by side: who waits for kernels and daemons computes little, and who only computes lets them go first.
-test: $(VENV)/.ready-test lint
-	$(MAKE) --no-print-directory --jobs=3 --keep-going test-kernel-then-kubernetes test-docker test-pure
+$(VENV)/.ready-test $(VENV)/.ready-machines: $(VENV)/.ready-%: $(SETUP_FILES)
+	@./setup.sh $(VENV) $*
+	@touch $@ $(VENV)/.ready
 
-# The kernel's tests end first, which leaves time for the cluster. Its programs are downloaded meanwhile.
-test-kernel-then-kubernetes:
-	$(KUBERNETES) --without-build & \
-	$(MAKE) --no-print-directory test-kernel; kernel=$$?; \
-	$(MAKE) --no-print-directory test-kubernetes && exit $$kernel
-
-test-kernel:
-	$(call tested,tests/kernel $(BESIDE))
-
-# All of them use one cluster, so they run one after the other.
-test-kubernetes:
-	$(PY) -m pytest tests/kubernetes $(SLOWEST)
-
-# 110 pods on one node, and an agent that restarts while pods come and go; too long for `make test`.
-.PHONY: test-full-node
-test-full-node: kubernetes
-	$(PY) -m pytest tests/kubernetes/full_node.py $(SLOWEST)
-
-test-docker:
-	$(call tested,tests/vm tests/surroundings tests/docker tests/runtimes tests/docs $(BESIDE))
-
-# A hundred simulated hosts and two real ones change their password; some minutes.
-.PHONY: test-passwords
-test-passwords:
-	WEAVE_TEST_LONG=1 $(PY) -m pytest tests/sim/test_password_change.py tests/kernel/test_password_rollout.py
-
-test-pure:
-	$(call tested,tests/arch tests/unit tests/laws tests/sim $(BESIDE),nice)
-
-lint: setup
-	$(VENV)/bin/ruff check .
+lint: $(READY_QUICK)
+	$(VENV)/bin/ruff format --check --quiet .
+	$(VENV)/bin/ruff check --quiet .
 	$(VENV)/bin/mypy
 
-# Three hosts in a line become one switch; root only, removes all it makes.
+# $(call run-once,PYTEST OPTIONS): run the tests of this target without retries, then print the summary.
+define run-once
+@rm -rf $(RESULTS)/$@
+$(PY) -m pytest --target=$@ -rfE --junitxml=$(RESULTS)/$@/tests.xml $(1); \
+	status=$$?; $(PY) -m tests.summary $(RESULTS)/$@ && exit $$status
+endef
+
+# $(call run-part,PYTEST OPTIONS,COMMAND PREFIX): run a part of `test-system`, then run its failed tests once more.
+# Exit status 1 means that tests failed. Any other error, such as a failed import, is not retried.
+run-part = $(part-pytest) --junitxml=$(RESULTS)/test-system/$@.xml --cache-clear || { [ $$? = 1 ] && \
+	$(part-pytest) --junitxml=$(RESULTS)/test-system/$@.retry.xml --last-failed; }
+part-pytest = $(2) $(PY) -m pytest --target=test-system -rfE -o cache_dir=.pytest_cache/$@ $(1)
+
+# The check before each commit. tests/targets.py assigns the tests to this and the following targets.
+test: lint
+	$(call run-once,--numprocesses=3 $(BY_FILE))
+
+# All other tests of CI, in three parallel parts. Tests of kernels and daemons mostly wait; the rest yield the CPU to them.
+test-system: $(VENV)/.ready-test
+	@rm -rf $(RESULTS)/$@
+	@$(MAKE) --no-print-directory --jobs=3 --keep-going system-kernel-then-kubernetes system-daemons system-compute; \
+		status=$$?; $(PY) -m tests.summary $(RESULTS)/$@ && exit $$status
+
+# The kernel tests finish first, which leaves time for the cluster. Its programs are downloaded meanwhile.
+system-kernel-then-kubernetes:
+	@$(KUBERNETES) --without-build & \
+	$(MAKE) --no-print-directory system-kernel; status=$$?; \
+	$(MAKE) --no-print-directory system-kubernetes && exit $$status
+
+system-kernel:
+	$(call run-part,tests/kernel --numprocesses=2 $(BY_FILE))
+
+# These tests share one cluster, so they run one after the other.
+system-kubernetes:
+	$(call run-part,tests/kubernetes)
+
+system-compute:
+	$(call run-part,$(COMPUTE) --numprocesses=2 $(BY_FILE),nice)
+
+# Every directory that no other part names.
+system-daemons:
+	$(call run-part,tests $(addprefix --ignore=,tests/kernel tests/kubernetes $(COMPUTE)) --numprocesses=2 $(BY_FILE))
+
+# The Debian package on whole virtual machines: README's commands, ESP and reboots. Not in CI.
+test-machines: $(VENV)/.ready-machines
+	$(call run-once,tests/machines)
+
+# Migration from a real Weave Net, whose programs are in $WEAVE_NET_DIR. Not in CI.
+test-migration: $(VENV)/.ready-machines $(VENV)/.ready-test
+	$(call run-once,tests/migration)
+
+# Every simulator profile on fresh seeds, for MINUTES in total or for SEEDS seeds each. FIRST_SEED repeats a run.
+MINUTES := 20
+soak: $(READY_QUICK)
+	$(PY) -m tests.soak --minutes=$(MINUTES) $(if $(SEEDS),--seeds=$(SEEDS)) $(if $(FIRST_SEED),--first-seed=$(FIRST_SEED))
+
+# 110 pods on one node, and an agent that restarts while pods come and go. Not in CI.
+test-full-node: kubernetes
+	$(PY) -m pytest tests/kubernetes/full_node.py --durations=12
+
+# A hundred simulated hosts and two real ones change their password; takes some minutes. Not in CI.
+test-passwords: setup
+	WEAVE_TEST_LONG=1 $(PY) -m pytest tests/sim/test_password_change.py tests/kernel/test_password_rollout.py
+
+# Pin the newest versions of the Python packages that pyproject.toml allows.
+constraints:
+	rm -rf build/constraints && python3 -m venv build/constraints
+	build/constraints/bin/python -m pip install --quiet --disable-pip-version-check --upgrade setuptools -e '.[dev]'
+	echo '# The Python packages for development, tests and releases. `make constraints` updates this file.' >constraints.txt
+	build/constraints/bin/python -m pip freeze --all --exclude-editable --exclude pip >>constraints.txt
+	rm -rf build/constraints
+
+# Join three hosts in a line into one network, check it, and remove it. Needs root.
 demo: setup
 	@$(PY) -m bench.demo
 
@@ -76,32 +117,28 @@ demo: setup
 play: setup
 	@$(PY) -m bench.play
 
-# The programs that `test-kubernetes` needs, in a cache: downloaded if micromamba is there, or else built in minutes.
+# Cache the programs for tests/kubernetes: downloaded if micromamba is installed, otherwise built in some minutes.
 kubernetes: $(VENV)/.ready-test
 	$(KUBERNETES)
 
-# Speed and size, as a table and as bench/results/*.json; root only, takes some minutes.
-bench: setup
+# Speed and size, as a table and as bench/results/*.json. Needs root and takes some minutes.
+bench: $(VENV)/.ready-test
 	$(PY) -m bench.run
 
-# Plant classical mistakes in copies of the code, and see that the simulator finds each; some minutes.
+# Mutation testing: plant bugs in copies of the code, and check that the simulator finds each. Takes some minutes.
 mutants: setup
 	$(PY) -m bench.mutants --jobs $(shell nproc)
 
-# Compile the data path's programs anew; the object is part of the repository, so installing needs no compiler.
+# Recompile the eBPF programs. The object file is in the repository, so installing needs no compiler.
 bpf: setup
 	datapath/bpf/build.sh
 
 # The manual as a site that needs no server: build/site/index.html.
-docs: $(VENV)/.ready-docs
+docs: setup
 	$(VENV)/bin/sphinx-build -W --keep-going -c docs/site . build/site
 	@echo "docs: open build/site/index.html"
 
-$(VENV)/.ready-docs: $(VENV)/.ready
-	$(PY) -m pip install --quiet --disable-pip-version-check -e '.[docs]'
-	touch $@
-
-# The agent's image, for `weave launch --container`: build/weave-VERSION.tar. Needs apt and nothing of Docker.
+# The agent's image, for `weave launch --container`: build/weave-VERSION.tar. Needs apt, but not Docker.
 image: setup
 	$(PY) packaging/image.py
 
@@ -113,11 +150,11 @@ deb: setup
 docker-plugin: setup
 	$(PY) packaging/docker_plugin.py
 
-# All files of a release, with their sums and an SBOM: build/release.
+# All files of a release, with an apt index, an SBOM and checksums: build/release.
 release: setup
 	$(PY) packaging/release.py
 
-# Build the release once more, in another folder and from nothing, and compare; some minutes.
+# Check that the release is reproducible: build it again from scratch in another directory, and compare.
 test-release: release
 	rm -rf build/again && mkdir build/again
 	git ls-files -z | xargs -0 cp --parents --target-directory=build/again

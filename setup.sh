@@ -1,10 +1,18 @@
 #!/bin/sh
-# Prepare a virtual environment and the Debian packages that the targets need. Idempotent.
-# Usage: ./setup.sh VENV_DIRECTORY [test]     `test` adds what only the tests need
+# Install the Debian packages and the virtual environment that the make targets need. Idempotent.
+#
+# Usage: ./setup.sh VENV_DIRECTORY [LEVEL]
+#   quick      only what `make test` needs
+#   build      the default: for the demo, the manual, and building packages and images
+#   test       build, and what `make test` and `make test-system` need
+#   machines   build, and what `make test-machines` needs
+#
+# Without root it lists the missing Debian packages and continues; tests that need them are skipped.
 set -eu
-venv=$1
+venv=${1:?usage: ./setup.sh VENV_DIRECTORY [quick|build|test|machines]}
+level=${2:-build}
 
-# step TEXT COMMAND...: run a quiet command, with a dot for every second that it takes.
+# step TEXT COMMAND...: run a quiet command, printing a dot every second.
 step() {
     printf 'setup: %s ' "$1"
     shift
@@ -16,40 +24,50 @@ step() {
     return $status
 }
 
+# Each entry is PROGRAM:PACKAGE or PATH:PACKAGE.
+agent="ip:iproute2 ping:iputils-ping nft:nftables"
+build="clang:clang llvm-strip:llvm /usr/include/linux/bpf.h:linux-libc-dev /usr/include/bpf/bpf_helpers.h:libbpf-dev"
+quick="dockerd:docker.io busybox:busybox-static iptables-nft:iptables openssl:openssl"
+system="tcpdump:tcpdump docker-compose:docker-compose dig:bind9-dnsutils musl-gcc:musl-tools dnsperf:dnsperf
+    chromium:chromium /usr/share/fonts/truetype:fonts-dejavu-core etcd:etcd-server zsh:zsh fish:fish podman:podman
+    runc:runc /usr/lib/cni/bridge:containernetworking-plugins gcc:gcc /usr/include/stdio.h:libc6-dev"
+# User-Mode Linux exists only for x86-64; elsewhere tests/vm is skipped.
+[ "$(uname -m)" != x86_64 ] || system="$system linux.uml:user-mode-linux"
+machines="qemu-system-x86_64:qemu-system-x86 mmdebstrap:mmdebstrap debugfs:e2fsprogs ssh:openssh-client
+    systemctl:systemd tcpdump:tcpdump"
+
+extra=dev
+case $level in
+quick) wanted="$agent $quick" extra=test ;;
+build) wanted="$agent $build" ;;
+test) wanted="$agent $build $quick $system" ;;
+machines) wanted="$agent $build $machines" ;;
+*) echo "setup: unknown level '$level'; use quick, build, test or machines" >&2 && exit 2 ;;
+esac
+
 missing=
-wanted=
-if [ "${2:-}" = test ]; then
-    wanted="dockerd:docker.io docker:docker.io busybox:busybox-static tcpdump:tcpdump openssl:openssl"
-    wanted="$wanted docker-compose:docker-compose"
-    wanted="$wanted dig:bind9-dnsutils musl-gcc:musl-tools dnsperf:dnsperf chromium:chromium iptables-nft:iptables"
-    wanted="$wanted etcd:etcd-server zsh:zsh fish:fish podman:podman runc:runc"
-fi
-# User-Mode Linux is built for x86-64 only; where it is missing, tests/vm is skipped and says so.
-[ "${2:-}" = test ] && [ "$(uname -m)" = x86_64 ] && wanted="$wanted linux.uml:user-mode-linux"
-for pair in $wanted ip:iproute2 tc:iproute2 ping:iputils-ping clang:clang llvm-strip:llvm nft:nftables; do
-    command -v "${pair%%:*}" >/dev/null 2>&1 || [ -x "/usr/sbin/${pair%%:*}" ] || missing="$missing ${pair##*:}"
+for entry in $wanted; do
+    need=${entry%%:*}
+    case $need in
+    /*) [ -e "$need" ] ;;
+    *) command -v "$need" >/dev/null || [ -x "/usr/sbin/$need" ] ;;
+    esac || missing="$missing ${entry##*:}"
 done
-# Standard CNI plugins are in no folder of programs.
-[ "${2:-}" != test ] || [ -x /usr/lib/cni/bridge ] || missing="$missing containernetworking-plugins"
-python3 -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
-# A browser without any font draws no text; there may be none on a server.
-[ "${2:-}" != test ] || [ -d /usr/share/fonts/truetype ] || missing="$missing fonts-dejavu-core"
-[ "${2:-}" != test ] || { command -v gcc >/dev/null && [ -e /usr/include/stdio.h ]; } || missing="$missing gcc libc6-dev"
-[ -e /usr/include/linux/bpf.h ] || missing="$missing linux-libc-dev"
-[ -e /usr/include/bpf/bpf_helpers.h ] || missing="$missing libbpf-dev"
-if [ -n "$missing" ]; then
-    if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
-        echo "setup: these Debian packages are missing:$missing" >&2
-        echo "setup: run 'apt-get install$missing' as root, then try again" >&2
-        exit 1
-    fi
+[ -x "$venv/bin/python" ] || python3 -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
+
+if [ -n "$missing" ] && [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
     export DEBIAN_FRONTEND=noninteractive DEBCONF_NOWARNINGS=yes
-    step "reading Debian's lists of packages" apt-get update -qq
+    step "updating the package lists" apt-get update -qq
     # shellcheck disable=SC2086  # one word per package
     step "installing$missing" apt-get install -y -qq --no-install-recommends $missing
+elif [ -n "$missing" ]; then
+    echo "setup: some Debian packages are missing; to install them, run as root: apt-get install$missing" >&2
+    case $missing in *python3-venv*) exit 1 ;; esac
+    echo "setup: continuing without them" >&2
 fi
-[ -x "$venv/bin/python" ] || step "making $venv" python3 -m venv "$venv"
-step "installing Python packages, about a minute" \
-    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check -e '.[dev]'
-# Compiled once, an agent begins in half the time, also where Python may write no bytecode.
+
+[ -x "$venv/bin/python" ] || step "creating $venv" python3 -m venv "$venv"
+step "installing Python packages, which takes up to a minute" \
+    "$venv/bin/python" -m pip install --quiet --disable-pip-version-check -c constraints.txt -e ".[$extra]"
+# With cached bytecode an agent starts in half the time, even where Python may not write the cache.
 env -u PYTHONDONTWRITEBYTECODE "$venv/bin/python" -m compileall -q crdt core datapath adapters sim

@@ -1,30 +1,24 @@
-"""What holds for all tests."""
+"""Settings for all tests, and the option that selects the tests of a `make` target."""
 
 from __future__ import annotations
 
 import hypothesis
 import pytest
 
-# How long an example takes says more about the machine than about the code.
-hypothesis.settings.register_profile("weave", deadline=None)
+from tests.targets import LONG, TARGETS, target_of
+
+# How long an example takes depends on the machine's load more than on the code.
+hypothesis.settings.register_profile("weave", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.load_profile("weave")
 
-LONG = (
-    "test_continuity.py",
-    "test_esp.py",
-    "test_etcd.py",
-    "test_examples.py",
-    "test_image.py",
-    "test_kernel_5_10.py",
-    "test_library_versions.py",
-    "test_names.py",
-    "test_seeds.py",
-    "test_services.py",
-    "test_weave.py",
-)
-"""Files that take a minute or more. They begin first: two run at a time, and one that began last would go on alone."""
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--target", choices=tuple(TARGETS), help="run only the tests of this make target")
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Put the tests of long files first; within a file and among the others, the order stays."""
-    items.sort(key=lambda item: item.path.name not in LONG)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Deselect the tests of other targets and put the long files first; otherwise the order stays."""
+    if target := config.getoption("target"):
+        config.hook.pytest_deselected(items=[item for item in items if target_of(item.nodeid) != target])
+        items[:] = [item for item in items if target_of(item.nodeid) == target]
+    items.sort(key=lambda item: not item.nodeid.startswith(LONG))

@@ -1,0 +1,17 @@
+"""A few seeds of every simulator profile keep all invariants. `make soak` runs many more, on fresh seeds."""
+
+from __future__ import annotations
+
+import pytest
+
+from sim.explore.campaign import explore
+from sim.run import PROFILES
+
+SEEDS = range(100, 103)
+"""Other seeds than those of `test_seeds.py`."""
+
+
+@pytest.mark.parametrize("profile", PROFILES)
+def test_a_sample_of_the_profile_keeps_all_invariants(profile: str) -> None:
+    campaign = explore(SEEDS, profile=profile, jobs=0)
+    assert campaign.is_clean, str(campaign)

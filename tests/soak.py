@@ -1,0 +1,77 @@
+"""`make soak`: runs every simulator profile on fresh seeds, for a fixed time or a fixed number of seeds.
+
+Each profile gets an equal share of the time. The first seed is random and printed, and the scenario of each failing
+seed is written to `build/soak`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import math
+import os
+import secrets
+import sys
+import time
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from itertools import takewhile
+from pathlib import Path
+
+from sim.explore.campaign import Running, explore, failure_lines
+from sim.explore.local_workers import Workers
+from sim.run import PROFILES
+
+SEEDS_MAX = 1_000_000
+"""Per profile; more than a week's worth on two cores."""
+FIRST_SEEDS = range(1_000_000, 1_000_000_000)
+"""Above the seeds of the test suite."""
+INTERRUPTED = 130
+
+
+@dataclass(frozen=True, slots=True)
+class TimedWorkers:
+    """An engine that stops starting seeds after some time."""
+
+    profile: str
+    seconds: float
+
+    def run(self, seeds: Iterable[int]) -> Running:
+        deadline = time.monotonic() + self.seconds
+        # The first seed always runs, so that no profile passes without one.
+        timely = takewhile(lambda pair: pair[0] == 0 or time.monotonic() < deadline, enumerate(seeds))
+        return Workers(os.cpu_count() or 1, self.profile).run(seed for _, seed in timely)
+
+
+def main(argv: Sequence[str]) -> int:
+    """Run all profiles; return 1 if a seed failed or its worker died."""
+    parser = argparse.ArgumentParser(prog="python -m tests.soak", description=__doc__)
+    parser.add_argument("--minutes", type=float, default=20, help="total duration (20)")
+    parser.add_argument("--seeds", type=int, help="run this many seeds of each profile, however long it takes")
+    parser.add_argument("--first-seed", type=int, default=secrets.choice(FIRST_SEEDS), help="(random)")
+    parser.add_argument("--out", type=Path, default=Path("build/soak"), help="directory for failing scenarios")
+    args = parser.parse_args(argv)
+    if not args.minutes > 0 or args.first_seed < 0 or not (args.seeds is None or 0 < args.seeds <= SEEDS_MAX):
+        parser.error(f"--minutes must be positive, --seeds between 1 and {SEEDS_MAX}, and --first-seed not negative")
+    args.out.mkdir(parents=True, exist_ok=True)
+    seeds = range(args.first_seed, args.first_seed + (args.seeds or SEEDS_MAX))
+    seconds = math.inf if args.seeds else args.minutes * 60 / len(PROFILES)
+    print(f"soak: {len(PROFILES)} profiles, starting at seed {seeds.start}", flush=True)
+    failed = []
+    for profile in PROFILES:
+        campaign = explore(seeds, engine=TimedWorkers(profile, seconds), folder=args.out)
+        end = seeds.start + campaign.tally.seeds + len(campaign.lost)
+        counts = f"{campaign.tally.seeds} run, {len(campaign.failures)} failed, {len(campaign.lost)} lost"
+        lines = [f"--profile {profile} --seeds {seeds.start}:{end}: {counts}"]
+        lines += [line for failure in campaign.failures for line in failure_lines(failure)]
+        lines += [f"LOST: seed {lost.seed}: its worker died: {lost.why}" for lost in campaign.lost]
+        print("\n".join(lines), flush=True)
+        if campaign.is_interrupted:
+            return INTERRUPTED
+        if campaign.failures or campaign.lost:
+            failed.append(profile)
+    print(f"soak: FAILED: {', '.join(failed)}" if failed else "soak: all seeds passed")
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,67 @@
+"""Which `make` target runs which test. `pytest --target NAME` selects the tests of one target.
+
+Entries are prefixes of node IDs: a directory, a file, or `file::test`. The longest matching prefix decides, so every
+test has exactly one target, and a new file gets that of its directory. Each run reports its slowest files.
+
+`make test` must finish within 8 minutes on two cores, never retries, and has only the packages of `setup.sh quick`.
+"""
+
+TARGETS = {
+    "test": (
+        "tests/arch/",
+        "tests/laws/",
+        "tests/unit/",
+        "tests/docs/test_links.py",
+        "tests/docs/test_marks.py",
+        # The simulator: a sample of every profile, and the stored scenarios.
+        "tests/sim/test_profiles.py",
+        "tests/sim/test_scenarios.py",
+        # The main paths in a real kernel, with real agents, and with Docker.
+        "tests/kernel/test_datapath.py",
+        "tests/kernel/test_guard.py",
+        "tests/kernel/test_kernel_contract.py",
+        "tests/kernel/test_packets_contract.py",
+        "tests/kernel/test_passwords.py",
+        "tests/kernel/test_single_packets.py",
+        "tests/kernel/test_weave.py",
+        "tests/docker/test_attach.py",
+    ),
+    "test-system": (
+        "tests/",
+        # Unit tests that need a browser, other shells or a C compiler.
+        "tests/unit/adapters/agent/page/test_page_in_browser.py",
+        "tests/unit/adapters/agent/runtimes/test_cni_messenger.py::test_it_is_what_the_compiler_makes_of_its_source",
+        "tests/unit/adapters/command/test_completion.py::test_the_shell_understands_its_script",
+        "tests/unit/adapters/shared/docker/test_shim.py::test_a_shim_is_what_the_compiler_makes_of_its_source",
+        "tests/unit/datapath/sleeve/test_ordinary_frames.py::test_it_is_what_the_compiler_makes_of_its_source",
+        "tests/unit/test_sanitizers.py",
+    ),
+    "test-machines": ("tests/machines/",),
+    "test-migration": ("tests/migration/",),
+}
+
+LONG = (
+    "tests/docker/test_attach.py",
+    "tests/docker/test_image.py",
+    "tests/docs/test_examples.py",
+    "tests/kernel/test_continuity.py",
+    "tests/kernel/test_etcd.py",
+    "tests/kernel/test_names.py",
+    "tests/kernel/test_services.py",
+    "tests/kernel/test_weave.py",
+    "tests/laws/test_any_facts_laws.py",
+    "tests/sim/test_profiles.py",
+    "tests/sim/test_seeds.py",
+    "tests/surroundings/test_kernel_5_10.py",
+    "tests/surroundings/test_library_versions.py",
+    "tests/vm/test_esp.py",
+)
+"""The slowest files of each target. They start first, because one that started last would keep running alone."""
+
+
+def target_of(node_id: str) -> str:
+    """Return the target that runs a test."""
+    matches = (
+        (prefix, name) for name, prefixes in TARGETS.items() for prefix in prefixes if node_id.startswith(prefix)
+    )
+    return max(matches, key=lambda match: len(match[0]))[1]
