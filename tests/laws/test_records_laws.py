@@ -6,7 +6,7 @@ import enum
 import types
 import typing
 import zlib
-from dataclasses import is_dataclass
+from dataclasses import fields, is_dataclass
 from itertools import accumulate
 from typing import Any, NewType
 
@@ -121,6 +121,13 @@ def pairs(entries: list[Entry]) -> list[tuple[Told, object]]:
     return [(entry.told, entry.decided) for entry in entries]
 
 
+def all_fields(value: Any) -> object:
+    """Return a value in a form whose comparison includes the fields that `==` ignores; recordings hold those too."""
+    if is_dataclass(value):
+        return type(value), [all_fields(getattr(value, field.name)) for field in fields(value)]
+    return (type(value), [all_fields(item) for item in value]) if isinstance(value, tuple) else value
+
+
 def test_no_event_can_be_forgotten() -> None:
     defined = [kind for kind in vars(events).values() if is_dataclass(kind) and kind.__module__ == events.__name__]
     defined.remove(events.ClusterNode)
@@ -146,7 +153,7 @@ def test_effects_are_told_apart(kind: Any, data: st.DataObject) -> None:
     assert not more
     assert effect is None if kind is Note else effect is not None
     if kind is not Note:
-        assert (decisions_of([one]) == decisions_of([other])) == (one == other)
+        assert (decisions_of([one]) == decisions_of([other])) == (all_fields(one) == all_fields(other))
         assert decisions_of([one, other]) == Decided((effect, *decisions_of([other]).decisions))
 
 
