@@ -50,6 +50,7 @@ LONG = (
     "tests/kernel/test_services.py",
     "tests/kernel/test_weave.py",
     "tests/laws/test_any_facts_laws.py",
+    "tests/laws/test_ipam_laws.py",
     "tests/sim/test_profiles.py",
     "tests/sim/test_seeds.py",
     "tests/surroundings/test_kernel_5_10.py",
