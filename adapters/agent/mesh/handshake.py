@@ -222,8 +222,8 @@ class Handshake:
         self.wants, self._next = 1 + RANDOM_SIZE, self._on_preamble
         return b""
 
-    def _on_preamble(self, rest: bytes) -> bytes:
-        data = self._their_versions + rest
+    def _on_preamble(self, data: bytes) -> bytes:
+        data = self._their_versions + data
         least, greatest, flags = data[:3]
         has_password, self._peer_has_two = bool(flags & HAS_PASSWORD), bool(flags & HAS_TWO)
         if not self._is_dialler:
