@@ -16,8 +16,8 @@ from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import mark, members_of
 from adapters.shared.docker.dns_names import GENERATED, MARK, ONE_OFF, dns_names, name_of
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM, WAIT, WAIT_NO_MULTICAST
+from adapters.shared.docker.resolv_conf import name_servers
 from adapters.shared.options.docker_proxy import ProxyOptions
-from core.defaults import NAMES_ONLY
 
 VARIABLE = "WEAVE_CIDR="
 HOSTNAME_SIZE_MAX = 64
@@ -123,12 +123,6 @@ def rewrite_start(body: JsonEdit, options: ProxyOptions, dns: str) -> None:
         host.set("Dns", name_servers(_texts(host, "Dns"), dns))
     if host is not body:
         body.set("HostConfig", host)
-
-
-def name_servers(given: Sequence[str], ours: str) -> list[str]:
-    """Return a container's name servers. Ours comes first: the user's would say that our names do not exist."""
-    users = [server for server in given if server not in (ours, NAMES_ONLY)]
-    return [NAMES_ONLY, *users] if users and ours not in given else [ours, *users]
 
 
 def _mount(host: JsonEdit, shim: str) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from adapters.docker_proxy.create import name_servers, searched
+from adapters.docker_proxy.create import searched
 from adapters.docker_proxy.user_settings import own_resolver
-from adapters.shared.docker.resolv_conf import EMPTY_BLOCK, pointed, restored, search_of, servers_of
+from adapters.shared.docker.resolv_conf import EMPTY_BLOCK, name_servers, pointed, restored, search_of, servers_of
 from adapters.shared.docker.resolv_conf_file import change_resolv_conf
 
 DOCKERS_OWN = ("bridge", "host", "none")

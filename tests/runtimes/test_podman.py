@@ -45,6 +45,12 @@ def test_containers_have_addresses_names_and_a_way_out(podman: Podman, web: str)
     assert "10.32.99.9/12" in again, "its successor gets the address at once"
 
 
+def test_the_servers_of_the_dns_option_follow_the_one_for_our_names(podman: Podman) -> None:
+    for options in (("--dns=192.0.2.53",), ("--dns=169.254.53.54", "--dns=192.0.2.53")):
+        file = podman.podman("run", "--rm", "--network=weave", *options, BOX, "/bin/busybox", "cat", "/etc/resolv.conf")
+        assert re.findall(r"nameserver (\S+)", file) == ["169.254.53.54", "192.0.2.53"]
+
+
 def test_published_ports_lead_to_the_container_from_everywhere(podman: Podman, web: str) -> None:
     for caller in (podman.run, lambda *words: podman.podman("run", "--rm", "--network", "weave", BOX, *words)):
         assert web[:12] in caller("/bin/busybox", "wget", "-qO-", f"http://10.32.0.1:8098/{WHO}")

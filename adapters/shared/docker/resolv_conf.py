@@ -15,6 +15,12 @@ REPLACED = "# replaced by Weave: "
 EMPTY_BLOCK = f"{BEGIN}\n{END}\n"
 
 
+def name_servers(given: Sequence[str], ours: str) -> list[str]:
+    """Return a container's DNS servers. Ours comes first: the user's would answer NXDOMAIN for our names."""
+    users = [server for server in given if server not in (ours, NAMES_ONLY)]
+    return [NAMES_ONLY, *users] if users and ours not in given else [ours, *users]
+
+
 def pointed(text: str, servers: Sequence[str], search: Sequence[str]) -> str:
     """Return a file with other name servers and search domains. Its options stay."""
     ours = [f"nameserver {server}" for server in servers] + ([f"search {' '.join(search)}"] if search else [])

@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import socket
+import struct
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 from aiohttp import web
 
@@ -24,16 +26,27 @@ from adapters.agent.runtimes.cni.request import BAD_VARIABLE, CniError, read_obj
 from adapters.agent.runtimes.cni.versions import Result
 from adapters.agent.runtimes.connector import Connector
 from adapters.agent.runtimes.netavark.configuration import RUNTIME, Json, created, has_names, wanted
+from adapters.agent.runtimes.netavark.podman_dns import user_dns_servers
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
 from adapters.shared.container_ids import with_short_ids
+from adapters.shared.docker.resolv_conf import name_servers
 from adapters.shared.options.settings import Settings
 from core.defaults import RUNTIME_DIRECTORY
 from core.kernel.desired import name_server_for
 from core.kernel.plan import AttachmentId
 from core.types import address_text, cidr_of, subnet_of
 
+UCRED = struct.Struct("iII")
 TIDY_S = 5.0
 """How often ports of containers that have ended are looked for."""
+
+
+class Call(NamedTuple):
+    """What is known of a call besides its JSON."""
+
+    netns: str
+    pid: int
+    """Of the messenger; 0 if it is unknown."""
 
 
 class NetavarkPlugin(AgentPart):
@@ -61,20 +74,20 @@ class NetavarkPlugin(AgentPart):
 
     async def serve(self, request: web.Request) -> web.Response:
         """Answer the messenger."""
-        return response(*await self.answer(await request.read()))
+        return response(*await self.answer(await request.read(), _peer_pid(request)))
 
-    async def answer(self, body: bytes) -> tuple[bool, dict[str, Any] | None]:
-        """Return whether a call succeeded, and what the plugin prints; None for nothing."""
+    async def answer(self, body: bytes, pid: int = 0) -> tuple[bool, dict[str, Any] | None]:
+        """Return whether a call succeeded, and what the plugin prints; None for nothing. `pid` is the messenger's."""
         variables, given = split(body)
         try:
             command = _COMMANDS.get(variables.get("COMMAND", ""))
             if command is None:
                 raise CniError(BAD_VARIABLE, "the subcommands are create, setup and teardown")
-            return True, await command(self, variables.get("NETNS", ""), read_object(given))
+            return True, await command(self, Call(variables.get("NETNS", ""), pid), read_object(given))
         except CniError as error:
             return False, {"error": f"weave: {with_short_ids(str(error))}"}
 
-    async def _create(self, _netns: str, network: Json) -> dict[str, Any]:
+    async def _create(self, _call: Call, network: Json) -> dict[str, Any]:
         made = created(network, self._state.config)
         if self._runtime:
             made["options"].setdefault(RUNTIME, self._runtime)
@@ -86,7 +99,7 @@ class NetavarkPlugin(AgentPart):
             made["subnets"] = [{"subnet": text, "gateway": own.get(text)} for text in map(str, subnets)]
         return made
 
-    async def _setup(self, netns: str, given: Json) -> dict[str, Any]:
+    async def _setup(self, call: Call, given: Json) -> dict[str, Any]:
         attachment, asked = _attachment(given), wanted(given, self._state.config)
         # No network of CNI can have this name, so its GC leaves these containers alone.
         name = f"netavark/{part(given, 'network').get('name')}"
@@ -94,20 +107,23 @@ class NetavarkPlugin(AgentPart):
             await self._name_server.wait_until_answering()
         async with self._connector.turns.at(*attachment):
             try:
-                result = await self._connector.connect(attachment, netns, name, asked)
+                result = await self._connector.connect(attachment, call.netns, name, asked)
                 await self._publish(given, result)
             except BaseException:
                 await self._connector.undo(attachment)
                 raise
         is_served = self._state.config.dns and has_names(given) and not part(given, "network").get("internal")
-        servers = [name_server_for(cidr for cidr, _ in result.addresses)] if is_served else []
+        servers = []
+        if is_served:
+            users = await asyncio.to_thread(user_dns_servers, call.pid, attachment[0])
+            servers = name_servers(users, name_server_for(cidr for cidr, _ in result.addresses))
         return {
             "interfaces": {attachment[1]: _interface(result)},
             "dns_server_ips": servers,
             "dns_search_domains": [self._state.config.domain.rstrip(".")] if servers else [],
         }
 
-    async def _teardown(self, _netns: str, given: Json) -> None:
+    async def _teardown(self, _call: Call, given: Json) -> None:
         await self._connector.remove(_attachment(given), is_chosen=bool(given["network_options"].get("static_ips")))
         await self._ports.update(self._state.addresses)
 
@@ -133,6 +149,14 @@ class NetavarkPlugin(AgentPart):
             await self._ports.update(self._state.addresses)
 
 
+def _peer_pid(request: web.Request) -> int:
+    """Return the process at the other end of a Unix socket; 0 if it has disconnected. Source: unix(7)."""
+    connection = request.get_extra_info("socket")
+    if connection is None:
+        return 0
+    return int(UCRED.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, UCRED.size))[0])
+
+
 def _attachment(given: Json) -> AttachmentId:
     """Return container and interface of a call. Raises: CniError."""
     try:
@@ -146,7 +170,7 @@ def _interface(result: Result) -> dict[str, Any]:
     return {"mac_address": result.interfaces[-1].mac, "subnets": subnets}
 
 
-_COMMANDS: dict[str, Callable[[NetavarkPlugin, str, Json], Awaitable[dict[str, Any] | None]]] = {
+_COMMANDS: dict[str, Callable[[NetavarkPlugin, Call, Json], Awaitable[dict[str, Any] | None]]] = {
     "create": NetavarkPlugin._create,
     "setup": NetavarkPlugin._setup,
     "teardown": NetavarkPlugin._teardown,
