@@ -18,6 +18,7 @@ import socket
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import TypeVar
 
 from core.kernel.objects import NameServerPort
@@ -90,6 +91,7 @@ def ensure(wanted: NameServerPort, namespace: Namespace, programs: Programs) -> 
         link = find_created(wanted.name)
         ipv6.disable(wanted.name)
         namespace.run(lambda: _set_up(wanted.addresses))
+    namespace.run(_answer_all_arp)
     tc_filters.attach(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM])
     netlink_changes.set_master(link.index, bridge.index)
     netlink_changes.set_up(link.index, is_up=True)
@@ -106,6 +108,12 @@ def _enter_new_namespace() -> int:
     # Without any local route, the kernel takes a socket's address for a broadcast one, and does not send from it.
     netlink_changes.set_up(index_of("lo"), is_up=True)
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+
+
+def _answer_all_arp() -> None:
+    """Reset `arp_ignore`, which a new namespace inherits from the host: no container is in the server's subnet."""
+    for device in ("all", INNER):
+        Path(f"/proc/sys/net/ipv4/conf/{device}/arp_ignore").write_text("0", encoding="ascii")
 
 
 def _addresses() -> tuple[str, ...]:

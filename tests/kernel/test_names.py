@@ -19,6 +19,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
 from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAMES_ONLY
+from datapath.name_server_port import MAC
 from tests.kernel.names_world import (
     MANY,
     OUTSIDE,
@@ -236,6 +237,42 @@ def test_names_are_answered_by_ipv6_and_under_a_policy_that_allows_nothing(lab: 
     weave(lab, "A", "policy", "rm", "closed")
     assert found == ["10.46.1.1\n"] * 2
     wait_for(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, " 0% packet loss")
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_a_container_that_ignores_arp_from_other_subnets_gets_answers(lab: Lab, is_known: bool) -> None:
+    """VPN clients set `arp_ignore=2`. The server confirms a known address by unicast, and finds others by broadcast."""
+
+    def in_container(script: str) -> str:
+        done = lab.run("A.a1", "sh", "-ec", script)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    # With a permanent entry the container sends no ARP request, from which the server could learn its address.
+    address = f"10.47.0.{2 + is_known}"
+    permanent = f"ip neigh replace {NAME_SERVER} lladdr {MAC} dev ethwe nud permanent"
+    query = f"dig -b {address} @{NAME_SERVER} +short +tries=1 +time=5 web"
+    in_container(f"echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip addr add {address}/12 dev ethwe")
+    try:
+        if is_known:
+            in_container(f"ip neigh flush dev ethwe; {query}; {permanent}")
+            # The kernel starts to probe after 5 s, and gives up after 3 s more.
+            time.sleep(9)
+        assert in_container(f"{permanent}; {query}") == "10.46.1.1\n"
+    finally:
+        in_container(f"echo 0 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip addr del {address}/12 dev ethwe")
+        in_container(f"ip neigh del {NAME_SERVER} dev ethwe")
+
+
+def test_the_server_answers_arp_although_its_namespace_has_inherited_arp_ignore(lab: Lab) -> None:
+    agent = agent_process.running_pid(Path(lab.environment("A")["WEAVE_RUNTIME_DIR"]))
+    script = f"""for fd in $(find /proc/{agent}/fd -lname 'net:*'); do
+        nsenter --net=$fd sh -c 'ip addr | grep {NAME_SERVER} && echo 2 >/proc/sys/net/ipv4/conf/all/arp_ignore'
+    done"""
+    assert NAME_SERVER in lab.run("A", "sh", "-c", script).stdout
+    assert lab.run("A", "ip", "link", "del", "weave-names").returncode == 0
+    assert lab.run("A.a1", "ip", "neigh", "flush", "dev", "ethwe").returncode == 0
+    wait_for(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
 
 
 def test_a_deleted_port_of_the_name_server_is_made_again(lab: Lab) -> None:
