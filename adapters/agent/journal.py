@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 
 from adapters.agent.history import History
-from adapters.agent.journal_file import JournalError, JournalFile, Opened
+from adapters.agent.journal_file import UNWRITABLE, JournalError, JournalFile, Opened
 from adapters.shared.clock import now
 from core.config import Recovered
 from core.effects import Persist
@@ -221,12 +221,22 @@ def _size_of(persist: Persist) -> int:
     return COMMIT_OVERHEAD + sum(FACT_OVERHEAD + size_of(fact) for fact in facts)
 
 
+def _open_lock_file(name: Path) -> int:
+    """Open or create the lock file. On a read-only disk it can still be locked. Raises: OSError."""
+    try:
+        name.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return os.open(name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    except OSError as error:
+        if error.errno not in UNWRITABLE or not name.exists():
+            raise
+        return os.open(name, os.O_RDONLY | os.O_CLOEXEC)
+
+
 def _take_lock(path: Path) -> int:
     """Lock the journal; return the descriptor of the lock file. Closing it releases the lock."""
     name = path.with_name(f"{path.name}.lock")
     try:
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        lock = os.open(name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        lock = _open_lock_file(name)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         raise JournalError(f"journal {path}: cannot open {name}: {reason}; it must be a place we may write") from None

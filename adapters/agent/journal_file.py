@@ -9,17 +9,23 @@ not connect to the facts in the file is refused, together with everything in the
 When the file is opened, every stream is verified against its head, and the head against a checksum. A damaged stream of
 another host is deleted, because gossip will bring it again. If a stream of this host is damaged, this host begins a new
 incarnation.
+
+If the disk is full or read-only, the agent still starts, from a copy of the file in memory (`UnwritableJournalFile`),
+and each commit fails until the file itself can be opened.
 """
 
 from __future__ import annotations
 
+import errno
 import os
 import sqlite3
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from contextlib import closing
+from dataclasses import dataclass, replace
 from hashlib import blake2b
 from pathlib import Path
 from types import NoneType
+from urllib.parse import quote
 
 from adapters.agent.part import StartError
 from adapters.agent.sqlite_tables import is_typed, overlook_strict, with_strict, without_strict
@@ -65,6 +71,8 @@ _MACHINE_ERRORS = frozenset(
     )
 )
 """Errors that come from the machine, and do not mean that the file is damaged."""
+UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+"""Errors of a disk that can be read, but not written."""
 
 
 class JournalError(StartError):
@@ -83,7 +91,7 @@ class _Refused(Exception):
 class Opened:
     """The open file of a journal, and what it held."""
 
-    file: JournalFile
+    file: JournalFile | UnwritableJournalFile
     recovered: Recovered
     """The streams that it held, verified."""
     notes: tuple[str, ...]
@@ -93,11 +101,13 @@ class Opened:
 class JournalFile:
     """An open journal file. Only one thread may use it at a time."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, *, is_in_memory: bool = False) -> None:
         self._path = path
         # `isolation_level=None`: this code begins and ends all transactions itself. `check_same_thread=False`: one
         # thread opens the file, and then another one writes.
-        self._database = sqlite3.connect(path, timeout=BUSY_S, isolation_level=None, check_same_thread=False)
+        self._database = sqlite3.connect(
+            ":memory:" if is_in_memory else path, timeout=BUSY_S, isolation_level=None, check_same_thread=False
+        )
 
     @staticmethod
     def open(path: Path, peer: PeerName, *, wall_ms: int) -> Opened:
@@ -105,21 +115,17 @@ class JournalFile:
 
         The number of a new incarnation is the wall clock in seconds, or higher if the file contains a higher one.
 
-        Raises: JournalError when the disk reports an error.
+        Raises: JournalError when the disk reports an error, unless it only refuses to write and the file is intact.
         """
         born = max(wall_ms // 1000, 1)
         try:
-            try:
-                return _open_or_create(path, peer, born, ())
-            except _Damaged as damage:
-                born = max(born, _incarnation_seen(path, peer) + 1)
-                note = _set_aside(path, str(damage))
-                return _open_or_create(path, peer, born, (note,))
-        except sqlite3.Error as error:
-            raise JournalError(trouble_text(path, error)) from None
-        except OSError as error:
-            reason = (error.strerror or str(error)).lower()
-            raise JournalError(f"journal {path}: {reason}; it must be a file we may write") from None
+            return _open_or_replace(path, peer, born)
+        except (sqlite3.Error, OSError) as error:
+            copy = _open_copy(path, peer, born) if _is_unwritable(error) else None
+            if copy is None:
+                raise JournalError(_open_trouble(path, error)) from None
+            note = f"{_open_trouble(path, error)}; until then containers stay connected, but changes are refused"
+            return replace(copy, file=UnwritableJournalFile(path, copy), notes=(*copy.notes, note))
 
     def commit(self, persists: Sequence[Persist]) -> list[str | None]:
         """Write all commits in one transaction; return for each why it failed, or None if it succeeded.
@@ -276,17 +282,103 @@ class JournalFile:
         self._database.execute("DELETE FROM streams WHERE id = ?", (stream,))
 
 
+class UnwritableJournalFile:
+    """Stands in for a file that could be read at the start, but not written. Each commit tries to open it again."""
+
+    def __init__(self, path: Path, copy: Opened) -> None:
+        self._path = path
+        self._origin = copy.recovered.origin
+        self._file = copy.file
+        self._is_copy = True
+
+    def commit(self, persists: Sequence[Persist]) -> list[str | None]:
+        """Write all commits as `JournalFile.commit` does, once the disk allows that."""
+        if self._is_copy:
+            try:
+                opened = _open_or_replace(self._path, PeerName(self._origin.peer), self._origin.incarnation)
+            except (sqlite3.Error, OSError, JournalError) as error:
+                return [_open_trouble(self._path, error)] * len(persists)
+            self._file.close()
+            self._file, self._is_copy = opened.file, False
+        return self._file.commit(persists)
+
+    def streams(self) -> Iterator[Delta]:
+        """Yield all streams of the file, each as one delta. O(all facts)."""
+        return self._file.streams()
+
+    def close(self) -> None:
+        """Close the file or its copy."""
+        self._file.close()
+
+
 def trouble_text(path: Path, error: sqlite3.Error) -> str:
     """Return what failed and what to do about it, for people."""
     code = _primary_code(error)
     if code == sqlite3.SQLITE_FULL:
-        return f"journal {path}: no space left on device; free space under {path.parent}"
+        return _full_text(path)
     name = getattr(error, "sqlite_errorname", type(error).__name__)
     if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
         return f"journal {path}: {error} ({name}); restart the agent, which sets the file aside and begins a new one"
     if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
         return f"journal {path}: {error} ({name}); end the program that has opened it"
     return f"journal {path}: {error} ({name}); check the disk and the permissions of {path.parent}"
+
+
+def _open_trouble(path: Path, error: Exception) -> str:
+    """Return why the file cannot be opened and what to do about it, for people."""
+    if isinstance(error, sqlite3.Error):
+        # When SQLite cannot grow its shared-memory file, it reports an I/O error and not the full disk.
+        is_full = getattr(error, "sqlite_errorname", "") == "SQLITE_IOERR_SHMSIZE"
+        return _full_text(path) if is_full else trouble_text(path, error)
+    if isinstance(error, OSError):
+        return f"journal {path}: {(error.strerror or str(error)).lower()}; it must be a file we may write"
+    return str(error)
+
+
+def _full_text(path: Path) -> str:
+    return f"journal {path}: no space left on device; free space under {path.parent}"
+
+
+def _is_unwritable(error: sqlite3.Error | OSError) -> bool:
+    """Return whether an error may mean that the disk is full or read-only."""
+    if isinstance(error, OSError):
+        return error.errno in UNWRITABLE
+    codes = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN)
+    return _primary_code(error) in codes
+
+
+def _open_or_replace(path: Path, peer: PeerName, born: int) -> Opened:
+    """Open the file; replace it if it is damaged. Raises: sqlite3.Error, OSError, JournalError."""
+    try:
+        return _open_or_create(path, peer, born, ())
+    except _Damaged as damage:
+        born = max(born, _incarnation_seen(path, peer) + 1)
+        note = _set_aside(path, str(damage))
+        return _open_or_create(path, peer, born, (note,))
+
+
+def _open_copy(path: Path, peer: PeerName, born: int) -> Opened | None:
+    """Read the file into memory without writing to the disk. Return None unless it holds the stream of this host.
+
+    Raises: JournalError when a newer version wrote the file.
+    """
+    # Without locks and in exclusive mode, SQLite keeps the index of the write-ahead log in memory. The lock of the
+    # journal keeps other agents out. Source: sqlite.org/wal.html, sections 5 and 8.
+    options = "mode=ro&vfs=unix-none" if path.with_name(f"{path.name}-wal").exists() else "immutable=1"
+    copy = JournalFile(path, is_in_memory=True)
+    try:
+        with closing(sqlite3.connect(f"file:{quote(str(path))}?{options}", uri=True)) as source:
+            source.execute("PRAGMA locking_mode = EXCLUSIVE")
+            source.backup(copy._database)
+        _check_schema(path, copy._database)
+        opened = copy.recover(peer, born, ())
+    except (sqlite3.Error, UnicodeError, _Damaged):
+        copy.close()
+        return None
+    if all(delta.origin != opened.recovered.origin for delta in opened.recovered.streams):
+        copy.close()
+        return None
+    return opened
 
 
 def _create(path: Path) -> None:

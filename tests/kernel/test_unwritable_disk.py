@@ -1,0 +1,87 @@
+"""An agent starts on a full or read-only disk, keeps its containers connected, and refuses only what it cannot save."""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.kernel.edge_world import World
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents, namespaces and mounts need root")
+LAUNCH = ("launch", "--password", "correct horse", "--docker-api=", "--resolv-conf", "/dev/null")
+
+
+@pytest.fixture(scope="module")
+def disk(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    path = tmp_path_factory.mktemp("disk")
+    subprocess.run(("mount", "-t", "tmpfs", "-o", "size=16m", "none", path), check=True)
+    yield path
+    subprocess.run(("umount", "--lazy", path), check=True)
+
+
+@pytest.fixture(scope="module")
+def world(disk: Path) -> Iterator[World]:
+    text = lab_file(f"wnud{os.getpid()}", "AB", launch=None, containers=("A.one", "B.two", "B.new"))
+    with quiet_lab(text) as lab:
+        world = World(lab)
+        world.weave("A", *LAUNCH, "--name", "7e:00:00:00:00:01")
+        launch(world, disk)
+        lab.attach("A", "one")
+        lab.attach("B", "two")
+        eventually(lambda: reaches(world))
+        yield world
+
+
+def launch(world: World, disk: Path) -> None:
+    world.weave("B", *LAUNCH, "--name", "7e:00:00:00:00:02", "--data-dir", str(disk), world.lab.address("A", "B"))
+
+
+def reaches(world: World) -> bool:
+    return world.try_to("A.one", "ping", "-c1", "-W1", world.address("B.two")).returncode == 0
+
+
+def kill_agent(disk: Path) -> None:
+    """The journal's write-ahead log is left behind."""
+    pid = int((disk / "journal.db.lock").read_text())
+    os.kill(pid, signal.SIGKILL)
+    eventually(lambda: not Path(f"/proc/{pid}/fd/0").exists())
+
+
+def fill(disk: Path) -> None:
+    with pytest.raises(OSError, match=os.strerror(errno.ENOSPC)):
+        (disk / "logs").write_bytes(bytes(16 << 20))
+
+
+def remount(disk: Path, mode: str) -> None:
+    subprocess.run(("mount", "-o", f"remount,{mode}", disk), check=True)
+
+
+@pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])
+@pytest.mark.parametrize("fault", [errno.ENOSPC, errno.EROFS], ids=["full", "read-only"])
+def test_the_agent_starts_and_saves_again_once_it_can(world: World, disk: Path, fault: int, is_killed: bool) -> None:
+    kill_agent(disk) if is_killed else world.weave("B", "stop")
+    fill(disk) if fault == errno.ENOSPC else remount(disk, "ro")
+    launch(world, disk)
+    eventually(lambda: "established" in world.weave("A", "status", "connections"))
+    eventually(lambda: reaches(world))
+    assert world.address("B.two") in world.weave("B", "ps")
+    attach = ("weave", "attach", world.path("B.new"))
+    refused = world.try_to("B", *attach)
+    assert (refused.returncode, os.strerror(fault).lower() in refused.stderr) == (1, True), refused.stderr
+    assert "nothing can be saved" in world.weave("B", "status")
+
+    (disk / "logs").unlink() if fault == errno.ENOSPC else remount(disk, "rw")
+    eventually(lambda: world.try_to("B", *attach).returncode == 0)
+    world.weave("B", "stop")
+    launch(world, disk)
+    assert world.address("B.new") in world.weave("B", "ps")
+    world.weave("B", "detach", world.path("B.new"))
+    eventually(lambda: "established" in world.weave("B", "status", "connections") and reaches(world))
