@@ -43,6 +43,9 @@ UNSENT_SIZE = 1 << 16
 """Bytes that TCP accepts before it can send them; enough to keep it busy until this process runs again."""
 TIMEOUT_MS = 10_000
 """The connection fails when data stays unacknowledged for this long."""
+MSS = 1_220
+"""Largest TCP segment in both directions: it fits the minimum MTU of IPv6, 1280. The kernel does not find a lower path
+MTU by itself where ICMP is filtered, and the connection would stall."""
 _PADDING = bytes(8)
 
 
@@ -169,6 +172,7 @@ def connect(host: str, remote: Address) -> socket.socket:
     made = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
         prepare(made)
+        made.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
         made.bind(local_address(family, host, 0))
         made.connect(resolved(remote))
     except BlockingIOError:

@@ -54,6 +54,9 @@ STRANGERS_MAX = 256
 take 10 s."""
 TCP_TIMEOUT_MS = 30_000
 """If data is not acknowledged for this long, the connection is lost; three missing heartbeats mean the same."""
+INBOUND_MSS = 1_220
+"""Largest TCP segment of inbound connections, for clients that set no limit themselves (0.6.0 and earlier). It fits the
+minimum MTU of IPv6, so a path MTU black hole does not stall the connection."""
 KEEPALIVE = ((socket.TCP_KEEPIDLE, 15), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3))
 """In seconds, and a count: if the peer vanishes while there is nothing to send, this is also detected after 30 s."""
 
@@ -136,6 +139,8 @@ class Transport(AgentPart):
                 self._server = await asyncio.start_server(self._on_accept, self._host, self._port, limit=READ_SIZE)
             else:
                 self._server = await asyncio.start_server(self._on_accept, sock=_listen(self._port), limit=READ_SIZE)
+            for listener in self._server.sockets:
+                listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, INBOUND_MSS)
         except OSError as error:
             hint = "check --host"
             if error.errno == errno.EADDRINUSE:
