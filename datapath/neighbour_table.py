@@ -13,8 +13,9 @@ from pathlib import Path
 from core.kernel.desired import HOST_IFNAME_PREFIX
 
 SETTINGS = Path("/proc/sys/net")
-DEFAULTS = {"gc_thresh3": 1024, "gc_thresh2": 512, "gc_thresh1": 128}
-"""The highest comes first, so they stay in order while they are raised. Source: arp(7)."""
+DEFAULTS = {"gc_thresh3": 1024, "gc_thresh2": 512}
+"""The highest comes first, so they stay in order while they are raised. `gc_thresh1` is left alone: it only says
+when unused entries begin to expire, so it causes no loss, and administrators set it to 0 on purpose. Source: arp(7)."""
 STEP = 32
 """Room is made for so many containers at a time, ahead of need."""
 

@@ -14,4 +14,4 @@ pytestmark = pytest.mark.skipif(bool(guest.why_no_guest()), reason=guest.why_no_
 
 def test_limits_grow_with_the_containers_and_are_never_lowered(tmp_path: Path) -> None:
     print(guest.run(Path(__file__).with_name("neighbour_table_in_guest.py"), tmp_path))
-    assert json.loads((tmp_path / "seen.json").read_text()) == [["", 4096, 16384, 50000], ["", 8192, 32768, 65536]]
+    assert json.loads((tmp_path / "seen.json").read_text()) == [["", 128, 16384, 50000], ["", 128, 32768, 65536]]
