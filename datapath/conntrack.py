@@ -28,6 +28,9 @@ FILTER_FLAGS, BY_PROTOCOL, BY_TARGET_PORT = 1, 1 << 3, 1 << 5
 """Source: linux/netfilter/nfnetlink_conntrack.h, net/netfilter/nf_internals.h."""
 COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 """How many connections the table has; exists once the kernel has loaded conntrack."""
+COUNT_MAX = COUNT.with_name("nf_conntrack_max")
+NO_VXLAN = bytes(8)
+"""A datagram that every VXLAN device ignores, because it does not say that it has a VNI."""
 
 
 def forget(ports: Sequence[int], is_stale: Callable[[AddressPort, AddressPort], bool]) -> None:
@@ -100,20 +103,42 @@ def may_track() -> bool:
     return COUNT.exists()
 
 
-def answer_to(source: AddressPort, target: AddressPort) -> tuple[str, str] | None:
-    """Return the IPv4 addresses of an answer to a UDP packet of this host, the sender's first; None if it is not
-    tracked. Takes 50 µs. Raises: OSError."""
-    addresses = attribute(IP_SOURCE, socket.inet_aton(source[0])) + attribute(IP_TARGET, socket.inet_aton(target[0]))
-    protocol = attribute(PROTOCOL_NUMBER, UDP)
-    protocol += attribute(SOURCE_PORT, source[1].to_bytes(2, "big")) + attribute(
-        TARGET_PORT, target[1].to_bytes(2, "big")
-    )
+def usage() -> tuple[int, int]:
+    """Return how many entries the table has, and its limit; 0 for none. Raises: OSError."""
+    return int(COUNT.read_text(encoding="ascii")), int(COUNT_MAX.read_text(encoding="ascii"))
+
+
+def trace(address: str, port: int, mark: int) -> tuple[str, tuple[str, str] | None]:
+    """Send a test packet to the VXLAN port of a neighbour, to see what this host's NAT rules do to it. Takes 0.1 ms.
+
+    Return its source address before NAT, and the addresses of a reply, the sender's first; None if it is not tracked.
+
+    Raises: OSError; EPERM if a rule drops it.
+    """
+    family, _, _, _, destination = socket.getaddrinfo(address, port, flags=socket.AI_NUMERICHOST)[0]
+    with socket.socket(family, socket.SOCK_DGRAM) as trial:
+        trial.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, mark)
+        trial.connect(destination)
+        trial.send(NO_VXLAN)
+        source, target = trial.getsockname()[:2], trial.getpeername()[:2]
+    return source[0], _reply_to(family, source, target)
+
+
+def _reply_to(family: int, source: AddressPort, target: AddressPort) -> tuple[str, str] | None:
+    """Return the addresses of a reply to a UDP packet of this host; None if it is not tracked. Raises: OSError."""
+    # IPv6 addresses have the numbers after those of IPv4.
+    offset = 0 if family == socket.AF_INET else 2
+    addresses, protocol = b"", attribute(PROTOCOL_NUMBER, UDP)
+    for (address, port), address_kind, port_kind in (
+        (source, IP_SOURCE, SOURCE_PORT),
+        (target, IP_TARGET, TARGET_PORT),
+    ):
+        addresses += attribute(address_kind + offset, socket.inet_pton(family, address))
+        protocol += attribute(port_kind, port.to_bytes(2, "big"))
     wanted = attribute(NESTED | TUPLE_IP, addresses) + attribute(NESTED | TUPLE_PROTOCOL, protocol)
-    request = _head(socket.AF_INET) + attribute(NESTED | TUPLE, wanted)
     try:
-        found = netlink.ask(NETLINK_NETFILTER, GET_FLOW, request)
+        found = netlink.ask(NETLINK_NETFILTER, GET_FLOW, _head(family) + attribute(NESTED | TUPLE, wanted))
     except FileNotFoundError:
         return None
-    answer = netlink.value_of(netlink.value_of(found[HEAD_SIZE:], ANSWER), TUPLE_IP)
-    ends = netlink.attributes(answer)
-    return socket.inet_ntoa(ends[IP_SOURCE]), socket.inet_ntoa(ends[IP_TARGET])
+    reply = netlink.value_of(found[HEAD_SIZE:], ANSWER)
+    return _end(reply, IP_SOURCE, SOURCE_PORT)[0], _end(reply, IP_TARGET, TARGET_PORT)[0]

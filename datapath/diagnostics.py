@@ -15,13 +15,23 @@ from pathlib import Path
 
 from core.diagnostic import LOOK, OK, WRONG, Finding
 from core.types import host_port_of
-from datapath import host_devices, nat, nftables, overlay_firewall, services, tc_filters, translated_connections
+from datapath import (
+    conntrack,
+    host_devices,
+    nat,
+    nftables,
+    overlay_firewall,
+    services,
+    tc_filters,
+    translated_connections,
+)
 from datapath.foreign_marks import mark_findings
 from datapath.foreign_rules import foreign_findings
 from datapath.interfaces import find, interfaces
 from datapath.kernel_errors import HINT, HINTS, OPERATING, is_passing, number_of
 from datapath.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
 from datapath.kube_proxy import kube_proxy_findings
+from datapath.policy_routing import routing_findings
 from datapath.routes import overlapping_route, underlay_mtu
 
 KERNEL_MIN = (5, 10)
@@ -30,7 +40,7 @@ VXLAN_OVERHEAD, VXLAN_OVERHEAD_IPV6 = 50, 70
 STRICT = "1"
 REVERSE_PATH = "/proc/sys/net/ipv4/conf/{}/rp_filter"
 NEARLY_FULL = 0.8
-"""Share of the table of translated connections that is in use."""
+"""Share of a table of connections that is in use."""
 WEAVE_NET_DEVICES = ("vethwe-bridge", "vethwe-datapath", "vethwe-pcap", "datapath")
 
 
@@ -68,6 +78,8 @@ def kernel_findings(case: Case) -> Iterator[Finding]:
         ("MTU", lambda: (_mtu(case),)),
         ("address range", lambda: _ranges(case)),
         ("forwarding", lambda: _forwarding(case)),
+        ("routing", lambda: routing_findings(case.bridge)),
+        ("conntrack", conntrack_findings),
         ("translated connections", lambda: _translated(case)),
         ("firewall", lambda: foreign_findings(case.bridge, case.port, _versions(case))),
         ("firewall", lambda: mark_findings(case.bridge, case.port)),
@@ -78,7 +90,7 @@ def kernel_findings(case: Case) -> Iterator[Finding]:
             yield from check()
         except OPERATING as error:
             # One failed check must not hide the results of the others.
-            yield Finding(LOOK, what, f"cannot be looked at: {error}", "run this again, and report it if it stays so")
+            yield Finding(LOOK, what, f"cannot be looked at: {error}", "run this again, and report it if it persists")
 
 
 def _version() -> Finding:
@@ -236,6 +248,19 @@ def _forwarding(case: Case) -> Iterator[Finding]:
                 f"rp_filter of {device} is strict: packets of containers that come and go by different hosts are lost"
             )
             yield Finding(LOOK, "forwarding", text, f"if there are such, sysctl net.ipv4.conf.{device}.rp_filter=2")
+
+
+def conntrack_findings() -> Iterator[Finding]:
+    """Yield a finding if the host's conntrack table is nearly full. Raises: OSError."""
+    count, limit = conntrack.usage() if conntrack.may_track() else (0, 0)
+    if not limit or count < NEARLY_FULL * limit:
+        return
+    text = f"the conntrack table has {count} of at most {limit} entries; when it is full, new connections are dropped"
+    advice = (
+        f"sysctl net.netfilter.nf_conntrack_max={2 * limit}. VXLAN uses no entries if the firewall accepts its port "
+        "without 'ct state new' and no NAT rule translates it"
+    )
+    yield Finding(WRONG if count >= limit else LOOK, "conntrack", text, advice)
 
 
 def _translated(case: Case) -> Iterator[Finding]:

@@ -45,8 +45,6 @@ SENDS_SINCE = (5, 13)
 """In kernels before this version, programs cannot wrap a packet into one with an inner Ethernet header."""
 NEIGHBOURS_MAX = 4_096
 """As many as the map holds; `PEERS_MAX` in the C source."""
-NO_VXLAN = bytes(8)
-"""A datagram that every VXLAN device ignores, because it does not say that it has a VNI."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,9 +192,5 @@ def _is_sent_from(source: str, address: str, port: int) -> bool:
     it."""
     if not conntrack.may_track():
         return True
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as trial:
-        trial.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, MARK)
-        trial.connect((address, port))
-        trial.send(NO_VXLAN)
-        ends = conntrack.answer_to(trial.getsockname(), trial.getpeername())
+    _, ends = conntrack.trace(address, port, MARK)
     return ends is None or ends == (address, source)

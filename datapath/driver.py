@@ -73,6 +73,7 @@ from datapath import (
     policy_gate,
     services,
     tap,
+    untracked_vxlan,
 )
 from datapath.bridge_loops import LoopGuard
 from datapath.esp import Esp, SecretOf
@@ -124,6 +125,8 @@ class KernelDriver:
         """The host is exposed. Other threads may read this."""
         self.name_server_namespace = name_server_port.Namespace()
         self.loops = LoopGuard(bridge)
+        """Other threads may use this."""
+        self.untracked_vxlan = untracked_vxlan.UntrackedVxlan(port)
         """Other threads may use this."""
         self._opened_programs: Programs | None = None
         self._opened_nftables_cache: NftablesCache | None = None
@@ -212,7 +215,9 @@ class KernelDriver:
         number = programs.identity()
         if number is not None:
             found.append(Identity(number))
-        found.extend(Hop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops())
+        hops = [Hop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops()]
+        self.untracked_vxlan.neighbours = {hop.address: None for hop in hops if hop.by == FASTDP}
+        found.extend(hops)
         found.extend(_tree(source, value) for source, value in programs.trees())
         if programs.directs_arp():
             found.append(DirectedArp())
@@ -273,6 +278,7 @@ class KernelDriver:
         overlay_firewall.remove()
         name_server_redirect.remove()
         agent_ports.remove()
+        untracked_vxlan.remove()
         nat.remove(self._bridge)
         bridge_accept.remove(self._bridge)
         services.remove(self._bridge, self._nftables_cache)
@@ -509,6 +515,8 @@ class KernelDriver:
             raise ObjectConflict(f"{item.address} uses UDP port {item.port} {ours}")
         self._programs.set_hop(item.destination, Neighbour(item.via, item.address, item.by))
         self._programs.direct.note(item.address, is_reached=item.by == FASTDP)
+        if item.by == FASTDP:
+            self.untracked_vxlan.neighbours[item.address] = None
         return True
 
     def _set_tree(self, item: Tree) -> bool:

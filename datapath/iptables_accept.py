@@ -173,6 +173,19 @@ def has_legacy() -> bool:
     return any(map(_has_legacy, LEGACY_TABLES))
 
 
+def legacy_tables(version: int) -> list[str]:
+    """Return the tables that the legacy backend has for an IP version."""
+    try:
+        return LEGACY_TABLES[version].read_text(encoding="ascii").split()
+    except OSError:
+        return []
+
+
+def list_table(program: str, table: str) -> list[str]:
+    """Return a table as `iptables -S` prints it. Raises: OSError as `_run` does."""
+    return _run(program, "-S", "-t", table).splitlines()
+
+
 def _fingerprint(source: socket.socket, level: int) -> bytes:
     """Return offsets, number and size of the rules in the table `filter`, and the policy of the chain FORWARD.
 
@@ -241,10 +254,7 @@ def _delete(program: str, shown: list[str], *rules: Rule) -> int:
 
 
 def _has_legacy(version: int) -> bool:
-    try:
-        return "filter" in LEGACY_TABLES[version].read_text(encoding="ascii").split()
-    except OSError:
-        return False
+    return "filter" in legacy_tables(version)
 
 
 def _run(program: str, *words: str) -> str:

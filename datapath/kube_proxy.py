@@ -19,7 +19,7 @@ from collections.abc import Iterable, Iterator
 
 from core.diagnostic import OK, WRONG, Finding
 from datapath import nftables
-from datapath.iptables_accept import LEGACY_TABLES, PROGRAMS
+from datapath.iptables_accept import PROGRAMS, legacy_tables
 
 STRANGERS = re.compile(
     r"! -s (?P<iptables>[0-9a-f.:]+/\d+) .*-j KUBE-MARK-MASQ"
@@ -57,15 +57,8 @@ def _rules() -> Iterator[str]:
     for version, programs in PROGRAMS.items():
         for program in programs:
             # Reading a missing table of the legacy backend would create it.
-            if program.endswith("-legacy") and not _has_legacy(version):
+            if program.endswith("-legacy") and "nat" not in legacy_tables(version):
                 continue
             yield from nftables.run_tool(program, "-t", "nat", "-S").stdout.splitlines()
     for family, table in TABLES:
         yield from nftables.run_tool("nft", "list", "table", family, table).stdout.splitlines()
-
-
-def _has_legacy(version: int) -> bool:
-    try:
-        return "nat" in LEGACY_TABLES[version].read_text(encoding="ascii").split()
-    except OSError:
-        return False

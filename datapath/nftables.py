@@ -142,15 +142,6 @@ def is_supported(script: Script) -> bool:
     return True
 
 
-def accepts(script: str) -> bool:
-    """Return whether the tool and the kernel accept a script. Changes nothing."""
-    try:
-        check(script)
-    except OSError:
-        return False
-    return True
-
-
 def transact(script: Script, *flags: str) -> None:
     """Execute a script as one transaction: all of it or nothing. Raises: OSError as `run` does."""
     run(*flags, *(() if isinstance(script, str) else ("-j",)), "-f", "-", script=script)

@@ -22,7 +22,16 @@ from typing import Any, TypeVar
 
 from datapath.iptables_accept import CHAIN, PROGRAMS, chains, has_legacy
 from datapath.netlink import RECEIVE_SIZE, messages, subscribe, text_of
-from datapath.nftables_netlink import BATCH_BEGIN, BATCH_END, NETLINK_NETFILTER, NFT_TABLE, NFTABLES, request
+from datapath.nftables_netlink import (
+    BATCH_BEGIN,
+    BATCH_END,
+    GENERATION_AT,
+    GET_GENERATION,
+    NETLINK_NETFILTER,
+    NFT_TABLE,
+    NFTABLES,
+    request,
+)
 
 T = TypeVar("T")
 NFT_GROUPS = 1 << 6
@@ -30,11 +39,9 @@ NFT_HEADER_SIZE = 4
 NFT_CHAIN_OF_RULE, NFT_CHAIN_NAME = 2, 3
 FOREIGN_TABLE = "filter"
 """The table of iptables. Its chain FORWARD may need a rule of ours (`datapath.iptables_accept`)."""
-NEW_GENERATION, GET_GENERATION = NFTABLES << 8 | 15, NFTABLES << 8 | 16
+NEW_GENERATION = NFTABLES << 8 | 15
 CHAINS = (NFTABLES << 8 | 3, NFTABLES << 8 | 5)
 """Message types: a chain was created or changed, a chain was deleted."""
-GENERATION_AT = 8
-"""Offset of the generation in the body of an answer, behind two headers."""
 TIMEOUT_S = 1.0
 """Time limit for an answer; the kernel answers each request before it accepts the next one."""
 

@@ -1,4 +1,4 @@
-"""Finds and deletes whole nftables tables through netlink, for `datapath.nftables` when the tool `nft` crashes.
+"""Finds and deletes whole nftables tables through netlink, which starts no process and works where `nft` crashes.
 
 Source: linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
 """
@@ -13,11 +13,19 @@ from datapath import netlink
 NETLINK_NETFILTER = 12
 NFTABLES = 10
 """The netlink subsystem: the upper byte of message types."""
-GET_TABLE, DELETE_TABLE = NFTABLES << 8 | 1, NFTABLES << 8 | 2
+GET_TABLE, DELETE_TABLE, GET_GENERATION = NFTABLES << 8 | 1, NFTABLES << 8 | 2, NFTABLES << 8 | 16
+GENERATION_AT = 8
+"""Offset of the generation in the body of a response, behind two headers."""
 BATCH_BEGIN, BATCH_END = 16, 17
 NFT_TABLE = 1
 """The attribute with the table's name, in all messages."""
 FAMILIES = {"inet": 1, "ip": 2, "ip6": 10}
+
+
+def generation() -> int:
+    """Return a number that changes whenever any table does. Raises: OSError."""
+    body = netlink.ask(NETLINK_NETFILTER, GET_GENERATION, _header(socket.AF_UNSPEC, 0))
+    return int.from_bytes(body[GENERATION_AT : GENERATION_AT + 4], "big")
 
 
 def has_table(family: str, table: str) -> bool:
