@@ -1,0 +1,34 @@
+"""Containers on a Docker network with a custom bridge name cannot reach the port at which hosts join."""
+
+from __future__ import annotations
+
+import os
+import socket
+from pathlib import Path
+
+from datapath.netns import run_in
+from tests.support.docker_daemon import IMAGE, Docker, pytestmark
+from tests.support.labs import lab_file, quiet_lab
+from tests.support.waiting import eventually
+
+__all__ = ["pytestmark"]
+GATEWAY = "172.30.0.1"
+
+
+def is_answered(netns: str, port: int) -> bool:
+    with run_in(netns, socket.socket) as client:
+        client.settimeout(1)
+        return client.connect_ex((GATEWAY, port)) in (0, 111)
+
+
+def test_a_container_on_a_named_bridge_does_not_reach_the_agent(tmp_path: Path) -> None:
+    with quiet_lab(lab_file(f"wnnb{os.getpid()}", "A", launch=None)) as lab:
+        docker = Docker(lab, "A", tmp_path)
+        try:
+            assert docker.weave("launch", "--no-dns").returncode == 0
+            docker("network", "create", "-o", "com.docker.network.bridge.name=shop", f"--subnet={GATEWAY}/24", "shop")
+            guest = docker("run", "-d", "--net=shop", IMAGE, "sleep", "600")
+            netns = f"/proc/{docker('inspect', '-f', '{{.State.Pid}}', guest)}/ns/net"
+            eventually(lambda: (is_answered(netns, 6783), is_answered(netns, 6785)) == (False, True))
+        finally:
+            docker.end()
