@@ -1,0 +1,91 @@
+"""Removes the bridge's addresses from an earlier `--ipalloc-range`, and with them the routes to that range.
+
+People change the range because it hides other machines, so its route must not stay. An address is outdated in two
+cases:
+
+- It was allocated from a range that no longer contains it. It is removed. Addresses that were given by hand outside any
+  range have no lease, so they stay.
+- It is still in the range, but has the prefix length of an earlier one. It gets the new prefix length. If the range has
+  grown, that happens only on a Kubernetes node, because elsewhere the old range may now be a subnet on purpose.
+
+An outdated address stays for as long as a container on this host needs it as its gateway.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from core.attach.exposure import HOST_NETNS
+from core.component import Component
+from core.context import Context
+from core.events import AttachAsked, DetachAsked
+from core.facts.keys import address_key, attachment_key, closed_key, decided_key, is_decided_key, unmasked_key
+from core.facts.types import AddressRecord, AttachmentRecord, ClosedRecord, SeedAccepted, UnmaskedRecord
+from core.ipam.universe import Universe
+from core.kernel.plan import EXPOSED
+from core.previous_incarnations import has_recovered
+from core.types import NOBODY, Cidr, cidr_of
+
+_EXPOSED_KEY = attachment_key(*EXPOSED)
+
+
+class ChangedRange(Component):
+    """Requests the removal of each outdated address."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._seen_version: int | None = None
+        self._requested: dict[Cidr, None] = {}
+
+    def facts_changed(self) -> None:
+        """Check the bridge's addresses whenever an attachment of this host has changed."""
+        context, universe = self._context, self._context.config.universe
+        version = context.facts.version_of_ours(AttachmentRecord)
+        if universe is None or version == self._seen_version or not (context.has_claimed and has_recovered(context)):
+            return
+        self._seen_version = version
+        for old, new in tuple(self._outdated(universe)):
+            if old not in self._requested and not self._is_needed(old, new):
+                self._requested[old] = None
+                self._replace(old, new, universe)
+
+    def _outdated(self, universe: Universe) -> Iterator[tuple[Cidr, Cidr | None]]:
+        """Yield each outdated address with its replacement, if it has one."""
+        facts, me, config = self._context.facts, self._context.me, self._context.config
+        record = facts.get(me, _EXPOSED_KEY, AttachmentRecord)
+        for cidr in map(cidr_of, () if record is None else record.addresses):
+            if facts.get(me, address_key(EXPOSED[0], cidr.address), AddressRecord) is None:
+                continue
+            if cidr.address not in universe:
+                yield cidr, None
+            elif (config.is_node or not universe.within(cidr.subnet.lo, cidr.subnet.hi)) and self._has_old_prefix(cidr):
+                subnet = next((subnet for subnet in config.subnets if cidr.address in subnet), None)
+                yield cidr, None if subnet is None else Cidr(cidr.address, subnet.prefix)
+
+    def _has_old_prefix(self, cidr: Cidr) -> bool:
+        """Return whether the subnet of an address is a range that this host has allocated from, but no longer does."""
+        keys = (key for key, _ in self._context.facts.of(self._context.me, SeedAccepted) if is_decided_key(key))
+        parts = (part for key in keys for part in key.removeprefix(decided_key("")).split(","))
+        config = self._context.config
+        assert config.universe is not None, "a host without a range has no outdated addresses"
+        return cidr.subnet not in (*config.subnets, *config.universe.parts) and str(cidr.subnet) in parts
+
+    def _is_needed(self, old: Cidr, new: Cidr | None) -> bool:
+        """Return whether a local container is in the old subnet, and the new one does not cover it. O(containers)."""
+        records = self._context.facts.of(self._context.me, AttachmentRecord)
+        cidrs = (cidr_of(text) for key, record in records if key != _EXPOSED_KEY for text in record.addresses)
+        return any(cidr.subnet == old.subnet and (new is None or cidr.address not in new.subnet) for cidr in cidrs)
+
+    def _replace(self, old: Cidr, new: Cidr | None, universe: Universe) -> None:
+        context = self._context
+        context.following.append(DetachAsked(NOBODY, *EXPOSED, (str(old),)))
+        change = f"the address range is now {universe}, so {old} on the bridge"
+        if new is None:
+            context.note("WARN", f"{change} is removed; 'weave expose' allocates an address in the new range")
+            return
+        context.note("INFO", f"{change} becomes {new}")
+        masquerade = context.facts.get(context.me, unmasked_key(str(old.subnet)), UnmaskedRecord) is None
+        is_closed = context.facts.get(context.me, closed_key(str(old.subnet)), ClosedRecord) is not None
+        context.following.append(
+            AttachAsked(NOBODY, *EXPOSED, HOST_NETNS, (str(new),), False, masquerade=masquerade, is_closed=is_closed)
+        )
