@@ -282,6 +282,14 @@ static __always_inline int is_name_server(const struct address *address)
 	return address->low == of_ipv4(bpf_htonl(0xa9fe3535)).low || address->low == of_ipv4(bpf_htonl(0xa9fe3536)).low;
 }
 
+// 02:77:a9:fe:35:35, as in `datapath/name_server_port.py`.
+static __always_inline int is_name_servers_mac(const struct mac *mac)
+{
+	const __u8 *octets = mac->octets;
+	return octets[0] == 0x02 && octets[1] == 0x77 && octets[2] == 0xa9 && octets[3] == 0xfe && octets[4] == 0x35
+	       && octets[5] == 0x35;
+}
+
 // Neighbour discovery may use link-local addresses in its packets. What counts is the address that the message is about.
 static __always_inline int read_discovery(struct __sk_buff *skb, struct talk *talk)
 {
@@ -855,7 +863,8 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 		return drop(DROP_POLICY);
 	learn(&from, 0, skb->ifindex);
 	// No policy holds for names. So these packets go nowhere else, whatever their MAC address says.
-	if (host && host->names && is_name_server(&talk.to)) {
+	// Replies to the server's ARP probes have only its MAC address.
+	if (host && host->names && (is_name_server(&talk.to) || (talk.kind == ABOUT && is_name_servers_mac(&to)))) {
 		bpf_skb_change_type(skb, PACKET_HOST);
 		return bpf_redirect_peer(host->names, 0);
 	}
@@ -923,6 +932,12 @@ SEC("tc/from_names") int from_names(struct __sk_buff *skb)
 	struct talk talk = {};
 	if (read_macs(skb, &to, &from) < 0 || read_talk(skb, &talk) < 0)
 		return TC_ACT_SHOT;
+	// The server is in no container's subnet, so with arp_ignore=2 its ARP requests are ignored. Probes, which have no sender
+	// address (RFC 5227), are answered.
+	struct arp arp;
+	__be32 none = 0;
+	if (read_arp(skb, &arp) && arp.operation == bpf_htons(ARP_REQUEST))
+		bpf_skb_store_bytes(skb, ETH_HLEN + 6 + offsetof(struct arp, from), &none, sizeof(none), 0);
 	if (is_group(&to))
 		return talk.kind == ABOUT ? TC_ACT_OK : TC_ACT_SHOT;
 	struct place *place = bpf_map_lookup_elem(&macs, &to);
