@@ -242,7 +242,7 @@ class Bootstrap:
         elif self._context.in_sync:
             written = self._prevailing()
             self._adopt(written or self._chosen())
-            self.has_founded = self.ring is not None and not written
+            self.has_founded = self.ring is not None and not written and not self.is_kept_by_api_server
 
     def _prevailing(self) -> tuple[str, ...]:
         """Return the written decision that counts; empty when there is none.
