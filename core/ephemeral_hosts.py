@@ -22,7 +22,7 @@ from core.context import Context
 from core.events import Started
 from core.facts.keys import ephemeral_key, home_key, read_link_key
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
-from core.ipam.absences import removal_caveat
+from core.ipam.absences import HELD_LINKS_MS, removal_caveat
 from core.ipam.allocator import Allocator
 from core.ipam.ephemeral_peers import is_ephemeral, timeout_of
 from core.ipam.peer_names import PeerLabels
@@ -35,8 +35,6 @@ TIMER = "ephemeral/check"
 CHECK_MS = 10_000
 REJOIN_MS = 10_000
 """How long a host that was cut off waits when it is back, to learn whether it was removed."""
-HELD_LINKS_MS = 120_000
-"""For so long after a start, hosts may count as reachable only because the journal has links to them."""
 TURN_MS, TURNS_MAX = 30_000, 4
 """How long each host waits for the one before it. The last ones wait equally long; the lowest name goes on."""
 
@@ -117,6 +115,7 @@ class EphemeralHosts(Component):
         is_informed = not self._was_cut_off and (self._mesh.gossip.has_caught_up or len(self._members()) == 1)
         if self._allocator.is_suspended and not is_informed and now_ms - self._back_since_ms < REJOIN_MS:
             return
+        # After a start, hosts may count as reachable only because the journal has links to them.
         is_certain = now_ms - context.started_ms >= HELD_LINKS_MS or any(
             not is_ephemeral(context.facts, peer) for peer in self._mesh.sessions.links
         )

@@ -43,6 +43,8 @@ class Simulation:
         """Peers that operators have had removed."""
         self.reinstalled: dict[int, None] = {}
         """Hosts that were reinstalled."""
+        self.former_names: dict[str, None] = {}
+        """Peer names that reinstalled hosts have no more."""
         self.is_over = False
         """Faults have ended: a host that goes down comes back."""
         self.done: dict[str, int] = {}

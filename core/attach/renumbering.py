@@ -1,8 +1,9 @@
 """Gives a container another address if its provisional one is in use on another host (see `core.ipam.founder`).
 
-The other container counts if its host is reachable and it has not ended. So the addresses of a host that was replaced
-by this one cost nothing. A provisional address stays provisional, in case a host that uses it returns later. If both
-leases are provisional, the host with the higher name yields.
+The other container counts if it has not ended and its host is alive. The host that this one has replaced may still
+count as reachable, because others hold their links to it. So a host is alive only if it is connected to this one, has
+written new facts, or stays reachable for longer than links are held. A provisional address stays provisional, in case
+a host that uses it returns later. If both leases are provisional, the host with the higher name yields.
 
 One commit adds the new address to the interface, with the DNS records and routes of the old one. When the kernel has
 it, the old one is detached. So the interface stays up, and a restarted agent continues where it was. Addresses that a
@@ -19,12 +20,22 @@ from core.component import Component
 from core.context import Context
 from core.events import DetachAsked
 from core.facts.causes import Cause, Mark, Reason
-from core.facts.keys import attachment_key, name_key, read_address_key, read_attachment_key
-from core.facts.types import AddressRecord, AttachmentRecord, FounderRecord, InterfaceRecord, NameRecord, put
+from core.facts.keys import attachment_key, link_key, name_key, read_address_key, read_attachment_key
+from core.facts.types import (
+    AddressRecord,
+    AttachmentRecord,
+    FounderRecord,
+    InterfaceRecord,
+    LinkRecord,
+    NameRecord,
+    put,
+)
+from core.ipam.absences import HELD_LINKS_MS
 from core.ipam.allocator import Allocator
 from core.ipam.leases import RemoteLeases
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import Callback
+from core.ipam.removed_peers import Position, position
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.previous_incarnations import has_recovered
 from core.types import NOBODY, Address, Cidr, PeerName, address_text
@@ -45,6 +56,8 @@ class Renumbering(Component):
         self._origin_of_leases: tuple[object, ...] = ()
         self._asked: dict[Address, None] = {}
         """Addresses for which a replacement is pending, or was refused."""
+        self._first_seen: dict[PeerName, tuple[int, Position]] = {}
+        """Reachable hosts that use one of our provisional addresses: since when, and how far they were known then."""
 
     def facts_changed(self) -> None:
         """Replace the provisional addresses that are in use elsewhere. O(1) on a host that has none."""
@@ -76,11 +89,20 @@ class Renumbering(Component):
         context = self._context
         self._remote_leases = self._remote_leases or RemoteLeases(context)
         for _, peer in self._remote_leases.between(address, address + 1):
-            for key, lease in context.facts.of(peer, AddressRecord) if context.network.reachable(peer) else ():
+            for key, lease in context.facts.of(peer, AddressRecord) if self._is_alive(peer) else ():
                 is_prior = lease.address == address and (Mark.PROVISIONAL not in lease.why.marks or peer < context.me)
                 if is_prior and self._is_live(peer, read_address_key(key)[0], lease):
                     return peer
         return None
+
+    def _is_alive(self, peer: PeerName) -> bool:
+        context, now_ms = self._context, self._context.at.mono_ms
+        if not context.network.reachable(peer):
+            self._first_seen.pop(peer, None)
+            return False
+        since_ms, known = self._first_seen.setdefault(peer, (now_ms, position(context, peer)))
+        is_connected = context.facts.get(context.me, link_key(peer), LinkRecord) is not None
+        return is_connected or known != position(context, peer) or now_ms - since_ms >= HELD_LINKS_MS
 
     def _is_live(self, peer: PeerName, ident: str, lease: AddressRecord) -> bool:
         if lease.why.cause is not Cause.ATTACH:

@@ -13,6 +13,8 @@ from core.events import Started
 from core.ipam.peer_names import PeerLabels
 from core.types import PeerName
 
+HELD_LINKS_MS = 120_000
+"""A host that has vanished counts as reachable for less than this: connections time out, and then links are held."""
 RECENT_MS = 3_600_000
 """A host that has been unreachable for less may be rebooting, or under maintenance."""
 CAVEAT = " (this host has seen "

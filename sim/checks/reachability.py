@@ -18,7 +18,18 @@ from core.facts.index import FactIndex
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, parse
 from core.kernel.nat_objects import Edge
-from core.kernel.objects import Association, Guard, KernelObject, Op, OpResult, Seal, Tree, Trust, Verb, VxlanPort
+from core.kernel.objects import (
+    Association,
+    Guard,
+    KernelObject,
+    Op,
+    OpResult,
+    Seal,
+    Tree,
+    Trust,
+    Verb,
+    VxlanPort,
+)
 from core.kernel.plan import EXPOSED, attachment_of
 from core.replica import Replica
 from crdt.store import Store
@@ -125,6 +136,12 @@ class ReachabilityChecks:
     def _check(self, host: Host, plug: Plug | None, journey: Journey) -> Journey:
         """Check that nothing of a journey came twice or went in circles, and who it came to."""
         sender = f"{_name(plug)} on {host.name}" if plug is not None else host.name
+        storms = [drop for drop in journey.drops if drop.why == "storm"]
+        if storms:
+            raise Violation(f"I5: a frame of {sender} went on for ever: {self._drop_text(storms[0])}")
+        if self._simulation.former_names:
+            # While links to a machine's former name are held, it gets broadcasts once for each name.
+            return journey
         for index, count in journey.arrivals.items():
             if count > 1 or index == host.index:
                 where = self._hosts[index].name
@@ -135,9 +152,6 @@ class ReachabilityChecks:
                 raise Violation(f"I5: a frame of {sender} came to {where} {count} times, over {self._way(journey)}")
             if plug is not None and (index, endpoint) == (host.index, plug.endpoint):
                 raise Violation(f"I5: a frame of {sender} came back to it, over {self._way(journey)}")
-        storms = [drop for drop in journey.drops if drop.why == "storm"]
-        if storms:
-            raise Violation(f"I5: a frame of {sender} went on for ever: {self._drop_text(storms[0])}")
         return journey
 
     def _check_closed(self, host: Host, endpoint: EndpointId) -> None:

@@ -43,6 +43,7 @@ class Reinstall(HostAction):
             simulation.expected.release_all(host.index, name)
         simulation.reinstalled[host.index] = None
         if self.renamed and host.config.peer == peer_name(host.index):
+            simulation.former_names[host.config.peer] = None
             host.config = replace(host.config, peer=peer_name(SECOND_NAMES + host.index))
             host.disk = Disk(host.config.peer)
         else:

@@ -1,0 +1,136 @@
+"""A reinstalled first host gives way to the older ring, and only if it certainly is the newcomer."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.config import SeedMode
+from core.ipam.founder import WINDOW_MS
+from sim.actions import (
+    Attach,
+    ClaimAddress,
+    ConnectTo,
+    CutPower,
+    Doom,
+    EndContainer,
+    Expose,
+    Heal,
+    HostIndex,
+    Kill,
+    Reinstall,
+    Split,
+    Start,
+    Take,
+)
+from sim.scenario import HostSpec
+from tests.sim.turnover import Network
+
+H0, H1, H2 = map(HostIndex, range(3))
+BOTH_NAMES = pytest.mark.parametrize("renamed", [False, True], ids=["same name", "new name"])
+
+
+def reinstalled(*, renamed: bool = True, seed: SeedMode | None = None) -> Network:
+    """Return a network in which h1 uses 10.32.0.2, and h0, reinstalled and still alone, uses 10.32.0.1 and that."""
+    network = Network("pPP", kernels=True, allow=("two-rings",), core=(H0, H1))
+    network.do(Attach(H0, "former"), then_s=2)
+    network.do(Start(H1), Start(H2), ClaimAddress(H1, "old", "10.32.0.2"), Take(H2, ("far",)), then_s=10)
+    host = network.run.world.hosts[H0]
+    if seed is not None:
+        host.config = replace(host.config, seed=seed, may_give_way=False)
+    network.do(Split((H0,)), Reinstall(H0, renamed), Attach(H0, "keeps"), then_s=1)
+    network.do(Attach(H0, "yields"), then_s=1)
+    assert (network.address(H0, "keeps"), network.address(H0, "yields")) == ("10.32.0.1", "10.32.0.2")
+    return network
+
+
+def meet(network: Network) -> None:
+    network.do(Heal(), ConnectTo(H0, H1), then_s=90)
+
+
+def assert_given_way(network: Network) -> None:
+    new = network.address(H0, "yields")
+    assert new != "10.32.0.2"
+    assert network.shows(H0, "interfaces") == ("keeps 10.32.0.1/12 up", f"yields {new}/12 up")
+    assert network.shows(H1, "held") == ("old 10.32.0.2/12",)
+    assert f"yields.weave.local. {new}" in network.shows(H1, "names")
+    assert network.shows(H0, "alarms") == network.shows(H1, "alarms") == ()
+    assert any(line.startswith(f"yields has {new} in place of 10.32.0.2") for line in network.shows(H0, "warnings"))
+
+
+@BOTH_NAMES
+def test_it_gives_way_and_renumbers_only_what_is_in_use(renamed: bool) -> None:
+    network = reinstalled(renamed=renamed)
+    meet(network)
+    assert_given_way(network)
+
+
+def test_a_restart_before_they_meet_changes_nothing() -> None:
+    network = reinstalled()
+    network.do(Kill(H0), Start(H0))
+    meet(network)
+    assert_given_way(network)
+
+
+@pytest.mark.parametrize("spared", range(3, 30, 6))
+def test_a_crash_while_it_gives_way_changes_nothing(spared: int) -> None:
+    network = reinstalled()
+    network.do(Heal(), Doom(H0, gap=1, power=False, spared=spared), ConnectTo(H0, H1), then_s=10)
+    network.do(Start(H0), ConnectTo(H0, H1), then_s=90)
+    assert_given_way(network)
+
+
+def test_an_exposed_host_is_renumbered_too() -> None:
+    network = reinstalled()
+    network.do(EndContainer(H0, "yields"), then_s=40)
+    network.do(Expose(H0))
+    assert network.address(H0, "weave:expose") == "10.32.0.2"
+    meet(network)
+    (item,) = network.run.world.hosts[H0].kernel.exposed()
+    assert item.cidr == f"{network.address(H0, 'weave:expose')}/12" != "10.32.0.2/12"
+
+
+def test_an_address_is_kept_until_the_host_that_uses_it_is_back() -> None:
+    network = reinstalled()
+    network.do(Kill(H1), then_s=120)
+    network.do(Heal(), ConnectTo(H0, H2), then_s=30)
+    assert network.shows(H0, "interfaces") == ("keeps 10.32.0.1/12 up", "yields 10.32.0.2/12 up")
+    assert network.shows(H0, "alarms") == ()
+    network.do(Start(H1), then_s=90)
+    assert_given_way(network)
+
+
+def test_an_old_ring_stays_and_the_alarm_names_the_likely_cause() -> None:
+    network = reinstalled()
+    network.wait(WINDOW_MS / 1000)
+    meet(network)
+    assert network.address(H0, "yields") == "10.32.0.2"
+    for host in (H0, H1):
+        alarm = network.shows(host, "alarms")[0]
+        assert "was launched without peers, for example after it was reinstalled" in alarm
+        assert "--ipalloc-init" not in alarm
+
+
+def test_a_ring_that_was_asked_for_stays() -> None:
+    network = reinstalled(seed=SeedMode("consensus", count=1))
+    meet(network)
+    assert "launched with different --ipalloc-init" in network.shows(H1, "alarms")[0]
+
+
+def test_a_ring_that_was_shared_stays() -> None:
+    network = reinstalled()
+    network.do(CutPower(H2), then_s=0)
+    newcomer = network.run.world.hosts[H2]
+    newcomer.config = replace(newcomer.config, peer="02:00:00:00:90:00")  # type: ignore[arg-type]
+    newcomer.disk = type(newcomer.disk)(newcomer.config.peer)
+    network.do(Heal(), Split((H1,)), Start(H2), then_s=10)
+    meet(network)
+    assert "IP allocation is split" in network.shows(H0, "alarms")[0]
+
+
+def test_two_hosts_that_each_began_alone_both_stay() -> None:
+    network = Network("p", allow=("two-rings",), hosts=tuple(HostSpec(name) for name in ("h0", "h1")))
+    network.do(Take(H0, ("a",)), Take(H1, ("b",)))
+    meet(network)
+    assert "was launched without peers" in network.shows(H0, "alarms")[0]
