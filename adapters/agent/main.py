@@ -45,6 +45,7 @@ from adapters.agent.http.status_routes import StatusRoutes
 from adapters.agent.journal import HISTORY_FILE, Journal
 from adapters.agent.kernel_access import KernelAccess
 from adapters.agent.kernel_watch import ForeignRulesWatch, KernelWatch
+from adapters.agent.kubernetes.cluster_change import prepare_node
 from adapters.agent.kubernetes.node_agent import node_agent
 from adapters.agent.kubernetes.parts import node_parts
 from adapters.agent.loop import Loop, StateMachine
@@ -88,7 +89,7 @@ from core.diagnostic import Finding
 from core.kernel.desired import name_server_addresses
 from core.replica import Replica
 from core.types import IPV6
-from datapath import agent_ports, gateway_link, name_server_redirect, published_ports, tap
+from datapath import agent_ports, endpoints, gateway_link, interfaces, name_server_redirect, published_ports, tap
 from datapath.driver import KernelDriver
 from datapath.duplicate_address_detection import Prober
 from datapath.iptables_accept import legacy_fingerprint
@@ -120,7 +121,9 @@ def run(start: Start, ready_fd: int | None = None) -> int:
     try:
         # This must come before the event loop starts: netlink sockets cannot be opened inside one.
         warning = _check_host(start.settings)
-        start = replace(start, settings=_adapted_to_host(start.settings))
+        settings, moved = prepare_node(start.settings, _has_containers, partial(_discard_cluster, start.settings))
+        warning = "; ".join(filter(None, (warning, moved)))
+        start = replace(start, settings=_adapted_to_host(settings))
         if not await_turn(start.settings.runtime):
             raise StartError("'weave import' has ended before it stopped Weave Net")
         if start.settings.config.dns:
@@ -140,20 +143,11 @@ def reset(settings: Settings) -> None:
     """
     # Whoever gets the journal's lock knows that no agent runs.
     with _journal(settings, post=lambda *_: None):
-        driver = KernelDriver(settings.config.bridge, settings.config.port + 1)
-        driver.remove_all()
-        published_ports.remove()
-        driver.close()
-        for name in (JOURNAL_FILE, HISTORY_FILE):
-            # Damaged files that were set aside lie beside the files of the database.
-            for pattern in (name, f"{name}-*", f"{name}.corrupt-*"):
-                for file in settings.data.glob(pattern):
-                    file.unlink(missing_ok=True)
+        _remove_network(settings)
         for file_name in (name for feature in FEATURES for name in feature.state_files):
             (settings.data / file_name).unlink(missing_ok=True)
         forget_name(settings.data)
         saved_config.delete(settings.data)
-        (settings.runtime / READY).unlink(missing_ok=True)
 
 
 def end_remains(runtime: Path) -> None:
@@ -416,6 +410,32 @@ def _check_host(settings: Settings) -> str:
             "You must pick another range and set it on all hosts."
         )
     return f"--ipalloc-range {config.universe} overlaps with existing route on host: {found}"
+
+
+def _remove_network(settings: Settings) -> None:
+    """Remove all kernel objects, the journal and the history. The caller holds the journal's lock."""
+    driver = KernelDriver(settings.config.bridge, settings.config.port + 1)
+    driver.remove_all()
+    published_ports.remove()
+    driver.close()
+    for name in (JOURNAL_FILE, HISTORY_FILE):
+        # Damaged files that were set aside are next to the files of the database.
+        for pattern in (name, f"{name}-*", f"{name}.corrupt-*"):
+            for file in settings.data.glob(pattern):
+                file.unlink(missing_ok=True)
+    (settings.runtime / READY).unlink(missing_ok=True)
+
+
+def _discard_cluster(settings: Settings) -> None:
+    """Discard the state of a node's previous cluster, but keep its name and options. Raises: JournalError, OSError."""
+    with _journal(settings, post=lambda *_: None):
+        end_remains(settings.runtime)
+        _remove_network(settings)
+
+
+def _has_containers() -> bool:
+    """Return whether a container is attached. Raises: OSError."""
+    return any(link.kind == "veth" and endpoints.parse_alias(link.alias) for link in interfaces.interfaces())
 
 
 @contextlib.contextmanager
