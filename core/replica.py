@@ -68,6 +68,7 @@ from typing import Any
 
 from core.attach.address_conflicts import AddressConflicts
 from core.attach.attachments import Attachments
+from core.attach.changed_range import ChangedRange
 from core.attach.exposure import Exposure
 from core.attach.gratuitous_arp import GratuitousArp
 from core.attach.interfaces import Interfaces
@@ -241,6 +242,7 @@ class Replica:
         self._stale_exposure = StaleExposure(context)
         self._founder = Founder(context, self.allocator, self.mesh.gossip)
         self._renumbering = Renumbering(context, self.allocator, self.attachments, self.interfaces)
+        self._changed_range = ChangedRange(context)
         self._incarnations = Incarnations(
             context, self._pending_writes, self.mesh, self.allocator, self.attachments, self.names, self._workloads
         )
@@ -269,6 +271,7 @@ class Replica:
             self._founder,
             self.allocator,
             self._renumbering,
+            self._changed_range,
             self.services,
             self.zone,
             self._underlay,
