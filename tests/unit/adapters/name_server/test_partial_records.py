@@ -7,10 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 from dnslib import EDNS0, QTYPE, RCODE, DNSRecord
-from server import TIMEOUT_S, Server, ask_tcp, host_answers, running
 
 from adapters.agent.name_server.process import messages_of
 from core.effects import ServeNames
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.name_server.server import Server, ask_tcp, host_answers, running
 
 WEB, DB = host_answers("web.weave.local.", ["10.32.0.1"]), host_answers("db.weave.local.", ["10.32.0.2"])
 
@@ -40,7 +41,7 @@ def test_an_unknown_name_gets_servfail_until_the_records_are_complete(server: Se
 
 def test_a_held_query_is_answered_when_the_records_arrive(server: Server) -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp, server.connect() as tcp:
-        udp.settimeout(TIMEOUT_S)
+        udp.settimeout(UNIT_TIMEOUT_S)
         udp.connect((server.host, server.port))
         udp.send(query("db"))
         tcp.sendall(len(query("db")).to_bytes(2) + query("db"))
