@@ -23,20 +23,13 @@ from pathlib import Path
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
-from bench.allocations import allocation_figures
 from bench.cni import cni_figures
-from bench.docker import docker_figures
-from bench.edges import edge_figures
 from bench.figures import Figures, cpu_seconds, inside, resident_mb, with_filters, without_coalescing, without_filters
-from bench.fleet import fleet_figures
-from bench.ipam import ring_figures
 from bench.names import names_figures
 from bench.networks import Network, compile_c, networks
 from bench.page import page_figures
 from bench.peers import peers
 from bench.policies import policies_figures
-from bench.services import services_figures
-from bench.simulator import simulator_speed
 from bench.table import agent_lines, networks_table
 
 ROUNDS = 5
@@ -68,26 +61,14 @@ def main() -> int:
             print(f"\n{networks_table(figures.values)}\n", flush=True)
             print("Agent", flush=True)
             agent = measure_agent(lab)
-        print("An exposed host", flush=True)
-        agent.update(edge_figures(Path(folder)))
         print("Network policy", flush=True)
         agent.update(policies_figures(Path(folder)))
-    print("A thousand services", flush=True)
-    agent.update(services_figures())
     print("CNI", flush=True)
     agent.update(cni_figures())
-    print("Docker", flush=True)
-    agent.update(docker_figures())
     print("Names", flush=True)
     agent.update(names_figures())
     print("The page", flush=True)
     agent.update(page_figures())
-    print("A large ring", flush=True)
-    agent.update(ring_figures())
-    print("Gossip of a hundred and of a thousand simulated hosts", flush=True)
-    agent.update(fleet_figures())
-    print("Simulator", flush=True)
-    agent.update(simulator_speed())
     result = {"machine": machine(), "figures": figures.values, "agent": agent}
     print(f"\n{agent_lines(agent)}")
     RESULTS.mkdir(exist_ok=True)
@@ -140,7 +121,6 @@ def measure_agent(lab: Lab) -> dict[str, float]:
         "resident_mb": resident_mb(pid),
         "idle_cpu_percent": idle,
         "cli_ms": cli_ms(lab),
-        **allocation_figures(runtime),
     }
 
 

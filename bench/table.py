@@ -5,17 +5,11 @@ from __future__ import annotations
 import statistics
 from collections.abc import Sequence
 
-from bench.allocations import allocation_line
 from bench.cni import cni_lines
-from bench.docker import docker_lines
-from bench.edges import edge_line
-from bench.fleet import lines as fleet_lines
-from bench.ipam import ring_line
 from bench.names import names_lines
 from bench.networks import IN_USER_SPACE
 from bench.page import page_line
 from bench.policies import policies_lines
-from bench.services import services_lines
 
 Values = dict[str, dict[str, list[float]]]
 """By network and kind of figure, one value per round."""
@@ -52,23 +46,15 @@ def networks_table(values: Values) -> str:
 
 
 def agent_lines(agent: dict[str, float]) -> str:
-    """Return what was measured of an agent, of gossip and of the simulator."""
+    """Return what was measured of an agent."""
     lines = [
         f"attach: {agent['attach_ms']:.1f} ms (target ≤ 60)",
         f"agent idle: {agent['resident_mb']:.0f} MB resident (target ≤ 70), {agent['idle_cpu_percent']:.1f} % (≤ 1)",
         f"weave status beyond Python itself: {agent['cli_ms']:.0f} ms (target ≤ 60)",
         *cni_lines(agent),
-        *docker_lines(agent),
         *names_lines(agent),
-        edge_line(agent),
         *policies_lines(agent),
-        *services_lines(agent),
-        allocation_line(agent),
-        ring_line(agent),
         page_line(agent),
-        *fleet_lines(agent),
-        f"simulator, 5 hosts with faults: {agent['simulator_virtual_seconds_per_cpu_second']:.0f} virtual seconds per "
-        f"processor second; 300 seeds of 60 s: {agent['simulator_gate_cpu_seconds']:.0f} processor seconds",
     ]
     return "\n".join(lines)
 
