@@ -1,7 +1,7 @@
-"""`make play`: starts the three hosts of the demo, leaves them running, and says what to try.
+"""`make play`: starts the three hosts of the demo, leaves them running, and prints commands to try.
 
-The page is served inside host A, where this machine's browser cannot reach it. So a process in A relays a socket on
-this machine's loopback to it, and ends with the lab.
+The web UI is served inside host A, where this machine's browser cannot reach it. A process in A therefore relays a
+socket on this machine's loopback to it, and exits with the lab.
 """
 
 from __future__ import annotations
@@ -18,14 +18,17 @@ from bench.demo import LAB_FILE, agent_of
 
 PAGE = ("127.0.0.1", 6784)
 WHAT_TO_TRY = """
-Three hosts run in a line, A – B – C. The page of A: http://127.0.0.1:{port}/
+Three hosts are running in a line: A – B – C. A and C have no direct link, so B relays their traffic,
+and the web UI lists their attempts to connect to each other under "Failed connections".
+
+Web UI of host A: http://127.0.0.1:{port}/
 From another machine: ssh -L {port}:127.0.0.1:{port} THIS-MACHINE
 
   . .venv/bin/activate; export WEAVE_LAB=play
   weave lab exec A.a1 -- ping -c 60 c1 &    # from a container on A to one on C, through B
-  kill -9 {pid:<10}                        # B's agent: the pings go on
+  kill -9 {pid:<10}                        # kill B's agent: the pings continue
   weave lab launch B                        # start it again
-  weave lab cut B C                         # now the pings stop, and the page shows why
+  weave lab cut B C                         # now the pings stop, and the web UI shows why
   weave lab heal B C
   weave lab down                            # remove everything"""
 
