@@ -1,0 +1,47 @@
+name: Test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  test:
+    name: make ${{ matrix.target }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 75
+    strategy:
+      fail-fast: false
+      matrix:
+        # The nightly run also tries fresh simulator seeds.
+        target: ${{ fromJSON(github.event_name == 'schedule' && '["test", "test-system", "soak"]' || '["test", "test-system"]') }}
+    container:
+      image: debian:12
+      # The tests create namespaces, load eBPF programs and run Docker, whose overlay storage needs real filesystems.
+      options: --privileged --init --cgroupns=host --volume /tmp --volume /var/cache
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make procps systemd
+      - uses: actions/checkout@v4
+        with:
+          # Compatibility tests run the code of earlier releases.
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Build the programs of Kubernetes
+        if: matrix.target == 'test-system'
+        run: make kubernetes
+      - run: make ${{ matrix.target }}
+      - uses: actions/upload-artifact@v4
+        if: ${{ !cancelled() }}
+        with:
+          name: results-${{ matrix.target }}
+          path: |
+            build/test-results
+            build/soak
+          if-no-files-found: ignore
