@@ -1,33 +1,35 @@
 """`make release`: all files of a release, in build/release.
 
-They follow from the commit and from the versions of the packages, which the SBOM names: built twice, they are equal
-byte for byte.
+The build is reproducible: the files depend only on the commit and on the package versions that the SBOM lists. The
+directory is also a flat apt repository.
 """
 
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import platform
-import re
 import shutil
 import subprocess
 import sys
 import tempfile
-from urllib.parse import quote
 
+import apt_repository
 import debian_package
 import docker_plugin
 import image
 import rootfs
+import sbom
 
 FOLDER = image.BUILD / "release"
 FOR_THE_WHEEL = ("pyproject.toml", "README.md", "LICENSE", "packaging/weave", "packaging/weave.service")
+SIGNING = """release: sign the checksums and the apt index, then publish the whole directory:
+  gpg --armor --detach-sign {0}/SHA256SUMS
+  gpg --clearsign --output {0}/InRelease {0}/Release"""
 
 
 def main() -> int:
-    """Make the folder anew; print what is in it."""
+    """Recreate the directory, and print its checksums."""
     os.umask(0o022)
     os.environ.setdefault("SOURCE_DATE_EPOCH", _time_of_source())
     version = image.project_version()
@@ -39,38 +41,16 @@ def main() -> int:
     docker_plugin.build(docker_plugin.config())
     rootfs.pack(docker_plugin.FOLDER, FOLDER / f"net-plugin-{version}.tar")
     debian_package.build(FOLDER)
+    apt_repository.write_index(FOLDER)
     _make_wheel()
     shutil.copyfile(rootfs.ROOT / "packaging/kubernetes/weavenet.yaml", FOLDER / "weavenet.yaml")
-    (FOLDER / f"weavenet-{version}.cdx.json").write_text(json.dumps(sbom(version), indent=1) + "\n")
+    # The image and the plugin contain all of these; the Debian package contains only the Python packages.
+    debian, python = sbom.debian_packages(rootfs.debian_versions()), rootfs.python_versions()
+    (FOLDER / f"weavenet-{version}.cdx.json").write_text(sbom.document(version, platform.machine(), debian, python))
     sums = "".join(f"{hashlib.sha256(one.read_bytes()).hexdigest()}  {one.name}\n" for one in sorted(FOLDER.iterdir()))
     (FOLDER / "SHA256SUMS").write_text(sums)
-    print(f"{sums}release: sign it with 'gpg --armor --detach-sign {FOLDER.relative_to(rootfs.ROOT)}/SHA256SUMS'")
+    print(sums + SIGNING.format(FOLDER.relative_to(rootfs.ROOT)))
     return 0
-
-
-def sbom(version: str) -> dict[str, object]:
-    """Return the packages in image and plugin, as CycloneDX 1.5. The Debian package has those of Python alone."""
-    debian = [spec.split("=") for spec in rootfs.debian_versions()]
-    python = [(re.sub("[-_.]+", "-", name).lower(), number) for name, number in rootfs.python_versions().items()]
-    return {
-        "bomFormat": "CycloneDX",
-        "specVersion": "1.5",
-        "version": 1,
-        "metadata": {
-            "component": {"type": "application", "name": "weavenet", "version": version},
-            "properties": [{"name": "architecture", "value": platform.machine()}],
-        },
-        "components": [
-            {"type": "operating-system", "name": "debian", "version": "12"},
-            *(_component("deb/debian", name, number, "?distro=debian-12") for name, number in debian),
-            *(_component("pypi", name, number) for name, number in python),
-        ],
-    }
-
-
-def _component(kind: str, name: str, version: str, qualifiers: str = "") -> dict[str, str]:
-    purl = f"pkg:{kind}/{quote(name)}@{quote(version, safe=':')}{qualifiers}"
-    return {"type": "library", "name": name, "version": version, "purl": purl}
 
 
 def _make_wheel() -> None:
@@ -80,7 +60,9 @@ def _make_wheel() -> None:
         for file in (*rootfs.project_files(), *(rootfs.ROOT / name for name in FOR_THE_WHEEL)):
             debian_package.copy(file, folder / file.relative_to(rootfs.ROOT))
         pip = (sys.executable, "-m", "pip", "wheel", "--quiet", "--disable-pip-version-check", "--no-deps")
-        subprocess.run((*pip, f"--wheel-dir={FOLDER}", folder), check=True)
+        # Only these variables pin the isolated build environment: the first in old versions of pip, the second in new.
+        pins = dict.fromkeys(("PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"), (rootfs.ROOT / "constraints.txt").as_uri())
+        subprocess.run((*pip, f"--wheel-dir={FOLDER}", folder), env=os.environ | pins, check=True)
 
 
 def _time_of_source() -> str:

@@ -1,0 +1,89 @@
+"""The software bill of materials of a release, in CycloneDX 1.5.
+
+Debian publishes vulnerabilities by source package, so each Debian component also names its source: Grype reads the
+`upstream` qualifier of the package URL, and Trivy reads its own properties.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import uuid
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from email.parser import HeaderParser
+from urllib.parse import quote
+
+DEBIAN_RELEASE = "12"
+DEBIAN_VERSION = re.compile(r"(?:(?P<Epoch>\d+):)?(?P<Version>.+?)(?:-(?P<Release>[^-]+))?")
+Component = dict[str, object]
+
+
+@dataclass(frozen=True, slots=True)
+class DebianPackage:
+    """A binary package and the source package that it was built from."""
+
+    name: str
+    version: str
+    architecture: str
+    source_name: str
+    source_version: str
+
+
+def debian_packages(specs: Sequence[str]) -> list[DebianPackage]:
+    """Look up packages, given as `NAME=VERSION`, in apt's lists. Raises: CalledProcessError."""
+    records = subprocess.check_output(("apt-cache", "show", *specs), text=True).strip().split("\n\n")
+    packages = {f"{package.name}={package.version}": package for package in map(parse_record, records)}
+    return [packages[spec] for spec in specs]
+
+
+def parse_record(text: str) -> DebianPackage:
+    """Parse a package's control fields. `Source` omits the name and the version if they equal the binary package's."""
+    fields = HeaderParser().parsestr(text)
+    source_name, _, source_version = fields.get("Source", fields["Package"]).partition(" ")
+    version = fields["Version"]
+    return DebianPackage(
+        fields["Package"], version, fields["Architecture"], source_name, source_version.strip("()") or version
+    )
+
+
+def document(version: str, machine: str, debian: Sequence[DebianPackage], python: Mapping[str, str]) -> str:
+    """Return the SBOM as JSON; `python` maps the names of Python packages to their versions."""
+    system = {"bom-ref": "debian", "type": "operating-system", "name": "debian", "version": DEBIAN_RELEASE}
+    debs = [_debian_component(package) for package in debian]
+    wheels = [_python_component(name, number) for name, number in python.items()]
+    content = {
+        "metadata": {
+            "component": {"bom-ref": "weavenet", "type": "application", "name": "weavenet", "version": version},
+            "properties": [{"name": "architecture", "value": machine}],
+        },
+        "components": [system, *debs, *wheels],
+        "dependencies": [
+            {"ref": "weavenet", "dependsOn": [component["bom-ref"] for component in (system, *wheels)]},
+            {"ref": "debian", "dependsOn": [component["bom-ref"] for component in debs]},
+        ],
+    }
+    # Derived from the content, because a random number would make two builds of a release differ.
+    serial = uuid.uuid5(uuid.NAMESPACE_URL, json.dumps(content))
+    header = {"bomFormat": "CycloneDX", "specVersion": "1.5", "serialNumber": serial.urn, "version": 1}
+    return json.dumps(header | content, indent=1) + "\n"
+
+
+def _debian_component(package: DebianPackage) -> Component:
+    upstream = quote(f"{package.source_name}@{package.source_version}", safe=":")
+    qualifiers = f"?arch={package.architecture}&distro=debian-{DEBIAN_RELEASE}&upstream={upstream}"
+    parts = DEBIAN_VERSION.fullmatch(package.source_version)
+    assert parts is not None
+    source = {"Name": package.source_name, **parts.groupdict()}
+    properties = [{"name": f"aquasecurity:trivy:Src{key}", "value": value} for key, value in source.items() if value]
+    return _component("deb/debian", package.name, package.version, qualifiers) | {"properties": properties}
+
+
+def _python_component(name: str, version: str) -> Component:
+    return _component("pypi", re.sub("[-_.]+", "-", name).lower(), version)
+
+
+def _component(kind: str, name: str, version: str, qualifiers: str = "") -> Component:
+    purl = f"pkg:{kind}/{quote(name)}@{quote(version, safe=':')}{qualifiers}"
+    return {"bom-ref": purl, "type": "library", "name": name, "version": version, "purl": purl}

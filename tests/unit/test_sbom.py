@@ -1,0 +1,41 @@
+"""The SBOM names Debian's source packages, by which scanners match vulnerabilities, and is reproducible."""
+
+from __future__ import annotations
+
+import json
+import uuid
+
+import pytest
+import sbom
+
+LIBSSL = "Package: libssl3\nSource: openssl\nVersion: 3.0.17-1~deb12u2\nArchitecture: amd64\n"
+NFTABLES = "Package: nftables\nVersion: 1.0.6-2\nArchitecture: amd64\n"
+REBUILT = "Package: libmnl0\nSource: libmnl (1:1.0-4-3)\nVersion: 1:1.0-4-3+b1\nArchitecture: amd64\n"
+NATIVE = "Package: netbase\nVersion: 6.4\nArchitecture: all\n"
+
+
+def document(*records: str) -> str:
+    return sbom.document("1.2.3", "x86_64", [sbom.parse_record(record) for record in records], {"PyYAML": "6.0"})
+
+
+@pytest.mark.parametrize(
+    ("record", "upstream", "source"),
+    [
+        (LIBSSL, "openssl%403.0.17-1~deb12u2", {"Name": "openssl", "Version": "3.0.17", "Release": "1~deb12u2"}),
+        (NFTABLES, "nftables%401.0.6-2", {"Name": "nftables", "Version": "1.0.6", "Release": "2"}),
+        (REBUILT, "libmnl%401:1.0-4-3", {"Name": "libmnl", "Epoch": "1", "Version": "1.0-4", "Release": "3"}),
+        (NATIVE, "netbase%406.4", {"Name": "netbase", "Version": "6.4"}),
+    ],
+)
+def test_a_debian_component_names_its_source(record: str, upstream: str, source: dict[str, str]) -> None:
+    _, component, _ = json.loads(document(record))["components"]
+    assert component["purl"].endswith(f"&distro=debian-12&upstream={upstream}")
+    properties = {each["name"]: each["value"] for each in component["properties"]}
+    assert properties == {f"aquasecurity:trivy:Src{key}": value for key, value in source.items()}
+
+
+def test_the_serial_number_changes_with_the_content_and_with_nothing_else() -> None:
+    assert document(LIBSSL) == document(LIBSSL)
+    one, other = (json.loads(document(record))["serialNumber"] for record in (LIBSSL, NFTABLES))
+    assert one != other
+    assert uuid.UUID(one).urn == one
