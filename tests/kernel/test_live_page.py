@@ -62,12 +62,12 @@ def details(page: Browser, text: str) -> str:
 def test_it_shows_hosts_links_containers_names_and_ranges(page: Browser) -> None:
     page.wait_for("document.querySelectorAll('#ranges .piece').length === 2")
     assert "this host" in rows(page, "peers")
-    assert "directly" in rows(page, "peers")
+    assert "direct" in rows(page, "peers")
     assert "fastdp" in rows(page, "links")
     containers = rows(page, "containers")
     assert "web" in containers
     assert "10.32.0." in containers
-    assert "50 %" in rows(page, "ranges")
+    assert "50%" in rows(page, "ranges")
 
 
 def test_it_is_loaded_again_if_a_part_did_not_arrive(page: Browser) -> None:
@@ -124,14 +124,14 @@ def test_it_changes_as_the_network_does_and_goes_back_in_time(page: Browser, lab
 def test_it_shows_services_with_what_is_wrong_and_where_they_lead(page: Browser, lab: Lab) -> None:
     done = lab.run("bob", "weave", "service", "export", "shop", "8080", "--to", "10.32.0.200:80")
     assert done.returncode == 0, done.stderr
-    page.wait_for("document.getElementById('events').innerText.includes('service shop: port 8080/tcp leads to')")
+    page.wait_for("document.getElementById('events').innerText.includes('service shop: port 8080/tcp forwards to')")
     listed = rows(page, "services")
     for expected in ("shop", "export", "8080/tcp", "bob", "10.32.0.200:80", "nothing answers"):
         assert expected in listed
     page.evaluate("document.querySelector('#table tbody button').click()")
-    assert "from outside" in details(page, "weave why shop")
+    assert "exported" in details(page, "weave why shop")
     assert lab.run("ann", "weave", "service", "rm", "shop").returncode == 0
-    page.wait_for("document.getElementById('events').innerText.includes('service shop is removed')")
+    page.wait_for("document.getElementById('events').innerText.includes('service shop was removed')")
 
 
 def test_it_shows_how_much_goes_over_a_link(page: Browser, lab: Lab) -> None:

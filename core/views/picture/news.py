@@ -75,23 +75,23 @@ def _alarm(_names: _Names, key: str, was: Item | None, item: Item | None) -> Ite
     if was is None:
         yield f"alarm: {key}"
     elif item is None:
-        yield f"no longer: {key}"
+        yield f"resolved: {key}"
 
 
 def _peer(names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:
     who = names.of(key)
     if item is None:
-        yield f"{who} is forgotten"
+        yield f"{who} has left"
     elif was is None:
         yield f"{who} has joined"
     else:
         if was["born_ms"] != item["born_ms"]:
-            yield f"{who} has lost its memory, and lives on under a new life"
+            yield f"{who} has lost its journal and started a new incarnation"
         if was["is_reachable"] != item["is_reachable"]:
-            yield f"{who} is reached{' again' if item['is_reachable'] else ' no more'}"
+            yield f"{who} is {'reachable again' if item['is_reachable'] else 'unreachable'}"
         elif was["via"] != item["via"] and item["via"]:
             way = "directly" if item["via"] == key else f"via {names.of(item['via'])}"
-            yield f"{who} is reached {way}"
+            yield f"{who} is now reachable {way}"
         if was["version"] != item["version"]:
             yield f"{who} runs version {_short(item['version'])}"
 
@@ -101,12 +101,12 @@ def _link(names: _Names, _key: str, was: Item | None, item: Item | None) -> Iter
     assert known is not None, "one of the two is there"
     pair = f"{names.of(known['one'])} – {names.of(known['two'])}"
     if item is None:
-        yield f"{pair}: the connection is gone"
+        yield f"{pair}: disconnected"
     elif was is None or (was["state"], was["transport"]) != (item["state"], item["transport"]):
         states = {
-            "established": f"frames go by {_short(item['transport'] or 'nothing')}",
-            "half": "only one end says that frames get through",
-            "pending": "connected, and no frame gets through yet",
+            "established": f"using {_short(item['transport'] or 'no transport')}",
+            "half": "only one end reports the link as established",
+            "pending": "connected, but no traffic passes yet",
         }
         yield f"{pair}: {states[str(item['state'])]}"
 
@@ -124,9 +124,10 @@ def _container(names: _Names, _key: str, was: Item | None, item: Item | None) ->
     elif was is None or was["addresses"] != item["addresses"]:
         addresses = item["addresses"]
         assert isinstance(addresses, tuple), "drawn so"
-        yield f"{who} {'is attached' if was is None else 'now has'} {', '.join(map(str, addresses)) or 'no address'}"
+        listed = ", ".join(map(str, addresses)) or "no address"
+        yield f"{who} {'is attached with' if was is None else 'now has'} {listed}"
     elif was["is_up"] != item["is_up"]:
-        yield f"{who} is up" if item["is_up"] else f"{who} is not up: {_short(item['waits_for'])}"
+        yield f"{who} is up" if item["is_up"] else f"{who} is not ready: {_short(item['waits_for'])}"
 
 
 def _exposed(host: str, was: Item | None, item: Item | None) -> Iterator[str]:
@@ -140,14 +141,15 @@ def _exposed(host: str, was: Item | None, item: Item | None) -> Iterator[str]:
 
 def _service(_names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:
     if item is None:
-        yield f"service {key} is removed"
+        yield f"service {key} was removed"
         return
     targets = item["targets"]
     assert isinstance(targets, tuple), "drawn so"
     if was is None or (was["port"], was["targets"]) != (item["port"], targets):
-        yield f"service {key}: port {item['port']}/{item['protocol']} leads to {_short(', '.join(map(str, targets)))}"
+        port = f"{item['port']}/{item['protocol']}"
+        yield f"service {key}: port {port} forwards to {_short(', '.join(map(str, targets)))}"
     if was is not None and was["trouble"] != item["trouble"]:
-        yield f"service {key}: {item['trouble'] or 'all is well'}"
+        yield f"service {key}: {item['trouble'] or 'healthy'}"
 
 
 def _name(names: _Names, was: Item | None, item: Item | None) -> Iterator[str]:
@@ -155,11 +157,11 @@ def _name(names: _Names, was: Item | None, item: Item | None) -> Iterator[str]:
     assert known is not None, "one of the two is there"
     name, address = _short(known["name"]), known["address"]
     if item is None:
-        yield f"{name} no longer leads to {address}"
+        yield f"{name} no longer resolves to {address}"
     elif was is None:
-        yield f"{name} leads to {address}"
+        yield f"{name} resolves to {address}"
     elif was["is_present"] != item["is_present"]:
-        yield f"{name} at {address} is {'answered again' if item['is_present'] else 'withheld: its host is cut off'}"
+        yield f"{name} at {address} is {'served again' if item['is_present'] else 'withheld: its host is unreachable'}"
 
 
 def _range(names: _Names, was: Item | None, item: Item | None) -> Iterator[str]:

@@ -26,7 +26,7 @@ export class Details {
       ranges: this.range,
     };
     if (thing && !item) {
-      refill(this.parent, this.head("Gone", thing.section === "containers" ? "container" : thing.key), element("p", {}, "It no longer exists."));
+      refill(this.parent, this.head("Removed", thing.section === "containers" ? "container" : thing.key), element("p", {}, "This item no longer exists."));
     } else if (item && show[thing.section]) {
       refill(this.parent, show[thing.section].call(this, thing.key, item));
     } else refill(this.parent, this.network());
@@ -62,14 +62,15 @@ export class Details {
       this.head("Network", host.domain ? host.domain.replace(/\.$/, "") : "weave", badge(host.in_sync ? "in sync" : "catching up", host.in_sync ? "good" : "warn")),
       facts([
         ["Seen from", host.peer && this.toPeer(host.peer)],
-        ["Range", host.universe || "none: this host gives no addresses"],
+        ["IP range", host.universe || "none (allocation is disabled on this host)"],
         ["Allocation", host.ring_state],
-        ["Encryption", host.has_password ? "a password is set" : unencrypted(host)],
+        ["Encryption", host.has_password ? "enabled" : unencrypted(host)],
         ["Version", host.version],
         ...this.groups(),
         ["Disk", host.disk || "ok"],
       ]),
       tries.length ? element("h3", {}, "Failed connections") : null,
+      tries.length ? element("p", { class: "hint" }, "If two hosts cannot connect directly, other hosts relay their traffic where possible.") : null,
       tries.length
         ? element(
             "ul",
@@ -79,8 +80,8 @@ export class Details {
               .map((line) => element("li", {}, `${line.outbound ? "to" : "from"} ${line.address} – ${line.state}`, element("small", {}, line.info))),
           )
         : null,
-      tries.length > TRIES_MAX ? element("p", { class: "hint" }, `and ${tries.length - TRIES_MAX} more: see the lists`) : null,
-      element("p", { class: "hint" }, "Select a host, a link or a container to see everything about it."),
+      tries.length > TRIES_MAX ? element("p", { class: "hint" }, `and ${tries.length - TRIES_MAX} more in the Lists tab`) : null,
+      element("p", { class: "hint" }, "Select a host, link or container to see its details."),
     ];
   }
 
@@ -97,7 +98,7 @@ export class Details {
       }));
     };
     return [
-      ["Hosts", [...counted("peers", "reached", (item) => !item.is_reachable && "cut off"), ...counted("peers", "version", (item) => item.version)]],
+      ["Hosts", [...counted("peers", "route", (item) => !item.is_reachable && "unreachable"), ...counted("peers", "version", (item) => item.version)]],
       ["Links", counted("links", "transport", (item) => TRANSPORTS[transportOf(item)].title)],
     ];
   }
@@ -110,20 +111,20 @@ export class Details {
     const state = item.is_me
       ? badge("this host", "me")
       : item.is_reachable
-        ? badge(way && way.length > 2 ? `relayed, ${way.length - 1} hops` : "reached directly", "good")
-        : badge("cut off", "bad");
+        ? badge(way && way.length > 2 ? `relayed, ${way.length - 1} hops` : "direct", "good")
+        : badge("unreachable", "bad");
     return [
       this.head("Host", model.label(key), state),
       facts([
-        ["Name", code(key)],
+        ["Peer name", code(key)],
         ["Nickname", item.nickname],
         ["Version", item.version],
-        ["Short id", item.short_id],
+        ["Short ID", item.short_id],
         ["Since", since(item.born_ms, model.atMs)],
         ["Route", way && way.length > 2 ? way.slice(1).flatMap((peer, index) => [index ? " → " : "", this.toPeer(peer)]) : null],
         ["Owns", `${Number(item.addresses).toLocaleString("en")} addresses${this.shareOf(key)}`],
         ["In use", count(item.active, "address", "addresses")],
-        ["Own address", (model.exposedOf.get(key) || []).flatMap((id) => model.section("exposed").get(id).addresses).join(", ")],
+        ["Exposed address", (model.exposedOf.get(key) || []).flatMap((id) => model.section("exposed").get(id).addresses).join(", ")],
         ["Facts", item.facts],
       ]),
       element("h3", {}, count(links.length, "link", "links")),
@@ -142,14 +143,14 @@ export class Details {
       parts.add(range.part);
       if (range.peer === peer) share += range.end - range.start;
     }
-    return parts.size ? `, ${percent(share / parts.size)} of all` : "";
+    return parts.size ? `, ${percent(share / parts.size)} of the range` : "";
   }
 
   linkLine(id, link, from) {
     const other = link.one === from ? link.two : link.one;
     const rate = this.model.rates[id];
     const notes = [TRANSPORTS[transportOf(link)].title];
-    if (link.encrypted !== null) notes.push(link.encrypted ? "encrypted" : "not encrypted");
+    if (link.encrypted !== null) notes.push(link.encrypted ? "encrypted" : "unencrypted");
     if (rate) notes.push(`${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in`);
     return element("li", {}, swatch(transportOf(link)), " ", this.to("links", id, this.model.label(other), other), element("small", {}, notes.join(" · ")));
   }
@@ -163,7 +164,7 @@ export class Details {
     const names = this.model.namesOfContainer(item);
     const ports = this.model.portsOf(key, item);
     const state =
-      item.is_up === null ? badge(item.peer === this.model.host.peer ? "earlier" : "on another host", "other") : item.is_up ? badge("up", "good") : badge("not up", "bad");
+      item.is_up === null ? badge(item.peer === this.model.host.peer ? "past state" : "on another host", "other") : item.is_up ? badge("up", "good") : badge("not ready", "bad");
     return [
       this.head(item.workload ? "Pod" : "Container", called(item), state),
       facts([
@@ -174,11 +175,11 @@ export class Details {
         ["Interface", item.ifname],
         ["MAC", code(item.mac)],
         ["Netns", code(item.netns)],
-        ["Names", names.length ? lines(names.map((entry) => [code(entry.name), entry.is_present ? "" : " – not answered: its host is cut off"])) : "none"],
+        ["DNS names", names.length ? lines(names.map((entry) => [code(entry.name), entry.is_present ? "" : " – withheld: its host is unreachable"])) : "none"],
         ["Since", since(item.at_ms, this.model.atMs)],
-        ["Why", item.why],
-        ["Waits for", item.waits_for],
-        ["Identity", code(item.container)],
+        ["Source", item.why],
+        ["Waiting for", item.waits_for],
+        ["ID", code(item.container)],
       ]),
       why((item.addresses[0] || item.container).split("/")[0]),
     ];
@@ -188,27 +189,27 @@ export class Details {
     const rate = this.model.rates[key];
     const transport = transportOf(item);
     const states = {
-      established: "packets pass",
-      half: "only one end says that packets pass",
-      pending: "connected, but no packets pass yet",
+      established: "established",
+      half: "reported as established by only one end",
+      pending: "connected, but no traffic passes yet",
     };
     const ends = [item.one, item.two].map((peer) => {
       const said = item.ends[peer];
       return [
-        `${this.model.label(peer)} says`,
-        said ? `${said.outbound ? "connected to" : "connected from"} ${said.address}, ${said.transport ? `${said.transport} works` : "no packets pass"}` : "nothing",
+        `Reported by ${this.model.label(peer)}`,
+        said ? `${said.outbound ? "connected to" : "connected from"} ${said.address}, ${said.transport ? `using ${said.transport}` : "no traffic passes"}` : "no report",
       ];
     });
     return [
       this.head("Link", `${this.model.label(item.one)} – ${this.model.label(item.two)}`, badge(TRANSPORTS[transport].title, item.state === "established" ? "good" : "bad")),
       facts([
-        ["Ends", [this.toPeer(item.one), " and ", this.toPeer(item.two)]],
+        ["Hosts", [this.toPeer(item.one), " and ", this.toPeer(item.two)]],
         ["State", states[item.state]],
         ["Transport", [swatch(transport), ` ${TRANSPORTS[transport].about}`]],
-        ["Why not faster", item.why],
-        ["Encryption", item.encrypted === null ? "known only at its ends" : item.encrypted ? "encrypted" : unencrypted(this.model.host)],
+        ["Fallback reason", item.why],
+        ["Encryption", item.encrypted === null ? "known only on the two hosts" : item.encrypted ? "encrypted" : unencrypted(this.model.host)],
         ["MTU", item.mtu],
-        ["Rate", rate ? `${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : item.one === this.model.host.peer || item.two === this.model.host.peer ? "idle" : "known only at its ends"],
+        ["Rate", rate ? `${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : item.one === this.model.host.peer || item.two === this.model.host.peer ? "idle" : "known only on the two hosts"],
         ...ends,
       ]),
     ];
@@ -217,10 +218,10 @@ export class Details {
   service(_key, item) {
     const endpoints = item.endpoints.map((one) => [code(`${one.address} port ${one.port}`), " on ", this.toPeer(one.peer), one.trouble ? ` – ${one.trouble}` : ""]);
     return [
-      this.head("Service", item.name, badge(item.trouble ? "trouble" : "works", item.trouble ? "bad" : "good")),
+      this.head("Service", item.name, badge(item.trouble ? "unhealthy" : "healthy", item.trouble ? "bad" : "good")),
       facts([
-        ["Trouble", item.trouble],
-        ["Port", `${item.port}/${item.protocol}, ${item.kind === "export" ? "from outside" : "for containers"}`],
+        ["Problem", item.trouble],
+        ["Port", `${item.port}/${item.protocol}, ${item.kind === "export" ? "exported" : "imported"}`],
         ["Hosts", item.hosts.length ? lines(item.hosts.map((peer) => this.toPeer(peer))) : "all"],
         ["Targets", lines(item.targets.map(code))],
         ["Endpoints", endpoints.length ? lines(endpoints) : "none"],
@@ -232,17 +233,17 @@ export class Details {
 
   policy(_key, item) {
     const { model } = this;
-    const people = (list, many) => (list === null ? many : list.length ? this.some(model.containersIn(list)) : "nobody");
+    const people = (list, many) => (list === null ? many : list.length ? this.some(model.containersIn(list)) : "none");
     return [
       this.head("Policy", item.name, badge(item.problem ? "stricter than written" : "enforced", item.problem ? "bad" : "good")),
       facts([
         ["Problem", item.problem],
         ["Kind", item.kind],
         ["Selects", people(item.selects, "too many to list")],
-        ["May receive from", people(item.receives_from, "anybody")],
-        ["May send to", people(item.sends_to, "anybody")],
+        ["Ingress from", people(item.receives_from, "any")],
+        ["Egress to", people(item.sends_to, "any")],
         ["Since", since(item.at_ms, model.atMs)],
-        ["By", item.author],
+        ["Applied by", item.author],
       ]),
     ];
   }
@@ -264,7 +265,7 @@ export class Details {
 
   range(_key, item) {
     return [
-      this.head("Address range", `${item.lo} – ${item.hi}`),
+      this.head("IP range", `${item.lo} – ${item.hi}`),
       facts([
         ["Owner", this.toPeer(item.peer)],
         ["Size", `${Number(item.size).toLocaleString("en")} addresses, ${percent(item.end - item.start)} of ${item.part}`],
@@ -298,14 +299,14 @@ function badge(text, kind) {
 }
 
 function unencrypted(host) {
-  const remedy = host.has_password ? ["see ", code("weave status connections")] : ["start each host with ", code("weave launch --password …")];
+  const remedy = host.has_password ? ["see ", code("weave status connections")] : ["for a new network, use ", code("weave launch --secure"), "; for this one, ", code("weave set-password")];
   return [badge("none", "warn"), element("p", { class: "hint" }, remedy)];
 }
 
 function more(number) {
-  return number > SHOWN_MAX ? element("p", { class: "hint" }, `and ${number - SHOWN_MAX} more: see the lists`) : null;
+  return number > SHOWN_MAX ? element("p", { class: "hint" }, `and ${number - SHOWN_MAX} more in the Lists tab`) : null;
 }
 
 function why(what) {
-  return element("p", { class: "hint" }, "For its history: ", code(`weave why ${what}`));
+  return element("p", { class: "hint" }, "To see its history, run ", code(`weave why ${what}`));
 }

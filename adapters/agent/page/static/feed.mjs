@@ -30,7 +30,7 @@ export class Feed {
     });
     source.addEventListener("rates", (event) => this.callbacks.rates(JSON.parse(event.data)));
     source.addEventListener("error", () => {
-      this.callbacks.state("lost", "the agent does not answer");
+      this.callbacks.state("lost", "the agent is not responding");
       // The browser tries again by itself, unless the agent has said no.
       if (source.readyState === EventSource.CLOSED) this.again(AGAIN_MS);
     });

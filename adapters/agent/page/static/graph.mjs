@@ -171,7 +171,7 @@ export class Graph {
     if (section === "peers") return `${this.model.label(key)}, ${containers((this.model.containersOf.get(key) || []).length)}`;
     if (section === "containers") return [called(item), item.namespace && `in ${item.namespace}`, item.addresses.join(", ") || item.mac].filter(Boolean).join(", ");
     if (section === "namespaces") return `${key}, ${containers(item.containers.length)}`;
-    if (section === "services") return `${key}, port ${item.port}: ${item.trouble || "works"}`;
+    if (section === "services") return `${key}, port ${item.port}: ${item.trouble || "healthy"}`;
     if (section === "policies") return item.problem || item.name;
     const rate = this.model.rates[key];
     const speed = rate ? `, ${bytesPerSecond(rate[0])} out, ${bytesPerSecond(rate[1])} in` : "";

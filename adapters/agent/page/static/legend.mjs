@@ -1,15 +1,15 @@
-// Explains the signs of the picture. A narrow window folds it.
+// The legend of the topology map. It is collapsed in a narrow window.
 
 import { swatch } from "./details.mjs";
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS } from "./words.mjs";
 
 const SIGNS = [
-  ["way", "route", "to the selection"],
-  ["box me", "this host", "which shows the page"],
-  ["box lost", "cut off", "no path leads to this host"],
-  ["cell", "container", "coloured by its namespace"],
-  ["cell down", "not ready", "select it to see what it waits for"],
+  ["way", "route", "to the selected item"],
+  ["box me", "this host", "serves this web UI"],
+  ["box lost", "unreachable", "there is no route to this host"],
+  ["cell", "container", "coloured by namespace"],
+  ["cell down", "not ready", "select it to see the reason"],
 ];
 
 export function showLegend(parent) {

@@ -10,10 +10,10 @@ const yesNo = (value) => (value === null || value === undefined ? "" : value ? "
 
 // The containers of a list of `peer\tcontainer`, or how many they are; without a list, the policy keeps nobody away.
 const among = (list, model) => {
-  if (list === null) return "anybody";
+  if (list === null) return "any";
   const names = model.containersIn(list).map((key) => called(model.section("containers").get(key)));
   if (names.length > NAMES_MAX) return `${names.slice(0, NAMES_MAX).join(" ")} and ${names.length - NAMES_MAX} more`;
-  return names.join(" ") || "nobody";
+  return names.join(" ") || "none";
 };
 
 // Section, title, and columns: title, text and, if it is sorted otherwise, rank, of an item, its id and the model. The
@@ -22,12 +22,12 @@ const among = (list, model) => {
 const LISTS = [
   ["peers", "Hosts", [
     ["Host", (item, key, model) => model.label(key)],
-    ["Name", (item, key) => key],
-    ["Reached", (item, key, model) => (item.is_me ? "this host" : !item.is_reachable ? "cut off" : item.via === key ? "directly" : `via ${model.label(item.via)}`)],
+    ["Peer name", (item, key) => key],
+    ["Route", (item, key, model) => (item.is_me ? "this host" : !item.is_reachable ? "unreachable" : item.via === key ? "direct" : `via ${model.label(item.via)}`)],
     ["Containers", (item, key, model) => (model.containersOf.get(key) || []).length],
     ["Addresses", (item) => Number(item.addresses).toLocaleString("en"), (item) => Number(item.addresses)],
     ["In use", (item) => item.active],
-    ["Short id", (item) => item.short_id ?? ""],
+    ["Short ID", (item) => item.short_id ?? ""],
     ["Version", (item) => item.version],
   ]],
   ["links", "Links", [
@@ -37,7 +37,7 @@ const LISTS = [
     ["Encrypted", (item) => yesNo(item.encrypted)],
     ["Out", (item, key, model) => (model.rates[key] ? bytesPerSecond(model.rates[key][0]) : ""), (item, key, model) => (model.rates[key] || [0])[0]],
     ["In", (item, key, model) => (model.rates[key] ? bytesPerSecond(model.rates[key][1]) : ""), (item, key, model) => (model.rates[key] || [0, 0])[1]],
-    ["Why not faster", (item) => item.why],
+    ["Fallback reason", (item) => item.why],
   ]],
   ["containers", "Containers", [
     ["Container", called],
@@ -48,20 +48,20 @@ const LISTS = [
     ["Names", (item, key, model) => model.namesOfContainer(item).map((entry) => entry.name).join(" ")],
     ["MAC", (item) => item.mac],
     ["Since (UTC)", (item) => clock(item.at_ms)],
-    ["Why", (item) => item.why],
+    ["Source", (item) => item.why],
   ]],
   ["namespaces", "Namespaces", [
     ["Namespace", (item) => item.name],
     ["Containers", (item) => item.containers.length],
     ["Hosts", (item, key, model) => new Set(item.containers.map((id) => model.section("containers").get(id).peer)).size],
   ]],
-  ["names", "Names", [
+  ["names", "DNS records", [
     ["Name", (item) => item.name],
     ["Address", (item) => item.address],
     ["Container", (item, key, model) => among([`${item.peer}\t${item.container}`], model)],
     ["Host", (item, key, model) => model.label(item.peer)],
-    ["Answered", (item) => yesNo(item.is_present)],
-    ["Why", (item) => item.why],
+    ["Served", (item) => yesNo(item.is_present)],
+    ["Source", (item) => item.why],
   ]],
   ["services", "Services", [
     ["Service", (item) => item.name],
@@ -69,20 +69,20 @@ const LISTS = [
     ["Port", (item) => `${item.port}/${item.protocol}`],
     ["Hosts", (item, key, model) => item.hosts.map((peer) => model.label(peer)).join(" ") || "all"],
     ["Targets", (item) => item.targets.join(" ")],
-    ["Answering", (item) => item.endpoints.filter((endpoint) => !endpoint.trouble).length],
-    ["Trouble", (item) => item.trouble],
+    ["Healthy endpoints", (item) => item.endpoints.filter((endpoint) => !endpoint.trouble).length],
+    ["Problem", (item) => item.trouble],
   ]],
   ["policies", "Policies", [
     ["Policy", (item) => item.name],
     ["Kind", (item) => item.kind],
     ["Selects", (item, key, model) => (item.selects === null ? "too many to list" : among(item.selects, model))],
-    ["These receive from", (item, key, model) => among(item.receives_from, model)],
-    ["These send to", (item, key, model) => among(item.sends_to, model)],
-    ["Stricter than written", (item) => item.problem],
+    ["Ingress from", (item, key, model) => among(item.receives_from, model)],
+    ["Egress to", (item, key, model) => among(item.sends_to, model)],
+    ["Problem", (item) => item.problem],
     ["Since (UTC)", (item) => clock(item.at_ms)],
-    ["By", (item) => item.author],
+    ["Applied by", (item) => item.author],
   ]],
-  ["ranges", "Address ranges", [
+  ["ranges", "IP ranges", [
     ["Range", (item) => `${item.lo} – ${item.hi}`],
     ["Owner", (item, key, model) => model.label(item.peer)],
     ["Size", (item) => Number(item.size).toLocaleString("en"), (item) => Number(item.size)],
@@ -92,7 +92,7 @@ const LISTS = [
   ["tries", "Failed connections", [
     ["Address", (item) => `${item.outbound ? "to" : "from"} ${item.address}`],
     ["State", (item) => item.state],
-    ["Why", (item) => item.info],
+    ["Reason", (item) => item.info],
   ]],
 ];
 
@@ -184,7 +184,7 @@ export class Lists {
     this.made.wanted = this.wanted;
     const rows = this.made.all.filter(([key, cells]) => this.has(key, cells, columns));
     const shown = rows.slice(0, ROWS_MAX);
-    const about = rows.length > ROWS_MAX ? `the first ${ROWS_MAX} of ${rows.length}; search to see others` : `${rows.length}`;
+    const about = rows.length > ROWS_MAX ? `first ${ROWS_MAX} of ${rows.length}; search to narrow the list` : `${rows.length}`;
     refill(
       this.table,
       element(

@@ -62,7 +62,7 @@ function choose(thing) {
 function said(thing, item) {
   if (thing.section !== "peers") return graph.titleOf(thing) || thing.key;
   const containers = (model.containersOf.get(thing.key) || []).length;
-  const reached = item.is_me ? "this host" : item.is_reachable ? "reached" : "cut off";
+  const reached = item.is_me ? "this host" : item.is_reachable ? "reachable" : "unreachable";
   return `${model.label(thing.key)}, host, ${reached}, ${count(containers, "container", "containers")}`;
 }
 
@@ -170,7 +170,7 @@ function showHead() {
   const lost = [...model.section("peers").values()].filter((peer) => !peer.is_reachable && !peer.is_me).length;
   const chips = [
     element("li", {}, element("b", {}, String(model.section("peers").size)), " hosts"),
-    lost ? element("li", { class: "bad" }, element("b", {}, String(lost)), " cut off") : null,
+    lost ? element("li", { class: "bad" }, element("b", {}, String(lost)), " unreachable") : null,
     element("li", {}, element("b", {}, String(model.section("containers").size)), " containers"),
     ...[...links].filter(([, number]) => number).map(([name, number]) =>
       element("li", { title: TRANSPORTS[name].about }, swatch(name), " ", element("b", {}, String(number)), ` ${TRANSPORTS[name].title}`),
@@ -181,10 +181,10 @@ function showHead() {
   byId("alarms").hidden = !alarms.length;
   refill(byId("alarms"), alarms.slice(0, 5).map(({ text, hint }) => element("p", {}, text, hint ? element("small", {}, hint) : null)), alarms.length > 5 ? element("p", {}, `and ${alarms.length - 5} more`) : null);
   byId("empty").hidden = model.section("peers").size > 1;
-  byId("empty").textContent = model.section("peers").size === 1 ? "This host is not connected to others yet: run 'weave connect HOST'." : "";
+  byId("empty").textContent = model.section("peers").size === 1 ? "This host has no peers yet. Run 'weave connect HOST' to add one." : "";
   graph.canvas.setAttribute(
     "aria-label",
-    `The network: ${count(model.section("peers").size, "host", "hosts")}, ${count(model.section("links").size, "link", "links")}, ${count(model.section("containers").size, "container", "containers")}`,
+    `Topology map: ${count(model.section("peers").size, "host", "hosts")}, ${count(model.section("links").size, "link", "links")}, ${count(model.section("containers").size, "container", "containers")}`,
   );
 }
 
@@ -203,7 +203,7 @@ const showEvents = onFrame(() => {
             element("button", { type: "button", class: "link", onclick: () => choose({ section: line.section, key: line.key }) }, line.text),
           ),
         )
-      : element("li", { class: "hint" }, state.isPast ? "Nothing happened at that time." : "Nothing has happened since you opened the page."),
+      : element("li", { class: "hint" }, state.isPast ? "No events in this period." : "No events since you opened this page."),
   );
 });
 
@@ -263,7 +263,7 @@ listen(graph, model, state, choose);
 // What is seen becomes a file of the browser's downloads; nothing is sent anywhere.
 function save() {
   const host = model.label(model.host.peer) || "weave";
-  const title = `The network as ${host} knew it at ${clock(model.atMs)} UTC`;
+  const title = `Network topology as seen from ${host} at ${clock(model.atMs)} UTC`;
   const address = URL.createObjectURL(new Blob([graph.svg(title)], { type: "image/svg+xml" }));
   element("a", { href: address, download: `weave-${host.replace(/[^\w.-]/g, "_")}-${clock(model.atMs).replace(/[ :]/g, "-")}.svg` }).click();
   setTimeout(() => URL.revokeObjectURL(address), 10000);

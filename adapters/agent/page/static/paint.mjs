@@ -180,7 +180,7 @@ function paintTitle({ context, model, colours, faces, selected }, card, opacity)
   context.fillStyle = isMe ? colours.surface : isReachable ? colours.ink : colours.lost;
   if (title >= 11) context.fillText(name, left + edge, top + title / 2 + 0.5);
   const [exposed] = (model.exposedOf.get(card.key) || []).map((key) => model.section("exposed").get(key).addresses[0]);
-  const note = !isReachable ? "cut off" : exposed ? exposed.split("/")[0] : "";
+  const note = !isReachable ? "unreachable" : exposed ? exposed.split("/")[0] : "";
   const noteFont = `11px ${FAMILY}`;
   if (note && measure(name, font) + measure(note, noteFont) + 3 * edge < width) {
     context.font = noteFont;

@@ -3,10 +3,10 @@
 // By transport: what it is called, and how it is drawn. Told apart by dashes as well as by colour.
 // Colours are variables of style.css, after Okabe and Ito: distinct to people who are colour-blind.
 export const TRANSPORTS = {
-  fastdp: { title: "fastdp", about: "VXLAN, by the kernel", colour: "--fastdp", dashes: [] },
-  sleeve: { title: "sleeve", about: "by a process, over UDP", colour: "--sleeve", dashes: [9, 5] },
-  stream: { title: "stream", about: "by a process, over TCP", colour: "--stream", dashes: [11, 4, 2, 4] },
-  none: { title: "down", about: "no packets pass", colour: "--none", dashes: [2, 5] },
+  fastdp: { title: "fastdp", about: "kernel (VXLAN)", colour: "--fastdp", dashes: [] },
+  sleeve: { title: "sleeve", about: "userspace (UDP)", colour: "--sleeve", dashes: [9, 5] },
+  stream: { title: "stream", about: "userspace (TCP)", colour: "--stream", dashes: [11, 4, 2, 4] },
+  none: { title: "down", about: "no traffic passes", colour: "--none", dashes: [2, 5] },
 };
 
 export function transportOf(link) {
@@ -53,7 +53,7 @@ export function count(number, one, many) {
 
 export function percent(fraction) {
   const value = fraction * 100;
-  return `${value < 10 ? value.toFixed(1) : Math.round(value)} %`;
+  return `${value < 10 ? value.toFixed(1) : Math.round(value)}%`;
 }
 
 // What people call a container; one without a name goes by its address. Never a hash: nobody knows a container by that.

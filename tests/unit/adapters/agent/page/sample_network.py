@@ -26,6 +26,7 @@ from adapters.agent.page.routes import PageRoutes
 from adapters.shared.clock import now
 from core.config import Config
 from core.types import PeerName
+from core.version import VERSION
 from core.views.picture.draw import link_id
 from core.views.picture.picture import Item, Picture, Section
 
@@ -105,7 +106,7 @@ def _peer(index: int) -> str:
 
 def _me(nickname: str) -> Item:
     return {
-        "peer": _peer(0), "nickname": nickname, "version": "0.6.0", "universe": "10.32.0.0/12",
+        "peer": _peer(0), "nickname": nickname, "version": VERSION, "universe": "10.32.0.0/12",
         "domain": "weave.local.", "in_sync": True, "has_password": True, "ring_state": "ready", "disk": "",
     }  # fmt: skip
 
@@ -113,7 +114,7 @@ def _me(nickname: str) -> Item:
 def _host(index: int, nickname: str, hosts: int) -> Item:
     is_lost = hosts > len(SMALL) and index % 37 == 17
     return {
-        "nickname": nickname, "version": "0.6.0", "short_id": index + 1, "is_reachable": not is_lost,
+        "nickname": nickname, "version": VERSION, "short_id": index + 1, "is_reachable": not is_lost,
         "is_me": index == 0, "via": "" if is_lost or index == 0 else _peer(index), "born_ms": 1_795_000_000_000,
         "facts": 200 + index, "addresses": 2**20 // hosts, "active": 30, "parts": [2**20 // hosts],
     }  # fmt: skip
@@ -196,7 +197,7 @@ def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
     return {
         "name": name, "kind": "export" if name == "web" else "import", "protocol": "tcp", "port": port, "hosts": [],
         "targets": [f"{name}:{port}"], "endpoints": endpoints, "at_ms": 1_798_000_000_000,
-        "trouble": "one endpoint does not answer" if name == "index" else "",
+        "trouble": "one endpoint is unhealthy" if name == "index" else "",
     }  # fmt: skip
 
 

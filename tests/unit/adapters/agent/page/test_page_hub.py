@@ -75,7 +75,7 @@ def test_a_client_is_told_everything_once_and_then_what_differs() -> None:
         assert name == "change"
         assert change["seq"] == whole["seq"] + 1  # type: ignore[operator]
         assert list(change["changes"]["containers"]["put"]) == ["b"]  # type: ignore[call-overload,index]
-        assert [line["text"] for line in change["news"]] == ["b on p is attached no address"]  # type: ignore[index,union-attr]
+        assert [line["text"] for line in change["news"]] == ["b on p is attached with no address"]  # type: ignore[index,union-attr]
         late = joined(hub)
         _, whole = await taken(late)
         assert (whole["seq"], len(whole["news"])) == (change["seq"], 1), "who comes later is told what was new"  # type: ignore[arg-type]

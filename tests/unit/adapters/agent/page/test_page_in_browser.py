@@ -190,10 +190,10 @@ def test_no_list_is_cut_off(page: Browser) -> None:
 
 
 def test_many_hosts_are_counted_and_a_number_leads_to_its_list(page: Browser) -> None:
-    assert "cut off: 1\n" in details(page)
+    assert "unreachable: 1\n" in details(page)
     page.evaluate("document.querySelector('#details a').click()")
     page.wait_for("document.querySelector('caption')?.innerText === 'Hosts: 1'")
-    assert column(page, 2) == ["cut off"]
+    assert column(page, 2) == ["unreachable"]
 
 
 def test_a_narrow_window_folds_the_legend_and_needs_no_scrolling_sideways(page: Browser) -> None:

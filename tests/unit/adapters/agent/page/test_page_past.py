@@ -52,7 +52,7 @@ def test_what_happened_since_an_earlier_time_is_told(history: PictureHistory) ->
     def told(since_ms: int) -> list[str]:
         return [line["text"] for line in json.loads(history.then(str(BEGIN_MS + 30_000), str(since_ms)))["news"]]
 
-    assert told(BEGIN_MS + 15_000) == ["web on ann is attached 10.32.0.7/12"]
+    assert told(BEGIN_MS + 15_000) == ["web on ann is attached with 10.32.0.7/12"]
     assert told(BEGIN_MS + 25_000) == []
     assert told(BEGIN_MS - 1) == [], "before the history begins nothing is known"
 

@@ -28,21 +28,21 @@ def test_a_container_comes_and_goes(hosts: Hosts) -> None:
     hosts.attach(BOB, "web", "10.32.0.200")
     after = hosts.picture()
     assert [line.text for line in news(before, after)] == [
-        "web on bob is attached 10.32.0.200/24",
-        "web.weave.local. leads to 10.32.0.200",
+        "web on bob is attached with 10.32.0.200/24",
+        "web.weave.local. resolves to 10.32.0.200",
     ]
     hosts.say(BOB, gone(attachment_key("web", "ethwe"), AttachmentRecord))
     hosts.say(BOB, gone(name_key("web.weave.local.", "web", address_of("10.32.0.200")), NameRecord))
     line, name = news(after, hosts.picture())
     assert (line.section, line.key, line.text) == ("containers", f"{BOB}\tweb\tethwe", "web on bob is detached")
-    assert name.text == "web.weave.local. no longer leads to 10.32.0.200"
+    assert name.text == "web.weave.local. no longer resolves to 10.32.0.200"
 
 
 def test_a_container_without_a_name_is_not_called_by_its_hash(hosts: Hosts) -> None:
     before = hosts.picture()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
     hosts.say(ANN, put(attachment_key("6af0" * 16, "ethwe"), record))
-    assert [line.text for line in news(before, hosts.picture())] == ["a container on ann is attached 10.32.0.7/24"]
+    assert [line.text for line in news(before, hosts.picture())] == ["a container on ann is attached with 10.32.0.7/24"]
 
 
 def test_the_address_of_a_host_itself_is_no_container(hosts: Hosts) -> None:
@@ -63,11 +63,11 @@ def test_a_service_comes_leads_elsewhere_and_goes(hosts: Hosts) -> None:
     pictures.append(hosts.picture())
     lines = [line.text for before, after in itertools.pairwise(pictures) for line in news(before, after)]
     assert lines == [
-        "service web: port 80/tcp leads to db:80",
-        "service web: port 80/tcp leads to app:80",
+        "service web: port 80/tcp forwards to db:80",
+        "service web: port 80/tcp forwards to app:80",
         "service web: nothing answers at app:80: attach a container of that name or address on any host, "
         "and start its program",
-        "service web is removed",
+        "service web was removed",
     ]
 
 
@@ -76,18 +76,18 @@ def test_a_failed_link_gives_news_of_the_link_and_of_the_host_behind_it(hosts: H
     for one, two in ((BOB, CAT), (CAT, BOB)):
         hosts.say(one, gone(link_key(two), LinkRecord))
     cut = hosts.picture()
-    assert [line.text for line in news(before, cut)] == ["cat is reached no more", "bob – cat: the connection is gone"]
+    assert [line.text for line in news(before, cut)] == ["cat is unreachable", "bob – cat: disconnected"]
     hosts.link(ANN, CAT, "sleeve")
     assert [line.text for line in news(cut, hosts.picture())] == [
-        "cat is reached again",
-        "ann – cat: frames go by sleeve",
+        "cat is reachable again",
+        "ann – cat: using sleeve",
     ]
 
 
 def test_a_change_of_transport_is_news(hosts: Hosts) -> None:
     before = hosts.picture()
     hosts.link(ANN, BOB, "sleeve")
-    assert [line.text for line in news(before, hosts.picture())] == ["ann – bob: frames go by sleeve"]
+    assert [line.text for line in news(before, hosts.picture())] == ["ann – bob: using sleeve"]
 
 
 def test_only_the_first_lines_of_many_are_shown(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
