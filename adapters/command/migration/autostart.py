@@ -17,7 +17,7 @@ from adapters.shared import systemd_unit
 from adapters.shared.systemd_unit import UNIT
 
 OLD_UNIT = Path("/etc/systemd/system", UNIT)
-OVERRIDE = Path("/run/systemd/system", f"{UNIT}.d", "zz-weave-import.conf")
+OVERRIDE = Path(f"{OLD_UNIT}.d", "zz-weave-import.conf")
 QUIET_STOP = "[Service]\nExecStop=\nExecStopPost=\nKillSignal=SIGKILL\n"
 """The unit's `weave stop` would stop the router, and so would a SIGTERM that its `docker attach` passes on."""
 SCRIPT_MARK = b"weaveworks"

@@ -54,6 +54,8 @@ def roll_back(router: Router, saved: State) -> None:
         router.start()
         _connect_ports(saved)
         _restore_names_and_exposure(router.api, saved)
+    elif not router.is_running:
+        router.start()
     gateway.remove()
     autostart.restore(saved, router)
     state.forget()

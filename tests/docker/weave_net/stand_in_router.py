@@ -1,0 +1,61 @@
+"""Stands in for Weave Net's router in a container: serves a recorded report and the DNS routes, and forwards nothing.
+
+As the migration gateway it creates a bridge, and reports the hosts in /gateway/stopped as disconnected.
+"""
+
+import json
+import signal
+import socketserver
+import subprocess
+import sys
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
+
+options = dict(word.split("=", 1) for word in sys.argv[1:] if "=" in word)
+is_gateway = options.get("--nickname") == "weavenet-gateway"
+report = json.loads(Path("/report.json").read_text())
+router, entries = report["Router"], report["DNS"]["Entries"]
+
+
+def current_report():
+    if not is_gateway:
+        return report
+    file = Path("/gateway/stopped")
+    stopped = file.read_text().split() if file.exists() else []
+    peers = [peer for peer in router["Peers"] if peer["NickName"] not in stopped]
+    links = [{"Name": peer["Name"], "Address": "192.0.2.9:6783", "Established": True} for peer in peers]
+    own = {"Name": options["--name"], "NickName": options["--nickname"]}
+    origins = [own["Name"], *(peer["Name"] for peer in peers)]
+    dns = {**report["DNS"], "Entries": [entry for entry in entries if entry["Origin"] in origins]}
+    return {**report, "Router": {**router, **own, "Peers": [*peers, {**own, "Connections": links}]}, "DNS": dns}
+
+
+class Api(BaseHTTPRequestHandler):
+    def respond(self):
+        url = urlsplit(self.path)
+        query = {name: values[0] for name, values in parse_qs(url.query).items()}
+        body = {"owned": []}
+        if url.path == "/report":
+            body = current_report() if query["format"] == "{{json .}}" else current_report()["DNS"]["Entries"]
+        elif url.path.startswith("/name/"):
+            _, _, holder, address = url.path.split("/")
+            entry = {"Hostname": query["fqdn"], "Origin": options["--name"], "ContainerID": holder, "Address": address}
+            entries[:] = [one for one in entries if one != entry] + [entry] * (self.command == "PUT")
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    do_GET = do_PUT = do_DELETE = respond
+
+    def log_message(self, *_):
+        pass
+
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+if is_gateway:
+    subprocess.run("ip link add weave type bridge && ip link set weave up", shell=True, check=True)
+    Path(options["--http-addr"]).unlink(missing_ok=True)
+    socketserver.UnixStreamServer(options["--http-addr"], Api).serve_forever()
+socketserver.TCPServer.allow_reuse_address = True
+socketserver.TCPServer(("127.0.0.1", 6784), Api).serve_forever()

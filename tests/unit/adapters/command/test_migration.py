@@ -1,0 +1,146 @@
+"""The decisions of `weave import`, on output that was recorded from Weave Net 2.8.1."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from adapters.command.common import Misuse
+from adapters.command.migration import command, finish, gateway, iptables_rules
+from adapters.command.migration.router_options import RouterOptions, identity_options
+from adapters.shared.command_line import Failure
+from adapters.shared.options.settings import parse
+from adapters.shared.weave_net.report import parse_report
+from core.migration import RETAIN_MS, OldPeer, RetainedRecords, remaining, usurpers
+from core.types import address_of
+
+RECORDED = Path(__file__).parents[3] / "docker" / "weave_net"
+ARGUMENTS = json.loads((RECORDED / "router-arguments.json").read_text())
+
+
+def recorded() -> dict:
+    return json.loads((RECORDED / "report-host2.json").read_text())
+
+
+def translated(*more: str) -> list[str]:
+    def host_path(path: str) -> str:
+        return path.replace("/var/run/weave/etc", "/etc").replace("/home/weave/tls", "/etc/docker")
+
+    return list(RouterOptions([*ARGUMENTS, *more]).translated(host_path, ["172.17.0.1:53"]))
+
+
+def test_the_launch_continues_as_the_same_peer_with_its_ranges() -> None:
+    settings = parse([*identity_options(parse_report(recorded())), *translated(), "--docker-api="], {})
+    config = settings.config
+    assert (config.peer, config.nickname, config.fastdp) == ("4a:d9:88:27:5a:6a", "host2", False)
+    ends = ("10.40.0.224", "10.40.1.0", "10.44.0.0", "10.48.0.0")
+    assert [end for one in config.seed.inherited for end in one] == list(map(address_of, ends))
+    assert settings.name_server.host == "", "the agent must start before Docker has created its bridge"
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        (["--without-dns", "--hostname-match", "-(.*)"], ["--without-dns", "--hostname-match=-(.*)"]),
+        (["--proxy=false", "--plugin=0"], ["--proxy=false", "--plugin=false"]),
+        (["--tlsverify", "--tlscert", "/home/weave/tls/cert.pem"], ["--tlsverify", "--tlscert=/etc/docker/cert.pem"]),
+        (["-H", "tcp://0.0.0.0:12375"], ["-H=tcp://0.0.0.0:12375", "--no-detect-tls"]),
+        (["--dns-listen-address=127.0.0.1:5353"], ["--dns-listen-address=127.0.0.1:5353"]),
+        (["--no-discovery=false", "--password=secret", "--token", "t"], []),
+    ],
+)
+def test_options_keep_their_effect(given: list[str], expected: list[str]) -> None:
+    assert [word for word in translated(*given) if word not in translated()] == expected
+
+
+def test_a_router_that_cannot_be_migrated_is_refused() -> None:
+    RouterOptions([*ARGUMENTS, "--awsvpc=false"]).check()
+    with pytest.raises(Failure, match="--no-bridged-fastdp"):
+        RouterOptions([*ARGUMENTS, "--no-bridged-fastdp"]).check()
+
+
+def test_a_ring_entry_wraps_around_the_end_of_the_range() -> None:
+    report = recorded()
+    report["IPAM"]["Entries"] = [{"Token": "10.47.255.0", "Size": 512, "Peer": report["Router"]["Name"]}]
+    words = identity_options(parse_report(report))
+    assert words[-1] == "weave-net=10.32.0.0-10.32.0.255,10.47.255.0-10.47.255.255"
+
+
+def test_a_host_that_relays_for_others_is_recognised() -> None:
+    report = parse_report(recorded())
+    host2, host1, _ = (peer.name for peer in report.peers)
+    assert not report.cut_off_from(host1, without=host2)
+    star = replace(report, connections=tuple(one for one in report.connections if host2 in (one.source, one.target)))
+    assert [peer.label for peer in star.cut_off_from(host1, without=host2)] == ["host3"]
+    assert sorted(gateway.addresses_of_others(report)) == ["192.0.2.1:6783", "192.0.2.3:6783"]
+
+
+def test_only_the_rules_of_weave_net_are_removed() -> None:
+    users = [
+        "-A FORWARD -s 198.51.100.0/24 -o weave -j ACCEPT",
+        '-A INPUT -p tcp -m tcp --dport 6783 -m comment --comment "weave from the office" -j ACCEPT',
+        "-A FORWARD -i weave -j WEAVE-AUDIT",
+    ]
+    recorded_rules = (RECORDED / "iptables-save.txt").read_text()
+    saved = recorded_rules.replace("-A DOCKER-USER", "\n".join((":WEAVE-AUDIT - [0:0]", *users, "-A DOCKER-USER")))
+    removals, without_users = (
+        list(iptables_rules.removals(text, bridge="weave", docker_bridge="docker0", port=6783))
+        for text in (saved, recorded_rules)
+    )
+    assert removals == without_users
+    deleted = [words[3] for words in removals if words[2] == "-D"]
+    assert deleted == ["INPUT"] * 6 + ["FORWARD"] * 5 + ["POSTROUTING"]
+    chains = sorted(words[3] for words in removals if words[2] == "-X")
+    assert chains == ["WEAVE", *["WEAVE-CANARY"] * 3, "WEAVE-EXPOSE"]
+
+
+def test_a_host_remains_until_it_has_claimed_a_range() -> None:
+    moved = OldPeer("m", "moved", False, ((0, 10), (30, 31)))
+    dead, observer = OldPeer("d", "dead", False, ((10, 20),)), OldPeer("o", "observer", True)
+    running = OldPeer("r", "running", True, ((20, 30),))
+    free = [(10, 31)]
+    assert remaining((moved, dead, observer, running), free) == (dead, observer, running)
+    assert not usurpers((moved, dead, observer, running), free)
+    after_rmpeer = replace(running, ranges=((0, 10), (20, 31)))
+    assert usurpers((dead, after_rmpeer), free) == (after_rmpeer,)
+
+
+def test_finishing_needs_each_unreachable_owner_to_be_named() -> None:
+    left = [OldPeer("02:01", "a", False, ((0, 1),)), OldPeer("02:02", "b", False, ((1, 2),))]
+    finish.check(left, ["a", "02:02"])
+    for dead, message in (([], "--dead a b"), (["a"], "--dead a b"), (["a", "b", "c"], "is called c")):
+        with pytest.raises(Failure, match=message):
+            finish.check(left, dead)
+    with pytest.raises(Failure, match="still run Weave Net: a"):
+        finish.check([replace(left[0], is_connected=True)], ["a"])
+
+
+def test_records_that_vanish_are_retained_and_deleted_ones_are_not() -> None:
+    moving, ended = ("moving.weave.local.", "10.32.0.1"), ("ended.weave.local.", "10.32.0.2")
+    records = RetainedRecords()
+    assert records.update([moving, ended], (), 0) == (moving, ended)
+    assert records.update([], [ended], RETAIN_MS - 1) == (moving,)
+    assert records.update([], (), RETAIN_MS) == ()
+
+
+@pytest.mark.parametrize(
+    ("env", "expected"),
+    [
+        ({"DOCKER_HOST": "unix:///var/run/weave/weave.sock", "ORIG_DOCKER_HOST": ""}, {}),
+        ({"DOCKER_HOST": "tcp://127.0.0.1:12375"}, {}),
+        ({"DOCKER_HOST": "tcp://h:1", "ORIG_DOCKER_HOST": "unix:///d"}, {"DOCKER_HOST": "unix:///d"}),
+        ({"DOCKER_HOST": "unix:///d"}, {"DOCKER_HOST": "unix:///d"}),
+    ],
+)
+def test_docker_is_asked_directly(env: dict[str, str], expected: dict[str, str]) -> None:
+    command.bypass_proxy(env)
+    assert env == expected
+
+
+@pytest.mark.parametrize("words", ["one", "--first --finish", "--finish host3", "--clean --dead a", "--revert --dead"])
+def test_words_that_name_no_step_are_a_misuse(words: str) -> None:
+    with pytest.raises(Misuse):
+        command.run(words.split())
