@@ -333,7 +333,9 @@ class Attacher:
         await self._write_resolver(found)
         multicast = self._options.multicast_route
         if has_shim(found):
-            multicast = not _shim_of(found).endswith(f"/{WAIT_NO_MULTICAST}")
+            # The path of Weave Net's shim, a volume, does not tell whether it waits for the route.
+            if not _shim_of(found).endswith("/_data"):
+                multicast = not _shim_of(found).endswith(f"/{WAIT_NO_MULTICAST}")
             if self._options.rewrite_hosts:
                 await self._write_hosts(found, addresses)
         return await self._agent.attach(

@@ -80,7 +80,9 @@ def start_stand_in(network: Network, host: Host, directory: Path) -> None:
     host.upload(RECORDED / "stand_in_router.py", "/run")
     host.run(ROUTER_IMAGE)
     arguments = shlex.join([*json.loads((RECORDED / "router-arguments.json").read_text()), "--hostname-from-label=n"])
-    options = f"--net=host --restart=always --cap-add=NET_ADMIN -e 'WEAVE_PASSWORD={PASSWORD}' -v /etc:/var/run/weave/etc"
+    options = (
+        f"--net=host --restart=always --cap-add=NET_ADMIN -e 'WEAVE_PASSWORD={PASSWORD}' -v /etc:/var/run/weave/etc"
+    )
     host.run(f"docker run -d --name weave {options} router {arguments}")
     network.wait_for(host, "ss -Hltn", ":6784")
 

@@ -69,6 +69,7 @@ def migrate_probed(network: Network, hosts: tuple[Host, ...], words: str = "") -
             if found
         }
         print(*(host.name for host in hosts), f"load {os.getloadavg()[0]:.1f}", longest, file=file)
+        print("   ", {"-".join(pair): one["ping"] for pair, one in pauses.items()}, file=file)
 
 
 def check_carried_over(network: Network) -> None:

@@ -15,7 +15,7 @@ from adapters.command.migration import iptables_rules, state
 from adapters.command.migration.host import docker, inspect, links, log, remove_container, run
 from adapters.command.migration.router import Router
 from adapters.shared.command_line import Failure
-from adapters.shared.docker.proxy import MOUNT, WAIT, WAIT_NO_MULTICAST
+from adapters.shared.docker.proxy import MOUNT, SHIM, WAIT, WAIT_NO_MULTICAST
 from adapters.shared.launch_options import last_settings
 from adapters.shared.options.settings import Settings
 
@@ -82,10 +82,12 @@ def _shim_steps(settings: Settings) -> Iterator[Step]:
     """
     volumes, proxy = Path(docker("GET", "/info")["DockerRootDir"], "volumes"), settings.proxy
     descriptions = filter(None, (inspect(item["Id"]) for item in docker("GET", "/containers/json?all=1")))
-    binds = (mount for one in descriptions for mount in one["Mounts"] if mount["Type"] == "bind")
+    waiting = (one for one in descriptions if one["Path"] == SHIM)
+    binds = (mount for one in waiting for mount in one["Mounts"] if mount["Type"] == "bind")
     sources = {Path(mount["Source"]) for mount in binds if mount["Destination"] == MOUNT}
     for source in sorted(sources):
-        if source.name == "_data" and source.parents[1] == volumes and not source.parent.is_symlink():
+        is_volume = source.name == "_data" and source.parents[1] == volumes and not source.parent.is_symlink()
+        if is_volume and all(file.name == "w" for file in source.glob("*")):
             shim = settings.data / "shim" / (WAIT if proxy is None or proxy.multicast_route else WAIT_NO_MULTICAST)
             yield f"the dependency of containers on {source}", partial(_link_to_shim, source.parent, shim)
 

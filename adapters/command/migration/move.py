@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import shlex
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from adapters.command.common import ask_or_fail
 from adapters.command.migration import autostart, gateway, interfaces, leftovers, revert, state, switch
@@ -21,6 +21,7 @@ from adapters.command.migration.router_options import identity_options
 from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError
+from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.launch_options import settings_of
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.api import RouterError
@@ -50,7 +51,7 @@ def move(*, is_first: bool, is_dry: bool) -> int:
         raise Failure(NO_ROUTER)
     if saved is not None and saved.phase == Phase.SWITCHING and not is_running:
         log("Would complete the interrupted migration" if is_dry else "Completing the interrupted migration")
-        return 0 if is_dry else _switch(router, saved)
+        return 0 if is_dry else _resume(router, saved)
     if not is_running:
         raise Failure(f"Weave Net is not running; start it with 'docker start {router.name}', and try again")
     if is_agent_running():
@@ -63,7 +64,7 @@ def move(*, is_first: bool, is_dry: bool) -> int:
         # An interrupted attempt may have changed these already.
         new.restart_policy, new.renamed = saved.restart_policy, saved.renamed
         new.was_unit_enabled = saved.was_unit_enabled
-    return _switch(router, new, is_first=is_first)
+    return _attempt(router, new, lambda: _prepare_and_switch(router, new, is_first=is_first))
 
 
 def _plan(router: Router, *, is_first: bool, is_dry: bool) -> State:
@@ -130,18 +131,28 @@ def _describe(router: Router, plan: State, *, is_first: bool) -> None:
     log(f"Would run{', with the same password' if router.password else ''}: weave launch {shlex.join(plan.launch)}")
 
 
-def _switch(router: Router, saved: State, *, is_first: bool = False) -> int:
+def _resume(router: Router, saved: State) -> int:
+    if not (state.data_directory() / JOURNAL_FILE).exists():
+        return _attempt(router, saved, lambda: switch.launch_after_router(router, saved))
+    # An agent has run, and may have told other hosts of its ranges.
+    if not is_agent_running():
+        switch.launch_after_router(router, saved)
+    return _complete(saved)
+
+
+def _attempt(router: Router, saved: State, start_agent: Callable[[], None]) -> int:
     try:
-        if saved.phase == Phase.PREPARING:
-            _prepare_and_switch(router, saved, is_first=is_first)
-        elif not is_agent_running():
-            switch.launch_after_router(router, saved)
+        start_agent()
         _await_first_host(saved)
     except (*ERRORS, KeyboardInterrupt) as error:
         log(f"The migration has failed: {error or 'interrupted'}")
         with switch.uninterrupted():
             revert.roll_back(router, saved)
         raise Failure("this host remains on Weave Net; remove the cause, and try again") from error
+    return _complete(saved)
+
+
+def _complete(saved: State) -> int:
     is_whole = _carry_over(saved)
     saved.phase = Phase.MIGRATED
     saved.save()
