@@ -19,7 +19,6 @@ from __future__ import annotations
 
 from core.component import Component
 from core.context import Context
-from core.events import Started
 from core.facts.keys import ephemeral_key, home_key, read_link_key
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
 from core.ipam.absences import HELD_LINKS_MS, removal_caveat
@@ -48,7 +47,10 @@ class EphemeralHosts(Component):
         self._context = context
         self._mesh = mesh
         self._allocator = allocator
+        timeout_ms = context.config.ephemeral_ms
+        self._record = EphemeralRecord(timeout_ms, context.config.version) if timeout_ms else None
         self._is_checking = False
+        self._checked_ms: int | None = None
         self._seen: tuple[object, ...] = ()
         self._was_cut_off = False
         self._back_since_ms: int | None = None
@@ -56,17 +58,11 @@ class EphemeralHosts(Component):
         self._silent: dict[PeerName, tuple[Position, int]] = {}
         """Unreachable ephemeral peers: how far their facts are known, and since when their timeout runs."""
 
-    def started(self, _event: Started) -> None:
-        """Publish whether this host is ephemeral."""
-        context, config = self._context, self._context.config
-        before = context.facts.get(context.me, ephemeral_key(), EphemeralRecord)
-        record = EphemeralRecord(config.ephemeral_ms, config.version) if config.ephemeral_ms else None
-        if record != before:
-            context.write(gone(ephemeral_key(), EphemeralRecord) if record is None else put(ephemeral_key(), record))
-
     def facts_changed(self) -> None:
-        """Start the checks when the first ephemeral host is known, and get the first lease without delay."""
-        context = self._context
+        """Publish whether this host is ephemeral, start the checks if any is, and get a lease without delay."""
+        context, record = self._context, self._record
+        if record != context.facts.get(context.me, ephemeral_key(), EphemeralRecord):
+            context.write(gone(ephemeral_key(), EphemeralRecord) if record is None else put(ephemeral_key(), record))
         if not self._is_checking and context.facts.has(EphemeralRecord):
             self._is_checking = True
             context.timer(TIMER, CHECK_MS)
@@ -107,6 +103,10 @@ class EphemeralHosts(Component):
 
     def _renew(self) -> None:
         context, now_ms = self._context, self._context.at.mono_ms
+        if self._checked_ms is not None and now_ms - self._checked_ms >= context.config.ephemeral_ms // 2:
+            # The machine was frozen, so its connections prove nothing.
+            self._was_cut_off, self._back_since_ms = True, None
+        self._checked_ms = now_ms
         if not context.in_sync or not self._is_on_main_side():
             self._back_since_ms = None
             return

@@ -297,7 +297,6 @@ class Replica:
             Started: (
                 self._absences.started,
                 mesh.started,
-                self._ephemeral_hosts.started,
                 self.allocator.started,
                 self.reconciler.started,
             ),

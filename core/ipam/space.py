@@ -220,7 +220,7 @@ class Space:
             joined = tuple(self._merged_grants())
             if joined:
                 self._context.mark("ipam.joined-notes")
-            self._restate(joined)
+            self._restate((*joined, *self._merged_takeovers()))
         return bool(received)
 
     def adopt(self, claims: Iterable[RingClaim]) -> None:
@@ -334,6 +334,15 @@ class Space:
             yield from _merge(group)
             group, floor = ([claim], here) if is_grant else ([], _NO_FLOOR)
         yield from _merge(group)
+
+    def _merged_takeovers(self) -> Iterator[Addition]:
+        """Yield one claim in place of adjacent ones that takeovers have left; each ephemeral host would leave one."""
+        own, why = self._claims(), "taken over from several removed hosts"
+        for group in _neighbours(run for run in self.ranges() if run.generation):
+            lo, hi = group[0].lo, group[-1].hi
+            if bisect_left(own, int(hi), key=_claim_lo) - bisect_left(own, int(lo), key=_claim_lo) > 1:
+                epoch = max(run.epoch for run in group) + ASSERT_STEP
+                yield lo, hi, (group[0].generation, epoch, self._context.me, why, -self._context.at.wall_ms)
 
     def _why(self, run: OwnedRange) -> str:
         found = (claim for _, claim in self._ring.view().claims_at(run.lo) if rank_of(claim) == run.rank)

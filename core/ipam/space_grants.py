@@ -10,6 +10,7 @@ asks again it gets twice as much as it owns, so a busy host asks only a few time
 from __future__ import annotations
 
 from core.context import Context
+from core.facts.types import EphemeralRecord
 from core.ipam.leases import Leases
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
@@ -63,8 +64,13 @@ class SpaceGrants:
         runs = [(hi - lo, lo, hi) for lo, hi in self._spare_runs(request.lo, request.hi)]
         if not runs:
             return "nothing is free here"
-        _, lo, hi = max(runs)
-        self._space.grant(*self._block(lo, hi, asker, request), asker)
+        (_, lo, hi), size = max(runs), self._need(asker, request)
+        # Blocks that ephemeral hosts have handed back are used again, because each costs a claim while it lies idle.
+        returned = [run for run in sorted(runs)[:-1] if size // 2 < run[0] <= size]
+        if returned and self._context.facts.has(EphemeralRecord):
+            self._space.grant(*returned[0][1:], asker)
+        else:
+            self._space.grant(*self._block(lo, hi, size, request), asker)
         return ""
 
     def _spare_runs(self, lo: Address, hi: Address) -> list[Range]:
@@ -73,9 +79,9 @@ class SpaceGrants:
         runs = list(space.preferred_runs(lo, hi, self._leases.named)) or list(space.preferred_runs(lo, hi))
         return runs or (list(space.free_runs(lo, hi)) if space.has_only_doubtful(lo, hi) else [])
 
-    def _block(self, lo: Address, hi: Address, asker: PeerName, request: SpaceAsk) -> Range:
-        """Return the part of the free range `[lo, hi)` to grant, which is at most its upper half."""
-        middle, size = Address(lo + (hi - lo) // 2), self._need(asker, request)
+    def _block(self, lo: Address, hi: Address, size: int, request: SpaceAsk) -> Range:
+        """Return up to `size` addresses from the upper half of the free range `[lo, hi)`."""
+        middle = Address(lo + (hi - lo) // 2)
         # The last address of a subnet is never used. It is granted with its neighbours, so that no fragment is left.
         if hi == request.hi and self._space.free_count(hi, hi + 1):
             hi = Address(hi + 1)

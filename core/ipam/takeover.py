@@ -63,6 +63,8 @@ FORCE_MS = 600_000
 """How long a forced takeover waits for hosts that are only cut off for a while."""
 WAITING_MAX = 64
 """Removals that may wait for the one that is under way."""
+REMOVAL_SIZE = 4096
+"""Bytes of our stream that must be free for each ephemeral target; it takes a tenth of that as a rule."""
 NONCE_BITS = 62
 
 
@@ -137,7 +139,7 @@ class Takeover:
         attempts = {} if record is None else attempts_of(record)
         missing = lost if record is None else self.waits_for()
         new = [peer for peer in lost if peer not in attempts and (peer in due or peer in missing)]
-        if new := new[: TARGETS_MAX - len(attempts)]:
+        if new := new[: max(0, min(TARGETS_MAX, context.room // REMOVAL_SIZE) - len(attempts))]:
             self._note(new)
             self._unordered.update(dict.fromkeys(new))
             attempts = {peer: attempts.get(peer) or self._new_attempt() for peer in sorted((*attempts, *new))}

@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from core.facts.types import EphemeralRecord, RetiredRecord
+from core.facts.types import EphemeralRecord, RetiredRecord, RingClaim
+from core.ipam import space
 from sim.actions import ConnectTo, CutPower, Heal, HostIndex, Kill, RemovePeers, ShutDown, Split, Start, Take
 from sim.generate import autoscaling
 from sim.run import play
@@ -130,6 +131,28 @@ def test_a_host_that_is_cut_off_stops_allocating_also_after_a_restart_and_rejoin
     assert network.address(H1, "late")
     assert network.address(H2, "restarted")
     assert not network.run.simulation.expected.shared
+
+
+def test_a_machine_that_was_frozen_learns_of_its_removal_before_it_allocates() -> None:
+    network = with_containers("pe")
+    network.run.world.pause(network.run.world.hosts[H1], 2 * TIMEOUT_S * 1_000_000)
+    network.do(Split((H1,)), Take(H1, ("web",)), then_s=2 * TIMEOUT_S + 5)
+    assert network.owners() == {"h0": SIZE}
+    assert not network.address(H1, "web")
+    network.do(Heal(), then_s=NOTICE_S)
+    assert network.address(H1, "web")
+
+
+def test_the_claims_of_the_permanent_host_do_not_grow_with_each_instance(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(space, "CLAIMS_TIDY", 1)
+    network = with_containers("p" + "E" * 16)
+    for index in map(HostIndex, range(1, 17)):
+        network.do(Start(index), Take(index, ("web",)))
+        network.do(ShutDown(index) if index > 8 else CutPower(index), then_s=1)
+    network.wait(TIMEOUT_S + NOTICE_S)
+    assert network.owners() == {"h0": SIZE}
+    replica = network.replica(H0)
+    assert len(replica.facts.of(replica.config.peer, RingClaim)) <= 8
 
 
 def test_without_permanent_hosts_the_majority_goes_on_and_newcomers_do_not_make_one() -> None:
