@@ -29,6 +29,7 @@ from adapters.agent.children.docker_proxy import docker_proxy
 from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, command_of, end_processes
 from adapters.agent.configuration import Configuration
 from adapters.agent.descriptors import raise_limit
+from adapters.agent.hand_back import hand_back_at_shutdown
 from adapters.agent.health_checks.checker import Checker
 from adapters.agent.host_watch import UnderlayWatch, Upkeep
 from adapters.agent.housekeeping import Housekeeping
@@ -265,6 +266,8 @@ def parts_for_users(
     """
     config, report, note = settings.config, loop.report, log.write
     requests, kernel = Requests(report), KernelAccess(loop, driver)
+    if config.ephemeral_ms:
+        loop.before_stop = partial(hand_back_at_shutdown, requests.command, note)
     commands, containers = Commands(requests), AttachmentReader(replica, settings, kernel)
     connector = Connector(containers, requests.ask, report)
     name_server, redirect, ports = None, RedirectTable(), PortsTable(config.bridge)

@@ -186,7 +186,8 @@ def _completed(start: Start, *, resumes: bool) -> Start:
         protect_process()
         config = with_passwords(config, keys_of(start.key))
     if resumes and not config.targets and saved is not None and saved.launch is not None:
-        config = replace(config, targets=tuple(split_peers(saved.launch.words)[1]))
+        peers = tuple(split_peers(saved.launch.words)[1])
+        config = replace(config, targets=peers, may_give_way=config.may_give_way and not peers)
     # The journal has the peers that 'weave connect' and 'weave forget' have left, unless it predates the last launch.
     config = replace(config, resume=resumes and not (saved is not None and saved.has_new_peers))
     return replace(start, settings=replace(start.settings, config=config))

@@ -106,7 +106,7 @@ def ipam_text(status: Status) -> str:
         for entry in status.ipam.idle
         if entry.left
     ]
-    notes += [*status.ipam.foreign_addresses, *status.ipam.alarms, *status.ipam.conflicts]
+    notes += [*status.ipam.foreign_addresses, *status.ipam.alarms, *status.ipam.conflicts, *status.ipam.warnings]
     return lines_of([*lines, *([""] if lines and notes else []), *notes])
 
 

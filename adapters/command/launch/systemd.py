@@ -169,7 +169,8 @@ def _is_same(launch: Launch, words: Sequence[str], env: Mapping[str, str], key: 
     if wanted.config.resume:
         # A restarted agent has resumed already.
         wanted, current = (
-            replace(one, config=replace(one.config, resume=False, targets=())) for one in (wanted, current)
+            replace(one, config=replace(one.config, resume=False, targets=(), may_give_way=False))
+            for one in (wanted, current)
         )
     elif launch.resume:
         return False

@@ -47,7 +47,7 @@ from adapters.shared.options.values import (
 )
 from adapters.shared.password import OLD_OPTION, OLD_VARIABLE, OPTION, VARIABLE
 from adapters.shared.peer_address import PORT
-from core.config import WEAVE_NET, Config
+from core.config import EPHEMERAL_MS, WEAVE_NET, Config
 from core.defaults import MTU_OVERHEAD as MTU_OVERHEAD
 from core.defaults import RUNTIME_DIRECTORY
 from core.ipam.universe import Universe
@@ -173,6 +173,8 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
         universe=universe,
         default_subnet=default_subnet,
         seed=seed_mode(asked.ipalloc_init or "consensus"),
+        ephemeral_ms=EPHEMERAL_MS if asked.ephemeral else 0,
+        may_give_way=not peers and not asked.ipalloc_init,
         mtu=number("--mtu", mtu or MTU_DEFAULT, mtu_min(universe), MTU_MAX),
         bridge=bridge_name(asked.weave_bridge),
         resume=asked.resume,
@@ -232,6 +234,11 @@ def _parser(verb: str = "launch") -> _Parser:
     add("--ipalloc-default-subnet", metavar="CIDR[,CIDR]", help=about)
     about = "how the first hosts agree on who gives which addresses: consensus=N, seed=NAME,… or observer (consensus)"
     add("--ipalloc-init", metavar="MODE", help=about)
+    about = (
+        "hand free addresses back when the machine shuts down, and let the other hosts remove this one "
+        f"when it has been unreachable for {EPHEMERAL_MS // 60_000} minutes"
+    )
+    add("--ephemeral", action="store_true", help=about)
     add("--secure", action="store_true", help="make and keep a password, and print the line for the next host")
     add("--join", metavar="TOKEN", help="join with the address and password from that line (none, or WEAVE_JOIN)")
     about = f"encrypt everything between hosts; the same on all hosts (none, or {VARIABLE})"
