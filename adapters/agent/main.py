@@ -224,6 +224,7 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
         name_server_redirect.remove()
     loop = Loop(state_machine, journal, driver, note=log.write)
     upkeep = [Upkeep(driver.loops.check, 1, log.write), Upkeep(make_room, 5, log.write)]
+    upkeep.append(Upkeep(driver.untracked_vxlan.check, 1, log.write))
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
         Transport(
