@@ -16,7 +16,7 @@ import functools
 import os
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from core.defaults import DOCKER_BRIDGE, NAME_SERVER_DEVICE
@@ -82,6 +82,7 @@ from datapath.host_devices import ObjectConflict
 from datapath.interfaces import Interface
 from datapath.kernel_errors import HINTS, OPERATING, is_passing, number_of, result_of
 from datapath.netns import has_ended
+from datapath.network_policy import PolicyObject
 from datapath.nftables_cache import NftablesCache
 from datapath.programs import Neighbour, Programs, TreeValue
 from datapath.sleeve.process import Sleeve
@@ -91,6 +92,16 @@ READS_MAX = 10
 """Attempts to read something while others change it."""
 RETRY_S = 1.0
 """After this time there are no more retries, because other operations wait."""
+
+
+@dataclass(frozen=True, slots=True)
+class Operations:
+    """How the driver changes one kind of kernel object. `Any` is that kind; `_row` checks the types."""
+
+    ensure: Callable[[Any], bool | None]
+    """Creates or changes an object. It may return False to report that nothing had to be changed."""
+    remove: Callable[[Any], bool]
+    """Returns whether the object existed."""
 
 
 class KernelDriver:
@@ -128,6 +139,8 @@ class KernelDriver:
         """Other threads may use this."""
         self.untracked_vxlan = untracked_vxlan.UntrackedVxlan(port)
         """Other threads may use this."""
+        self.operations = dict(self._list_operations())
+        """By kind of object."""
         self._opened_programs: Programs | None = None
         self._opened_nftables_cache: NftablesCache | None = None
 
@@ -228,8 +241,9 @@ class KernelDriver:
     def execute(self, op: Op) -> OpResult:
         """Carry out one operation; the result says whether it worked, and if not, whether another try can help."""
         name = " ".join(op.object.key)
+        operations = self.operations[type(op.object)]
         try:
-            changed = (self._remove if op.verb is Verb.REMOVE else self._ensure)(op.object)
+            changed = (operations.remove if op.verb is Verb.REMOVE else operations.ensure)(op.object)
         except ObjectConflict as error:
             return Refused(str(error), "remove or rename it")
         except OPERATING as error:
@@ -237,7 +251,7 @@ class KernelDriver:
             if isinstance(result, Refused) and has_ended(getattr(op.object, "netns", "")):
                 return Refused(f"{name}: its container has ended", HINTS[errno.ENOENT], is_over=True)
             return result
-        return Done() if changed else AlreadySo()
+        return AlreadySo() if changed is False else Done()
 
     def bridge_names(self) -> tuple[str, ...]:
         """Return the names of all bridges but ours. Any thread may call this. Raises: OSError."""
@@ -349,135 +363,103 @@ class KernelDriver:
             self._opened_programs = Programs(None if link is None else link.index)
         return self._opened_programs
 
-    def _ensure(self, item: KernelObject) -> bool:
-        """Create or change an object; say whether anything was changed."""
-        ensure: Callable[[], Any]
-        match item:
-            case Bridge():
-                ensure = lambda: self._ensure_bridge(item)  # noqa: E731  # one line per kind
-            case VxlanPort():
-                ensure = lambda: host_devices.ensure_port(item, self._programs)  # noqa: E731
-            case NameServerPort():
-                ensure = lambda: name_server_port.ensure(item, self.name_server_namespace, self._programs)  # noqa: E731
-            case Tap():
-                ensure = lambda: self._ensure_tap(item)  # noqa: E731
-            case Tunnel():
-                ensure = lambda: self._set_tunnel(item)  # noqa: E731
-            case Identity(number):
-                ensure = lambda: self._programs.set_identity(number)  # noqa: E731
-            case Hop():
-                return self._set_hop(item)
-            case Tree():
-                return self._set_tree(item)
-            case DirectedArp():
-                return self._programs.direct_arp(is_on=True)
-            case TakenMacs(last_octet, macs):
-                return self._programs.mac_owners.set_taken(last_octet, macs)
-            case AgentPorts():
-                ensure = lambda: agent_ports.ensure(item, self._container_bridges, self._nftables_cache)  # noqa: E731
-            case Territory(subnet):
-                ensure = lambda: self._programs.add_subnet(subnet)  # noqa: E731
-            case Endpoint():
-                ensure = lambda: endpoints.ensure(item, self._bridge, self._programs)  # noqa: E731
-            case HandedPair():
-                ensure = lambda: libnetwork_veth.ensure(item, self._bridge, self._programs)  # noqa: E731
-            case EndpointAddress():
-                return endpoints.add_address(item)
-            case EndpointUp():
-                return endpoints.bring_up(item)
-            case EndpointRoute():
-                return endpoints.add_route(item)
-            case Guard(port):
-                self._programs.direct.stop()
-                ensure = lambda: overlay_firewall.ensure(port, item.first_trusted)  # noqa: E731
-            case Trust(address):
-                ensure = lambda: overlay_firewall.allow(overlay_firewall.TRUSTED, address)  # noqa: E731
-            case Seal():
-                ensure = lambda: self._esp.ensure_seal(item)  # noqa: E731
-            case Association():
-                ensure = lambda: self._esp.ensure_association(item)  # noqa: E731
-            case Edge():
-                self.has_nat_rules = True
-                ensure = lambda: nat.ensure(item, self._docker_bridge)  # noqa: E731
-            case BridgeAddress():
-                ensure = lambda: exposed_addresses.ensure(item)  # noqa: E731
-            case Services():
-                return services.ensure(item, self._bridge, self._nftables_cache)
-            case PolicyPort() | PolicyGate() | PolicyTables() | PolicyChange():
-                ensure = lambda: network_policy.ensure(item, self._bridge, self._programs.policy)  # noqa: E731
-        ensure()
-        return True
-
-    def _remove(self, item: KernelObject) -> bool:
-        """Remove an object; say whether it was there."""
-        match item:
-            case Bridge(name):
-                bridge_accept.remove(name)
-                return host_devices.remove(name, host_devices.is_bridge)
-            case VxlanPort(name):
-                return host_devices.remove(name, host_devices.is_overlay)
-            case NameServerPort(name):
-                return host_devices.remove(name, name_server_port.is_port)
-            case Tap(name):
-                if self._sleeve is not None:
-                    self._sleeve.close_worker()
-                self._programs.set_tap(None)
-                return host_devices.remove(name, tap.is_tap)
-            case Identity():
-                had = self._programs.identity() is not None
-                self._programs.set_identity(None)
-                return had
-            case Hop():
-                return self._programs.remove_hop(item.destination)
-            case Tree():
-                return self._programs.remove_tree(item.source)
-            case DirectedArp():
-                return self._programs.direct_arp(is_on=False)
-            case TakenMacs(last_octet):
-                return self._programs.mac_owners.set_taken(last_octet, ())
-            case AgentPorts():
-                return agent_ports.remove()
-            case Territory(subnet):
-                return self._programs.remove_subnet(subnet)
-            case Endpoint():
-                return endpoints.remove(item.host_ifname, self._programs)
-            case HandedPair():
-                return libnetwork_veth.remove(item.host_ifname, self._programs)
-            case EndpointAddress():
-                return endpoints.remove_address(item)
-            case EndpointUp():
-                return endpoints.bring_down(item)
-            case EndpointRoute():
-                return endpoints.remove_route(item)
-            case Guard():
-                return overlay_firewall.remove()
-            case Trust(address):
-                return overlay_firewall.disallow(overlay_firewall.TRUSTED, address)
-            case Seal():
-                return self._esp.remove_seal(item)
-            case Association():
-                return self._esp.remove_association(item)
-            case Edge():
-                self.has_nat_rules = False
-                return nat.remove(self._bridge)
-            case BridgeAddress():
-                return exposed_addresses.remove(item)
-            case Services():
-                return services.remove(self._bridge, self._nftables_cache)
-            case Tunnel(peer):
-                self._programs.accept(peer, None)
-                return self._sleeve is not None and self._sleeve.remove_tunnel(peer)
-            case PolicyPort() | PolicyGate() | PolicyTables() | PolicyChange():
-                return network_policy.remove(item, self._programs.policy)
+    def _list_operations(self) -> Iterable[tuple[type, Operations]]:
+        """Return how each kind of object is created or changed, and how it is removed."""
+        bridge, esp, trusted = self._bridge, self._esp, overlay_firewall.TRUSTED
+        return (
+            # Devices of the host.
+            _row(Bridge, self._ensure_bridge, self._remove_bridge),
+            _row(
+                VxlanPort,
+                lambda item: host_devices.ensure_port(item, self._programs),
+                lambda item: host_devices.remove(item.name, host_devices.is_overlay),
+            ),
+            _row(
+                NameServerPort,
+                lambda item: name_server_port.ensure(item, self.name_server_namespace, self._programs),
+                lambda item: host_devices.remove(item.name, name_server_port.is_port),
+            ),
+            _row(Tap, self._ensure_tap, self._remove_tap),
+            _row(Tunnel, self._set_tunnel, self._remove_tunnel),
+            _row(BridgeAddress, exposed_addresses.ensure, exposed_addresses.remove),
+            # Entries of eBPF maps.
+            _row(Identity, lambda item: self._programs.set_identity(item.short_id), self._remove_identity),
+            _row(Hop, self._set_hop, lambda item: self._programs.remove_hop(item.destination)),
+            _row(Tree, self._set_tree, lambda item: self._programs.remove_tree(item.source)),
+            _row(
+                DirectedArp,
+                lambda _: self._programs.direct_arp(is_on=True),
+                lambda _: self._programs.direct_arp(is_on=False),
+            ),
+            _row(
+                TakenMacs,
+                lambda item: self._programs.mac_owners.set_taken(item.last_octet, item.macs),
+                lambda item: self._programs.mac_owners.set_taken(item.last_octet, ()),
+            ),
+            _row(
+                Territory,
+                lambda item: self._programs.add_subnet(item.subnet),
+                lambda item: self._programs.remove_subnet(item.subnet),
+            ),
+            # Interfaces of containers.
+            _row(
+                Endpoint,
+                lambda item: endpoints.ensure(item, bridge, self._programs),
+                lambda item: endpoints.remove(item.host_ifname, self._programs),
+            ),
+            _row(
+                HandedPair,
+                lambda item: libnetwork_veth.ensure(item, bridge, self._programs),
+                lambda item: libnetwork_veth.remove(item.host_ifname, self._programs),
+            ),
+            _row(EndpointAddress, endpoints.add_address, endpoints.remove_address),
+            _row(EndpointUp, endpoints.bring_up, endpoints.bring_down),
+            _row(EndpointRoute, endpoints.add_route, endpoints.remove_route),
+            # Encryption.
+            _row(Guard, self._ensure_overlay_firewall, lambda _: overlay_firewall.remove()),
+            _row(
+                Trust,
+                lambda item: overlay_firewall.allow(trusted, item.address),
+                lambda item: overlay_firewall.disallow(trusted, item.address),
+            ),
+            _row(Seal, esp.ensure_seal, esp.remove_seal),
+            _row(Association, esp.ensure_association, esp.remove_association),
+            # Firewall, NAT and network policy.
+            _row(
+                AgentPorts,
+                lambda item: agent_ports.ensure(item, self._container_bridges, self._nftables_cache),
+                lambda _: agent_ports.remove(),
+            ),
+            _row(Edge, self._ensure_nat, self._remove_nat),
+            _row(
+                Services,
+                lambda item: services.ensure(item, bridge, self._nftables_cache),
+                lambda _: services.remove(bridge, self._nftables_cache),
+            ),
+            _row(PolicyPort, self._ensure_policy, self._remove_policy),
+            _row(PolicyGate, self._ensure_policy, self._remove_policy),
+            _row(PolicyTables, self._ensure_policy, self._remove_policy),
+            _row(PolicyChange, self._ensure_policy, self._remove_policy),
+        )
 
     def _ensure_bridge(self, item: Bridge) -> None:
         host_devices.ensure_bridge(item, self._programs)
         bridge_accept.ensure(item.name)
 
+    def _remove_bridge(self, item: Bridge) -> bool:
+        bridge_accept.remove(item.name)
+        return host_devices.remove(item.name, host_devices.is_bridge)
+
     def _ensure_tap(self, item: Tap) -> None:
         tap.ensure(item, self._programs)
         if self._sleeve is not None:
             self._sleeve.start(item.name, item.port, self._host)
+
+    def _remove_tap(self, item: Tap) -> bool:
+        if self._sleeve is not None:
+            self._sleeve.close_worker()
+        self._programs.set_tap(None)
+        return host_devices.remove(item.name, tap.is_tap)
 
     def _set_tunnel(self, item: Tunnel) -> None:
         if self._sleeve is None:
@@ -487,6 +469,33 @@ class KernelDriver:
             raise OSError(errno.EKEYREVOKED, "the session has ended")
         self._programs.accept(item.peer, item.address if item.tries_fastdp else None)
         self._sleeve.set_tunnel(item, secret)
+
+    def _remove_tunnel(self, item: Tunnel) -> bool:
+        self._programs.accept(item.peer, None)
+        return self._sleeve is not None and self._sleeve.remove_tunnel(item.peer)
+
+    def _remove_identity(self, _item: Identity) -> bool:
+        had_identity = self._programs.identity() is not None
+        self._programs.set_identity(None)
+        return had_identity
+
+    def _ensure_overlay_firewall(self, item: Guard) -> None:
+        self._programs.direct.stop()
+        overlay_firewall.ensure(item.port, item.first_trusted)
+
+    def _ensure_nat(self, item: Edge) -> None:
+        self.has_nat_rules = True
+        nat.ensure(item, self._docker_bridge)
+
+    def _remove_nat(self, _item: Edge) -> bool:
+        self.has_nat_rules = False
+        return nat.remove(self._bridge)
+
+    def _ensure_policy(self, item: PolicyObject) -> None:
+        network_policy.ensure(item, self._bridge, self._programs.policy)
+
+    def _remove_policy(self, item: PolicyObject) -> bool:
+        return network_policy.remove(item, self._programs.policy)
 
     def _observe_firewall(self) -> list[KernelObject]:
         table = _if_readable(lambda: overlay_firewall.observe(self._nftables_cache), None)
@@ -529,6 +538,10 @@ class KernelDriver:
         except ValueError as error:
             raise ObjectConflict(str(error)) from error
         return True
+
+
+def _row(kind: type[T], ensure: Callable[[T], bool | None], remove: Callable[[T], bool]) -> tuple[type, Operations]:
+    return kind, Operations(ensure, remove)
 
 
 def _tree(source: ShortId, value: TreeValue) -> Tree:
