@@ -1,0 +1,58 @@
+"""A host is launched with another address range: the bridge loses the address and the route of the old one."""
+
+from __future__ import annotations
+
+import pytest
+
+from core.events import AttachAsked, DetachAsked, NodesListed
+from core.ipam.universe import universe_of
+from sim.world.kernel import FakeKernel
+from tests.unit.core.attach.test_exposure import Bench
+
+NETNS = "/run/netns/old"
+
+
+def relaunched(before: Bench, new_range: str, *, has_rebooted: bool = False, **changes: object) -> Bench:
+    stream = before.book.replica.store.stream(before.book.replica.facts.me)
+    assert stream is not None
+    universe = universe_of(new_range)
+    kernel = FakeKernel() if has_rebooted else before.kernel
+    return Bench((stream.delta(0),), kernel, universe=universe, **changes)
+
+
+@pytest.mark.parametrize("has_rebooted", [False, True])
+def test_the_address_from_the_old_range_goes_and_one_given_by_hand_stays(has_rebooted: bool) -> None:
+    before = Bench()
+    before.expose("net:default", "192.168.7.7/24")
+    after = relaunched(before, "10.200.0.0/24", has_rebooted=has_rebooted)
+    assert (after.addresses(), after.held()) == (["192.168.7.7/24"], [])
+    assert after.expose() == "10.200.0.1/24"
+
+
+def test_the_old_address_stays_while_a_container_has_it_as_its_gateway() -> None:
+    before = Bench()
+    before.expose()
+    before.asks(lambda request: AttachAsked(request, "old", "ethwe", NETNS, (), False))
+    after = relaunched(before, "10.200.0.0/24")
+    assert after.addresses() == ["10.32.0.1/24"]
+    after.asks(lambda request: DetachAsked(request, "old", "ethwe", ("net:10.32.0.0/24",)))
+    assert (after.addresses(), after.edge()) == ([], None)
+
+
+@pytest.mark.parametrize(
+    ("new_range", "is_node", "address"),
+    [
+        ("10.32.0.0/24", True, "10.32.0.1/24"),
+        ("10.32.0.0/26", False, "10.32.0.1/26"),
+        ("10.32.0.0/16", True, "10.32.0.1/16"),
+        ("10.32.0.0/16", False, "10.32.0.1/24"),
+    ],
+)
+def test_an_address_that_is_still_in_the_range_follows_its_size(new_range: str, is_node: bool, address: str) -> None:
+    before = Bench()
+    before.expose(masquerade=False)
+    after = relaunched(before, new_range, is_node=is_node)
+    after.take(after.book.happens(NodesListed("cluster", "me", 1, (), is_fresh=True)))
+    after.settle()
+    assert after.addresses() == [address]
+    assert len(after.unmasked()) == 1
