@@ -341,8 +341,12 @@ class Space:
         for group in _neighbours(run for run in self.ranges() if run.generation):
             lo, hi = group[0].lo, group[-1].hi
             if bisect_left(own, int(hi), key=_claim_lo) - bisect_left(own, int(lo), key=_claim_lo) > 1:
-                epoch = max(run.epoch for run in group) + ASSERT_STEP
-                yield lo, hi, (group[0].generation, epoch, self._context.me, why, -self._context.at.wall_ms)
+                highest = max(run.epoch for run in group)
+                yield (
+                    lo,
+                    hi,
+                    (group[0].generation, highest + ASSERT_STEP, self._context.me, why, -self._context.at.wall_ms),
+                )
 
     def _why(self, run: OwnedRange) -> str:
         found = (claim for _, claim in self._ring.view().claims_at(run.lo) if rank_of(claim) == run.rank)
