@@ -19,7 +19,7 @@ from adapters.shared import password, saved_config
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import terminal_text
 from adapters.shared.join_token import resembles_token
-from adapters.shared.launch_options import is_resume
+from adapters.shared.launch_options import is_resume, record_data_directory
 from adapters.shared.options.settings import split_peers
 from adapters.shared.saved_config import Encryption, SavedConfig
 
@@ -106,6 +106,7 @@ class Configuration(AgentPart):
         data = self._start.settings.data
         try:
             saved_config.update(data, change, is_unit=self._start.is_unit)
+            record_data_directory(data, os.environ)
         except (OSError, LaunchError) as error:
             self._note("WARN", saved_config.unsaved_warning(data, error))
             return False

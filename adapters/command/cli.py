@@ -105,6 +105,15 @@ def _agent_verb(verb: str) -> Callable[[list[str]], int]:
     return run
 
 
+def _connect(words: list[str]) -> int:
+    from adapters.shared.join_token import resembles_token
+
+    if any(map(resembles_token, words)):
+        # Every local user can read the targets.
+        raise Failure("a token is not a peer: pass only the address after its '@', or launch with --join")
+    return _verb_of("peers", "connect")(words)
+
+
 def _ipam(words: list[str]) -> int:
     from adapters.command import ipam
 
@@ -232,7 +241,7 @@ _VERBS = {
     "env": _env,
     "config": _config,
     "completion": _completion,
-    "connect": _verb_of("peers", "connect"),
+    "connect": _connect,
     "forget": _verb_of("peers", "forget"),
     "rmpeer": _verb_of("peers", "rmpeer"),
     "lab": _lab,

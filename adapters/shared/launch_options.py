@@ -45,16 +45,17 @@ def last_settings() -> Settings:
 
 def data_directory(env: Mapping[str, str]) -> Path:
     """Return the data directory of the last launch."""
-    default = default_data_directory(env)
-    pointed = saved_config.pointed_to(default)
+    default = Path(env.get("WEAVE_DATA_DIR") or DATA_DIRECTORY)
+    pointed = default if env.get("WEAVE_RUNTIME_DIR") else saved_config.pointed_to(default)
     if pointed != default:
         return pointed
     return Path(option_value(last_options(runtime_directory(env)), "data-dir") or default)
 
 
-def default_data_directory(env: Mapping[str, str]) -> Path:
-    """Return the data directory of a launch without `--data-dir`."""
-    return Path(env.get("WEAVE_DATA_DIR") or DATA_DIRECTORY)
+def record_data_directory(data: Path | None, env: Mapping[str, str]) -> None:
+    """Let `data_directory` find the data of the host's own agent after a reboot; None to forget it. Raises: OSError."""
+    if not env.get("WEAVE_RUNTIME_DIR"):
+        saved_config.point_to(Path(DATA_DIRECTORY), data)
 
 
 def option_value(words: Sequence[str], name: str) -> str | None:

@@ -179,6 +179,9 @@ def test_the_password_is_not_shown_and_without_it_nothing_runs_in_the_clear(host
     assert "Encryption: enabled" in host.weave("status").stdout
     assert key.stat().st_mode & 0o777 == 0o600
     assert PASSWORD.encode() not in key.read_bytes()
+    host.weave("stop")
+    assert host.weave("launch", "--resume").stdout.strip() == host("ps", "-q", "--no-trunc", "--filter", "name=weave")
+    assert "Encryption: enabled" in host.weave("status").stdout
     key.unlink()
     host("restart", "-t", "5", "weave")
     eventually(lambda: "stop and launch again with the password" in _logs(host))

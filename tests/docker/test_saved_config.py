@@ -136,6 +136,17 @@ def test_a_plain_daemon_keeps_its_key_until_it_is_changed(host: SystemdHost) -> 
     run(host, "weave", "stop")
     launch(host, *ALONE, "--no-restart", "--data-dir=/var/lib/other")
     assert key_in_use(host) == fingerprints(stretched(PASSWORD))
+    run(host, "weave", "reset", "--force")
+    assert run(host, "find", "/var/lib/weave", "/var/lib/other", "-name", "key", "-o", "-type", "l") == ""
+
+
+def test_the_peers_of_a_launch_survive_an_immediate_stop(host: SystemdHost) -> None:
+    # The replica writes no facts while it waits for these peers, which never respond.
+    run(host, "sh", "-ec", "ip link add eth0 up type veth; ip link set veth0 up; ip address add 198.18.0.1/24 dev eth0")
+    peers = [f"198.18.0.{number}" for number in range(100, 140)]
+    launch(host, *ALONE, *peers)
+    stop_and_resume(host)
+    assert sorted(targets(host)) == peers
 
 
 def test_a_launch_that_drops_the_password_warns_and_raises_an_alarm(host: SystemdHost) -> None:

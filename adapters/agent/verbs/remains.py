@@ -8,10 +8,9 @@ from adapters.agent import main
 from adapters.agent.children.handover import end_processes
 from adapters.agent.journal_file import JournalError
 from adapters.agent.verbs import docker_containers
-from adapters.shared import saved_config
 from adapters.shared.command_line import Failure, tell
 from adapters.shared.docker.proxy import NAMED_ADDRESSES
-from adapters.shared.launch_options import default_data_directory, last_settings
+from adapters.shared.launch_options import last_settings, record_data_directory
 from adapters.shared.options.settings import Settings, runtime_directory
 
 
@@ -34,7 +33,7 @@ def reset(_words: list[str]) -> int:
     settings = last_settings()
     remove_all(settings)
     (settings.data / NAMED_ADDRESSES).unlink(missing_ok=True)
-    saved_config.point_to(default_data_directory(os.environ), None)
+    record_data_directory(None, os.environ)
     docker_containers.release(settings)
     return 0
 

@@ -27,9 +27,10 @@ from adapters.shared.launch_options import (
     is_resume,
     is_saved_variable,
     option_value,
+    record_data_directory,
     settings_of,
 )
-from adapters.shared.options.settings import DATA_DIRECTORY, Settings, runtime_directory, split_peers, value_options
+from adapters.shared.options.settings import Settings, runtime_directory, split_peers, value_options
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from adapters.shared.systemd_unit import Unit
 
@@ -115,8 +116,7 @@ def save(plan: Plan, join_token: str) -> None:
     data = plan.settings.data
     try:
         saved_config.update(data, change)
-        if not os.environ.get("WEAVE_RUNTIME_DIR"):
-            saved_config.point_to(Path(DATA_DIRECTORY), data)
+        record_data_directory(data, os.environ)
     except OSError as error:
         warn(saved_config.unsaved_warning(data, error))
 
@@ -157,6 +157,15 @@ def check_defaults(defaults: Defaults) -> None:
         warn(f"{defaults_file.FILE}: {warning}")
     if " #" in secret:
         warn(f"{defaults_file.FILE}: a comment after the password is part of it, because systemd does not remove it")
+
+
+def unused_password_warning(key: bytes | None) -> str:
+    """Return a warning if the unit's saved key overrides a different password in the defaults file. Raises: Failure."""
+    secret, _ = split_defaults(defaults_file.read())
+    if key is None or not secret or password.stretched(secret) == key:
+        return ""
+    text = f"the password in {defaults_file.FILE} is not used, because this host has a saved key"
+    return f"{text}; to use it, run 'weave stop', then launch without --resume and without a password"
 
 
 def _with_defaults(defaults: Defaults, words: Sequence[str], env: MutableMapping[str, str]) -> Settings:

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from adapters.command import docker_queries
 from adapters.command.launch import container, daemon, docker_tls, running, systemd, token
-from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save
+from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save, unused_password_warning
 from adapters.shared import agent_process, defaults_file, saved_config, systemd_unit
 from adapters.shared.command_line import Failure, is_terminal, protect_files, show, tell, warn
 from adapters.shared.docker.client import DockerError
@@ -62,7 +62,7 @@ def launch(words: list[str], secret: str) -> int:
     if is_terminal():
         from adapters.command.launch.greeting import greeting
 
-        show(greeting(settings, plan.token_password if plan.prints_token else "", line))
+        show(greeting(settings, plan.token_password if secret or plan.prints_token else "", line))
     else:
         print(line or started)
     return 0
@@ -89,6 +89,7 @@ def _start(plan: Plan, secret: str) -> int | str:
     settings = plan.settings
     if plan.uses_unit:
         check_defaults(defaults_file.read())
+        warn(unused_password_warning(plan.key) if not secret else "")
     unknown_peers = start_lookups(settings.config.targets)
     for warning in (*warnings_about(secret), why_renamed(settings.data, settings.config.peer)):
         warn(warning)

@@ -17,11 +17,11 @@ from pathlib import Path
 
 from adapters.command.common import control_socket
 from adapters.command.launch import container, daemon, running, systemd
-from adapters.command.launch.plan import split_defaults
+from adapters.command.launch.plan import split_defaults, unused_password_warning
 from adapters.shared import agent_process, defaults_file, systemd_unit
 from adapters.shared.agent_client import AgentError
 from adapters.shared.agent_queries import ask_peers
-from adapters.shared.command_line import Failure
+from adapters.shared.command_line import Failure, warn
 from adapters.shared.launch_options import last_settings
 from adapters.shared.password import SEPARATOR, fingerprints, stretched
 from adapters.shared.saved_config import SavedConfig
@@ -81,6 +81,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     saved = running.current_config(runtime, data, pid)
     key, is_verified = _checked_key(secret, saved, before, is_unit=daemon.is_started_by_systemd(pid))
     running.save(data, saved)
+    warn(unused_password_warning(key) if systemd.is_installed(os.environ) else "")
     _say(f"starting {VERSION}, which takes the place of {before.version}; the kernel keeps forwarding ...")
     _replace(runtime, pid, key, before)
     after = until_back(before)

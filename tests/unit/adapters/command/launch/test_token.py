@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from adapters.command.cli import main
 from adapters.command.launch import token
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import parse
@@ -58,6 +59,11 @@ def test_part_of_a_token_does_not_become_a_peer(word: str) -> None:
 def test_the_second_half_of_a_token_does_not_become_a_peer() -> None:
     with pytest.raises(Failure, match="incomplete or mistyped"):
         token.check_peers([GENERATED[20:]])
+
+
+def test_a_token_is_not_accepted_as_a_target(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["connect", GENERATED]) == 1
+    assert capsys.readouterr().err.startswith("a token is not a peer")
 
 
 def test_a_carriage_return_after_a_token_is_ignored() -> None:

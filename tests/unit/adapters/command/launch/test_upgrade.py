@@ -1,0 +1,82 @@
+"""How `weave upgrade` treats passwords, with an agent that is faked."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from adapters.command.launch import running, upgrade
+from adapters.shared import agent_process
+from adapters.shared.command_line import Failure
+from adapters.shared.password import fingerprints, stretched
+from adapters.shared.saved_config import SavedConfig
+
+
+class Host:
+    """A plain daemon with one connection, which comes back only if the new agent has the same password."""
+
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.directory = directory
+        self.password, self.saved_password, self.can_check = "right", "right", True
+        self.started_with: list[bytes | None] = []
+        monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(directory))
+        monkeypatch.setenv("WEAVE_DATA_DIR", str(directory))
+        monkeypatch.setattr(agent_process, "running_pid", lambda _: os.getpid())
+        monkeypatch.setattr(running, "current_config", lambda *_: SavedConfig().with_key(key_of(self.saved_password)))
+        monkeypatch.setattr(running, "key_fingerprints", self._fingerprints)
+        monkeypatch.setattr(upgrade, "ask_running", lambda: upgrade.Running("0.6.0", bool(self.password), 1, {}))
+        monkeypatch.setattr(upgrade, "_replace", lambda _runtime, _pid, key, _before: self.started_with.append(key))
+        monkeypatch.setattr(upgrade, "until_back", self._until_back)
+
+    def upgrade(self, password: str) -> int:
+        return upgrade.upgrade(self.directory, password, force=False)
+
+    def _fingerprints(self) -> list[str] | None:
+        return fingerprints(key_of(self.password)) if self.can_check else None
+
+    def _until_back(self, before: upgrade.Running) -> upgrade.Running:
+        return replace(before, established=int(self.started_with == [key_of(self.password)]))
+
+
+def key_of(password: str) -> bytes | None:
+    return stretched(password) if password else None
+
+
+@pytest.fixture
+def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
+    return Host(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("actual", "saved", "given"),
+    [("right", "right", ""), ("right", "", "right"), ("right", "stale", "right"), ("new\0old", "new\0old", "new")],
+)
+def test_the_new_agent_gets_the_key_of_the_old_one(host: Host, actual: str, saved: str, given: str) -> None:
+    host.password, host.saved_password = actual, saved
+    assert host.upgrade(given) == 0
+
+
+@pytest.mark.parametrize(
+    ("actual", "saved", "given", "cause"),
+    [
+        ("right", "right", "rihgt", "not its password"),
+        ("right", "", "rihgt", "not its password"),
+        ("right", "", "", "key is not saved"),
+        ("right", "stale", "", "key is not saved"),
+        ("", "", "unexpected", "it has no password"),
+    ],
+)
+def test_nothing_is_replaced_without_that_key(host: Host, actual: str, saved: str, given: str, cause: str) -> None:
+    host.password, host.saved_password = actual, saved
+    with pytest.raises(Failure, match=cause):
+        host.upgrade(given)
+    assert host.started_with == []
+
+
+def test_a_password_that_the_old_agent_cannot_check_is_named_as_the_likely_cause(host: Host) -> None:
+    host.saved_password, host.can_check = "", False
+    with pytest.raises(Failure, match="likely cause is a wrong password"):
+        host.upgrade("rihgt")
