@@ -1,6 +1,6 @@
-"""What `weave help` prints: what each verb does, how it is called, and an example.
+"""The text of `weave help`: the description, usage and an example of each command.
 
-Imported only when somebody asks for help or has mistyped a command, since `weave` has to start quickly.
+It is imported only for help and usage errors, because `weave` must start quickly.
 """
 
 from __future__ import annotations
@@ -78,91 +78,94 @@ where <peer>      = <ip address or host name>[:<port>]
       <time>      = 2026-11-25T10:15:00Z | 10:15[:30] (today, UTC) | -5m | 5m ago | <seconds since 1970>
       <target>    = <container>[:<port>] | <name>[:<port>] | <address>[:<port>]
       <how>       = tcp | none | <program in /etc/weave/checks.d>
-      <container> = a Docker container, a process id, a network namespace by name or by path
+      <container> = a Docker container, a process id, or the name or path of a network namespace
 """
-HELP = f"""weave joins containers on many hosts into one network.
+HELP = f"""weave connects containers on many hosts into one network.
 
-Start here:   weave launch --secure    then:    eval $(weave env); docker run ...
-One command:  weave help <verb>
+Get started:        weave launch --secure; eval $(weave env); docker run ...
+Help on a command:  weave help <verb>
 
 {USAGE}"""
 """Text of `weave help`."""
 VERBS = {
     "launch": ("Start the agent on this host, and connect it to other hosts.", "weave launch host1"),
-    "agent": ("Run the agent in the foreground, for systemd and the like.", "weave agent host1"),
-    "stop": ("Stop the agent. The kernel keeps forwarding packets.", "weave stop"),
+    "agent": ("Run the agent in the foreground, for systemd or another supervisor.", "weave agent host1"),
+    "stop": ("Stop the agent. The kernel keeps forwarding packets, and the configuration stays saved.", "weave stop"),
     "reset": (
-        "Take this host out of the network for good, and remove everything that weave has made on it.",
+        "Remove this host from the network, and delete its interfaces, state and saved configuration.",
         "weave reset",
     ),
     "upgrade": (
-        "Replace the running agent by the version that is installed, without interrupting containers.",
+        "Replace the running agent with the installed version, without interrupting containers.",
         "weave upgrade",
     ),
     "set-password": (
-        "Give the running agent a password, or two while hosts change it, without interrupting containers.",
+        "Set or rotate the password of the running agent, without interrupting containers.",
         "weave set-password --password NEW --old-password none",
     ),
     "token": (
         "Print the command that joins another host to this one, optionally with another address for this host.",
         "weave token 203.0.113.7",
     ),
-    "prime": ("Wait until this host can give addresses.", "weave prime"),
+    "prime": ("Wait until this host can allocate IP addresses.", "weave prime"),
     "version": ("Show the version of the command and of the running agent.", "weave version"),
     "completion": (
-        "Print a script that lets a shell complete weave's commands, options and names.",
+        "Print a shell completion script for commands, options and names.",
         "source <(weave completion bash)",
     ),
     "setup": ("Check whether this host has everything that `weave launch` needs.", "weave setup"),
     "setup-cni": (
-        "Let containerd, CRI-O and Podman 4 put containers on the network, by a CNI plugin.",
+        "Install the CNI plugin for containerd, CRI-O and Podman 4.",
         "weave setup-cni",
     ),
     "setup-podman": (
-        "Let Podman 5 put containers on the network, by a plugin of netavark and a Podman network called `weave`.",
+        "Install the netavark plugin for Podman 5, and create the Podman network `weave`.",
         "weave setup-podman",
     ),
     "status": ("Show the state of this host: connections, addresses, names, alarms.", "weave status connections"),
-    "ls": ("List all hosts with their containers, names and addresses, and what is wrong.", "weave ls"),
-    "report": ("Print everything the agent knows, as JSON or by a template.", "weave report -f '{{.Router.Name}}'"),
+    "ls": ("List all hosts with their containers, DNS names, addresses and problems.", "weave ls"),
+    "report": ("Print the agent's full state, as JSON or with a Go template.", "weave report -f '{{.Router.Name}}'"),
     "ps": ("List the attached containers of this host with their addresses.", "weave ps web"),
-    "why": ("Explain how something came about: who did it, when, by which command.", "weave why 10.32.0.7"),
-    "at": ("Show what this host knew at an earlier time.", "weave at -5m status connections"),
+    "why": (
+        "Explain the history of an address, name, peer, container or service, or a policy verdict.",
+        "weave why 10.32.0.7",
+    ),
+    "at": ("Show this host's view of the network at an earlier time.", "weave at -5m status connections"),
     "attach": ("Connect a running container to the network, and print its addresses.", "weave attach web"),
-    "detach": ("Disconnect a container from the network, or take single addresses away.", "weave detach web"),
+    "detach": ("Disconnect a container from the network, or remove some of its addresses.", "weave detach web"),
     "expose": (
-        "Give this host an address in the network, so that it reaches containers and others reach them through it.",
+        "Assign this host an address in the network, so that it can reach containers and route traffic to them.",
         "weave expose",
     ),
-    "hide": ("Take the host's own address away again.", "weave hide"),
-    "doctor": ("Examine this host, and say what is wrong and what to do.", "weave doctor"),
+    "hide": ("Remove the address that `weave expose` assigned to this host.", "weave hide"),
+    "doctor": ("Diagnose problems on this host, and suggest fixes.", "weave doctor"),
     "service": (
-        "Open a port that leads to containers, or from containers to something outside.",
+        "Forward a port to containers, or from containers to an external service.",
         "weave service export web 8080 --to web:80",
     ),
     "policy": (
-        "Say who may talk to whom, by Kubernetes' network policies for containers of any kind.",
+        "Restrict traffic between containers of any runtime with Kubernetes network policies.",
         "weave policy apply shop.yaml",
     ),
-    "dns-add": ("Register a name for a container or for addresses.", "weave dns-add web -h shop.weave.local"),
-    "dns-remove": ("Remove names that were registered.", "weave dns-remove web -h shop.weave.local"),
-    "dns-lookup": ("Print the addresses of a name.", "weave dns-lookup web"),
+    "dns-add": ("Add a DNS record for a container or for addresses.", "weave dns-add web -h shop.weave.local"),
+    "dns-remove": ("Remove DNS records.", "weave dns-remove web -h shop.weave.local"),
+    "dns-lookup": ("Resolve a DNS name, and print its addresses.", "weave dns-lookup web"),
     "dns-args": (
-        "Print the options that make a Docker container ask weave for names.",
+        "Print the options that make a Docker container use weave's DNS server.",
         "docker run $(weave dns-args) nginx",
     ),
-    "ipam": ("Free addresses whose containers or processes are gone.", "weave ipam gc --dry-run"),
+    "ipam": ("Release addresses whose containers or processes no longer exist.", "weave ipam gc --dry-run"),
     "import": ("Migrate this host from Weave Net while its containers keep running.", "weave import --first --dry-run"),
-    "env": ("Print what makes this shell's Docker client put containers on the network.", "eval $(weave env)"),
-    "config": ("Print the option that does the same for one Docker command.", "docker $(weave config) run nginx"),
+    "env": ("Print shell commands that point the Docker client at weave's proxy.", "eval $(weave env)"),
+    "config": ("Print the option that points one Docker command at weave's proxy.", "docker $(weave config) run nginx"),
     "docker-bridge-ip": ("Print the address of Docker's bridge.", "weave docker-bridge-ip"),
-    "attach-bridge": ("Join a bridge of Docker to the network.", "weave attach-bridge docker0"),
-    "connect": ("Connect to one more host.", "weave connect host3"),
-    "forget": ("Stop connecting to a host.", "weave forget host3"),
-    "rmpeer": ("Remove dead hosts, and take over their addresses.", "weave rmpeer host3"),
+    "attach-bridge": ("Attach a Docker bridge to the network.", "weave attach-bridge docker0"),
+    "connect": ("Add peers to connect to.", "weave connect host3"),
+    "forget": ("Stop reconnecting to a peer. Existing connections stay open.", "weave forget host3"),
+    "rmpeer": ("Remove failed hosts, and reclaim their address ranges.", "weave rmpeer host3"),
     "lab": ("Run a network of several hosts on this machine.", "weave lab up docs/tutorial/first-network.toml"),
     "sim": ("Run whole networks in the simulator.", "weave sim explore --seeds 0:100"),
-    "bridge-type": ("Print which kind of bridge is in use, for scripts of Weave Net.", "weave bridge-type"),
+    "bridge-type": ("Print the bridge type, for compatibility with Weave Net scripts.", "weave bridge-type"),
 }
 """For each verb: what it does, and an example."""
 

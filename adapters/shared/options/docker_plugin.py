@@ -93,7 +93,7 @@ class DockerPlugin(Feature):
         add(
             "--plugin",
             choices=("true", "false"),
-            help="offer Docker networks of weave, as in `docker run --net=weave` (if Docker runs)",
+            help="run the Docker network plugin, for `docker run --net=weave` (true if Docker is running)",
         )
         add("--plugin-socket", metavar="PATH", default=f"{SOCKETS}/{DRIVER}.sock", help=argparse.SUPPRESS)
         add("--plugin-mesh-socket", metavar="PATH", default=f"{SOCKETS}/{MESH_DRIVER}.sock", help=argparse.SUPPRESS)

@@ -90,25 +90,25 @@ def from_text(text: str) -> ProxyOptions:
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the proxy's options to those of `weave launch`."""
     add = parser.add_argument
-    add("--proxy", choices=("true", "false"), help="put Docker containers on the network (if Docker runs)")
+    add("--proxy", choices=("true", "false"), help="run the Docker API proxy (true if Docker is running)")
     add("--all-containers", action="store_true", help="also attach Docker containers that bypass the proxy")
     add(
         "-H",
         dest="proxy_listen",
         action="append",
         metavar="ADDRESS",
-        help="where Docker clients reach the proxy (weave.sock; 127.0.0.1:12375 if the daemon is on TCP)",
+        help="address that the proxy listens on (weave.sock; 127.0.0.1:12375 if the daemon is on TCP)",
     )
     add(
         "--docker-api",
         metavar="ADDRESS",
         help=f"address of the Docker daemon, empty for none ({DOCKER_ADDRESS}, or DOCKER_HOST)",
     )
-    add("--docker-bridge", metavar="NAME", help="Docker's own bridge (docker0, or DOCKER_BRIDGE)")
-    add("--no-multicast-route", action="store_true", help="do not send containers' multicast into the network")
+    add("--docker-bridge", metavar="NAME", help="Docker's default bridge (docker0, or DOCKER_BRIDGE)")
+    add("--no-multicast-route", action="store_true", help="do not add a multicast route to containers")
     add("--no-rewrite-hosts", action="store_true", help="do not change /etc/hosts of containers")
     add("--no-default-ipalloc", action="store_true", help="attach only containers that set WEAVE_CIDR")
-    add("--rewrite-inspect", action="store_true", help="show addresses of the network in `docker inspect`")
+    add("--rewrite-inspect", action="store_true", help="show weave addresses in `docker inspect`")
     add("--hostname-from-label", metavar="LABEL", default="", help="take a container's host name from this label")
     add(
         "--hostname-match",
@@ -116,7 +116,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         default="(.*)",
         help="part of a container's name that becomes its host name ((.*))",
     )
-    add("--hostname-replacement", metavar="TEXT", default="$1", help="host name, made of that part ($1)")
+    add(
+        "--hostname-replacement", metavar="TEXT", default="$1", help="template for the host name, using that match ($1)"
+    )
     for flag in ("tls", "tlsverify", "no-detect-tls"):
         add(f"--{flag}", action="store_true", help=argparse.SUPPRESS)
     for name in TLS_FILES:

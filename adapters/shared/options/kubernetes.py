@@ -77,10 +77,10 @@ class Kubernetes(Feature):
     def add_options(self, parser: argparse.ArgumentParser) -> None:
         """Add them."""
         add = parser.add_argument
-        about = "be a node of a Kubernetes cluster, with the settings of Weave Net's add-on in the environment"
+        about = "run as a Kubernetes node, configured by the environment variables of Weave Net's add-on"
         add(FLAG, action="store_true", help=about)
-        add(NODE, metavar="NAME", default="", help="name of this host in its Kubernetes cluster (HOSTNAME)")
-        about = "how to reach the API server from outside of pods (service account of the pod)"
+        add(NODE, metavar="NAME", default="", help="Kubernetes node name of this host (HOSTNAME)")
+        about = "kubeconfig for an agent that does not run in a pod (the pod's service account)"
         add("--kubeconfig", metavar="FILE", default="", help=about)
         add("--expose", metavar="CIDR", default="", help="with --node: address of this host in the network (any)")
 

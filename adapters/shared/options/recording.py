@@ -34,7 +34,7 @@ class Recording(Feature):
     def add_options(self, parser: argparse.ArgumentParser) -> None:
         """Add them."""
         add = parser.add_argument
-        about = "record everything the agent is told, for a replay (off, or WEAVE_RECORD)"
+        about = "record all events of the agent, for replay in the simulator (off, or WEAVE_RECORD)"
         add("--record", metavar="FILE", help=about)
         add("--record-limit", metavar="MIB", default=LIMIT_MIB, help=f"size at which recording stops ({LIMIT_MIB})")
 

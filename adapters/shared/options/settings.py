@@ -220,71 +220,73 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
 def _parser(verb: str = "launch") -> _Parser:
     parser = _Parser(prog=f"weave {verb}", allow_abbrev=False, add_help=False)
     add = parser.add_argument
-    add("--name", metavar="MAC", help="identity of this host in the network (derived from the machine)")
-    add("--nickname", metavar="NAME", help="name of this host for people (its host name)")
-    add("--port", metavar="PORT", help="port for other hosts, TCP and UDP; VXLAN uses the next one (6783)")
-    add("--host", metavar="IP", default="", help="address on which other hosts can connect (all)")
-    add("--resume", action="store_true", help="connect to the hosts of the last run")
-    add("--no-discovery", action="store_true", help="connect only to the hosts named here, not to those they know")
-    about = "largest number of connections, at most 256; 0 means 256 (200)"
+    add("--name", metavar="MAC", help="unique peer name of this host (derived from the machine ID)")
+    add("--nickname", metavar="NAME", help="display name of this host (its host name)")
+    add("--port", metavar="PORT", help="TCP and UDP port for peers; VXLAN uses the next port (6783)")
+    add("--host", metavar="IP", default="", help="address to listen on for peers (all)")
+    about = "keep the saved peers and key; without other options, also restore the options of the last launch"
+    add("--resume", action="store_true", help=about)
+    add("--no-discovery", action="store_true", help="connect only to the listed peers; do not discover others")
+    about = "maximum number of connections, at most 256; 0 means 256 (200)"
     add("--conn-limit", metavar="N", default=200, help=about)
-    about = f"addresses for containers, the same on all hosts: IPv4, IPv6 or both ({DEFAULT_RANGE})"
+    about = f"address range for containers, the same on all hosts: IPv4, IPv6 or both ({DEFAULT_RANGE})"
     add("--ipalloc-range", "--iprange", metavar="CIDR[,CIDR]", help=about)
-    about = "part of the range for containers that ask for nothing else (all of it)"
+    about = "subnet for containers that do not request one (the whole range)"
     add("--ipalloc-default-subnet", metavar="CIDR[,CIDR]", help=about)
-    about = "how the first hosts agree on who gives which addresses: consensus=N, seed=NAME,… or observer (consensus)"
+    about = "how the first hosts divide the address range: consensus=N, seed=NAME,… or observer (consensus)"
     add("--ipalloc-init", metavar="MODE", help=about)
     about = (
         "hand free addresses back when the machine shuts down, and let the other hosts remove this one "
         f"when it has been unreachable for {EPHEMERAL_MS // 60_000} minutes"
     )
     add("--ephemeral", action="store_true", help=about)
-    add("--secure", action="store_true", help="make and keep a password, and print the line for the next host")
-    add("--join", metavar="TOKEN", help="join with the address and password from that line (none, or WEAVE_JOIN)")
-    about = f"encrypt everything between hosts; the same on all hosts (none, or {VARIABLE})"
+    add("--secure", action="store_true", help="generate and save a password, and print the join command")
+    add("--join", metavar="TOKEN", help="join the network with the token from that command (none, or WEAVE_JOIN)")
+    about = f"encrypt all traffic between hosts; must be the same on all hosts (none, or {VARIABLE})"
     add(OPTION, metavar="TEXT", help=about)
-    about = f"while the password is changed: accept this one, too; either may be the word 'none' ({OLD_VARIABLE})"
+    about = f"also accept this password during a rotation; either one may be the word 'none' ({OLD_VARIABLE})"
     add(OLD_OPTION, metavar="TEXT", help=about)
-    about = "networks in which packets between hosts need no encryption (none)"
+    about = "subnets in which traffic between hosts is not encrypted (none)"
     add("--trusted-subnets", metavar="CIDR,…", help=about)
-    about = f"largest packet of containers (that of the links to other hosts, less {MTU_OVERHEAD})"
+    about = f"MTU of containers (the MTU of the underlay, minus {MTU_OVERHEAD})"
     add("--mtu", metavar="BYTES", help=about)
-    add("--no-fastdp", action="store_true", help="let a process carry packets, not the kernel")
-    about = "let containers on an exposed host see who calls from outside"
+    add("--no-fastdp", action="store_true", help="forward packets in userspace (sleeve), not in the kernel")
+    about = "preserve the source address of external traffic to containers on an exposed host"
     add("--no-masq-local", action="store_true", help=about)
     add("--weave-bridge", metavar="NAME", default="weave", help="name of the bridge (weave)")
     about = (
-        "where the page in the browser and everything read-only is served, empty for nowhere; "
-        f"a path makes a second control socket ({HTTP_ADDRESS})"
+        "address of the web UI and the read-only API, empty to disable; "
+        f"a path creates a second control socket ({HTTP_ADDRESS})"
     )
     add("--http-addr", metavar="HOST:PORT|PATH", help=about)
-    about = "names under which page and status answer, beside addresses and this host's own names (none)"
+    about = "additional host names that the web UI and the status API accept (none)"
     add("--http-names", metavar="NAME,…", default="", help=about)
-    about = f"where status, report and metrics are served, empty for nowhere ({STATUS_ADDRESS})"
+    about = f"address for status, report and metrics, empty to disable ({STATUS_ADDRESS})"
     add("--status-addr", metavar="HOST:PORT", help=about)
-    about = "where metrics alone are served, for other machines (nowhere)"
+    about = "address that serves only metrics, for remote scraping (none)"
     add("--metrics-addr", metavar="HOST:PORT", default="", help=about)
-    add("--data-dir", metavar="DIR", help=f"folder of the journal ({DATA_DIRECTORY}, or WEAVE_DATA_DIR)")
-    add("--log-level", choices=LEVELS, help="least important messages to log (info)")
+    about = f"directory of the journal and the saved configuration ({DATA_DIRECTORY}, or WEAVE_DATA_DIR)"
+    add("--data-dir", metavar="DIR", help=about)
+    add("--log-level", choices=LEVELS, help="minimum level of log messages (info)")
     about = f"size of the history for 'weave why' and 'weave at', 0 for none ({HISTORY_MIB})"
     add("--history-size", metavar="MIB", default=HISTORY_MIB, help=about)
-    add("--no-dns", action="store_true", help="do not answer names")
-    about = f"domain of containers' names, the same on all hosts ({DNS_DOMAIN})"
+    add("--no-dns", action="store_true", help="disable the DNS server")
+    about = f"DNS domain of containers, the same on all hosts ({DNS_DOMAIN})"
     add("--dns-domain", metavar="NAME", default=DNS_DOMAIN, help=about)
-    add("--dns-ttl", metavar="SECONDS", default=1, help="how long clients may keep an answer (1)")
-    about = "where the host answers names, too (the bridge of Docker, or else of weave; port 53)"
+    add("--dns-ttl", metavar="SECONDS", default=1, help="TTL of DNS records (1)")
+    about = "additional address of the DNS server (Docker's bridge, or else weave's; port 53)"
     add("--dns-listen-address", metavar="IP[:PORT]", default="", help=about)
-    about = "how long to wait for upstream name servers (5s)"
+    about = "timeout for upstream DNS servers (5s)"
     add("--dns-fallback-timeout", metavar="TIME", default=f"{FALLBACK_TIMEOUT_MS}ms", help=about)
-    add("--resolv-conf", metavar="FILE", default="", help=f"file that names the upstream name servers ({RESOLV_CONF})")
+    add("--resolv-conf", metavar="FILE", default="", help=f"file that lists the upstream DNS servers ({RESOLV_CONF})")
     add("--container", action="store_true", help="run the agent in a Docker container")
-    add("--no-restart", action="store_true", help="do not start the agent again after a crash and at boot")
+    add("--no-restart", action="store_true", help="do not restart the agent after a crash or at boot")
     for flag in ("--without-dns",):
         add(flag, action="store_true", help=argparse.SUPPRESS)
     docker_options.add_options(parser)
     for feature in FEATURES:
         feature.add_options(parser)
-    add("peers", nargs="*", metavar="HOST[:PORT]", help="hosts to connect to; any one of the network is enough")
+    add("peers", nargs="*", metavar="HOST[:PORT]", help="peers to connect to; any one host of the network is enough")
     return parser
 
 
