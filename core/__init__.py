@@ -1,1 +1,1 @@
-"""Pure decisions: events in, effects out. Nothing here touches clock, randomness, network, disk or kernel."""
+"""The agent's pure decision logic: events in, effects out. It uses no clock, randomness, network, disk or kernel."""

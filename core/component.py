@@ -1,8 +1,8 @@
-"""What the parts of a replica have in common: each is a `Component`, and the `Replica` keeps the lists of them.
+"""The base class for the components of a replica. `Replica` lists them and calls them in order.
 
-A component overrides what concerns it. Besides these methods it has handlers of events and commands, which take the
-event and are listed in `core/replica.py`. It returns nothing: it writes facts and emits effects through the `Context`.
-What it needs of other components it gets as objects in its constructor, or asks `Context.network` and `Context.kernel`.
+A component overrides the hooks that it needs. Its event and command handlers are registered in `core/replica.py`.
+Handlers return nothing; they write facts and emit effects through the `Context`. A component receives its dependencies
+in its constructor, or queries `Context.network` and `Context.kernel`.
 
 Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`).
 """
@@ -15,20 +15,20 @@ from core.kernel.objects import KernelObject
 
 
 class Component:
-    """One part of a replica."""
+    """One component of a replica."""
 
     timers: tuple[str, ...] = ()
-    """What the names of its timers begin with."""
+    """The name prefixes of this component's timers."""
 
     def timer(self, name: str) -> None:
-        """Handle a timer whose name begins as one of `timers`."""
+        """Handle a timer whose name starts with one of `timers`."""
 
     def facts_changed(self) -> None:
-        """React to changed facts, sessions and paths.
+        """React to changes in facts, sessions and paths.
 
-        This is called after almost every event, so it must be cheap when nothing has changed that matters here.
+        This is called after almost every event, so it must be cheap when nothing relevant has changed.
         """
 
     def desired_objects(self) -> Iterable[KernelObject]:
-        """Return what the kernel should hold for the host itself. Interfaces of containers are not among it."""
+        """Return the desired host-level kernel objects, excluding container interfaces."""
         return ()

@@ -1,6 +1,6 @@
-"""Counters of the frames that this host's data path has dropped, by reason.
+"""Counters of the packets that this host's datapath has dropped, by reason.
 
-The agent reads them; `weave report` and metrics show them, to find out why something does not arrive.
+The agent reads them and exposes them in `weave report` and as metrics, to help diagnose packet loss.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from core.kernel.policy_objects import PolicyDrop
 
 @dataclass(frozen=True, slots=True)
 class Counters:
-    """One reading of all counters. They never fall, but each starts at 0 again with the program that counts."""
+    """A snapshot of all counters. Each is monotonic, but resets to 0 when its source is restarted."""
 
     programs: Mapping[str, int] = field(default_factory=dict)
     """Frames dropped by our eBPF programs, by reason, since the overlay device was created."""
@@ -21,13 +21,12 @@ class Counters:
     """VXLAN packets dropped by the overlay firewall, by hook (`input`, `output`), since its rules were created; empty
     without one."""
     sleeve: Mapping[str, int] = field(default_factory=dict)
-    """What the sleeve's worker dropped or did out of turn, in its own words, since it was started. The reading may be
-    some seconds old."""
+    """Drops and anomalies in the sleeve process since it started, by name. The values may be a few seconds old."""
     sleeve_deaths: int = 0
-    """Workers of the sleeve that have died since the agent was started."""
+    """Crashes of the sleeve process since the agent started."""
     trouble: str = ""
     """Why a counter is missing; empty if none is."""
     translated_connections: int = 0
-    """Connections between containers that this host's IP stack has translated in the last five minutes. It may fall."""
+    """A gauge of container connections that passed through the host's NAT in the last five minutes."""
     policy_drops: tuple[PolicyDrop, ...] = ()
-    """The latest that network policy has dropped."""
+    """The most recent drops by network policy."""

@@ -1,11 +1,11 @@
-"""The one error that data from other hosts can cause.
+"""The only exception that data from a peer can cause.
 
-Errors have three kinds. A bug is an assert, and is never caught. An operating failure is a value. Misbehaviour of a
-peer is a `PeerFault`: decoding raises it, and the transport answers it by closing the connection.
+There are three kinds of error. A bug fails an assertion, which is never caught. An operating failure is returned as a
+value. A protocol violation raises `PeerFault` during decoding, and the transport closes the connection.
 """
 
 from __future__ import annotations
 
 
 class PeerFault(Exception):
-    """Bytes from another host break a rule; the text names the rule."""
+    """Data from a peer violates the protocol. The message names the violated rule."""

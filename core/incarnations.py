@@ -1,18 +1,16 @@
-"""Takes over from previous incarnations of this host, whose journal was lost or rolled back.
+"""Recovers this host's state after its journal was lost or rolled back.
 
-An incarnation is the life of a host's fact stream. A new one begins in two cases:
+An incarnation is one lifetime of a host's fact stream. A new one starts in two cases:
 
-- The journal is lost. The agent starts with an empty stream, and neighbours still hold the old one.
-- The journal was rolled back, by a snapshot or a backup, say. Neighbours then hold more of this host's stream than the
-  host itself, and it must not give the same numbers to other facts. `start_new_if_rolled_back` begins a new
-  incarnation.
+- The journal is lost. The agent starts with an empty stream, while its neighbours still have the old one.
+- The journal is rolled back, for example from a snapshot or backup. Neighbours then have newer facts than the host
+  itself, which must not reuse their sequence numbers. `start_new_if_rolled_back` handles this case.
 
-In both cases `facts_changed` writes the facts of the previous incarnations again, once neighbours have sent them. Until
-they are on disk, `is_complete` is False and nothing may be removed from the kernel: the fact that justifies it may be
-missing.
+In both cases, `facts_changed` republishes the facts of previous incarnations once the neighbours have sent them. Until
+they are on disk, `is_complete` is False and nothing may be removed from the kernel, because the fact that justifies an
+object may still be missing.
 
-The replica calls these methods after every event, in the order of `Replica.apply`. They return nothing; they write
-changes of our own stream to the context.
+`Replica.apply` calls these methods after every event. They write their changes to the context.
 """
 
 from __future__ import annotations
@@ -34,12 +32,12 @@ from core.workloads import Workloads
 from crdt.fact import Change, Origin
 
 ROLLBACKS_SUSPECT = 2
-"""A rolled-back journal is found out once after a start. If it happens again while the agent runs, another host uses
-the same peer name."""
+"""A rollback is detected once after startup. A second one in the same run means that another host uses our peer
+name."""
 
 
 class Incarnations(Component):
-    """Previous incarnations of this host, and the step to a new one."""
+    """Starts new incarnations of this host, and adopts the facts of previous ones."""
 
     def __init__(
         self,
@@ -59,29 +57,29 @@ class Incarnations(Component):
         self._names = names
         self._workloads = workloads
         self._journal_seq = pending_writes.own.head.seq
-        """Facts of our stream up to this number come from the journal; this run has written the later ones."""
+        """Our facts up to this sequence number come from the journal. Later ones were written in this run."""
         self._rollbacks = 0
         self._is_writing = False
-        """What was recovered has no number yet."""
+        """True while the recovered facts have no sequence numbers yet."""
         self._recovered_seq = 0
-        """The number of the last fact that was recovered."""
+        """The sequence number of the last recovered fact."""
 
     @property
     def is_settled(self) -> bool:
-        """Say whether everything that was recovered is on disk."""
+        """Return whether everything that was recovered is on disk."""
         return not self._is_writing and self._pending_writes.durable_seq >= self._recovered_seq
 
     @property
     def is_complete(self) -> bool:
-        """Whether our facts are complete, so that what they do not mention may be removed.
+        """Whether our facts are complete, so that kernel objects without a fact may be removed.
 
-        They are not until we are in sync, nor while facts of previous incarnations are being recovered.
+        This is False until the host is in sync, and while facts of previous incarnations are being recovered.
         """
         return self._context.in_sync and self.is_settled
 
     @property
     def alarm(self) -> str:
-        """Say that another host seems to use our peer name; empty when none does."""
+        """Return an alarm if another host seems to use our peer name, or an empty string."""
         if self._rollbacks < ROLLBACKS_SUSPECT:
             return ""
         return (
@@ -91,10 +89,11 @@ class Incarnations(Component):
         )
 
     def start_new_if_rolled_back(self) -> None:
-        """Start a new incarnation if neighbours hold more of our stream than we do.
+        """Start a new incarnation if neighbours have a newer version of our stream than we do.
 
-        What the journal held is old; neighbours send its newest form, as facts of a previous incarnation. So the new
-        one begins with two things only: what this run has written, and what describes the host at present.
+        The journal's contents are stale, and neighbours will send their newest version as a previous incarnation. The
+        new stream therefore starts with only the facts written in this run and those that describe the host's current
+        state.
         """
         seen = self._mesh.gossip.rolled_back_to
         if seen is None:
@@ -121,7 +120,7 @@ class Incarnations(Component):
         self._mesh.new_incarnation()
 
     def facts_changed(self) -> None:
-        """Write again what previous incarnations said, once this host is in sync: by then neighbours have sent it."""
+        """Republish the facts of previous incarnations once this host is in sync and has therefore received them."""
         context = self._context
         lives = previous_incarnations(context) if context.in_sync else ()
         if not lives:
@@ -143,6 +142,6 @@ class Incarnations(Component):
         self._is_writing = True
 
     def flushed(self) -> None:
-        """Note up to which number the recovered facts go, once all of them have one."""
+        """Record the last recovered sequence number, once all recovered facts have been assigned one."""
         if self._is_writing and not self._context.changes:
             self._is_writing, self._recovered_seq = False, self._pending_writes.own.head.seq

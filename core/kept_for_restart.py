@@ -1,13 +1,12 @@
-"""Keeps the addresses and names that people gave a Docker container, for its next start.
+"""Remembers the addresses and DNS names that a user added to a Docker container, and restores them on restart.
 
-They come from `weave attach` and `weave dns-add`. A container that Docker starts again has the same identity. Whoever
-attaches it at its start asks again for the addresses that it gets by itself; what people added while it ran comes from
-here. An address is noted in the commit that puts it on the interface, so nothing has to be saved when the container
-ends, whether that is seen or not. Names are noted at the end, because until then their own facts hold them. `weave
-detach`, `weave dns-remove` and `docker rm` delete what is kept.
+A restarted Docker container keeps its ID. Its automatic addresses are requested again at startup; this module covers
+what `weave attach` and `weave dns-add` added while it was running. An address is saved in the same commit that assigns
+it, so nothing is lost if the container's exit is missed. Names are saved when the container exits, because their own
+facts hold them until then. `weave detach`, `weave dns-remove` and `docker rm` delete the saved entries.
 
-On a host where nobody watches Docker, nobody hears that a container was removed. So only the latest `ENDED_MAX` facts
-about containers that have ended are kept.
+A host that does not watch Docker never learns that a container was removed, so only the latest `ENDED_MAX` facts about
+exited containers are kept.
 """
 
 from __future__ import annotations
@@ -23,14 +22,13 @@ from core.kernel.plan import AttachmentId
 from core.types import MAC, Address, Cidr, cidr_of
 
 DOCKER_ID = re.compile("[0-9a-f]{64}")
-"""The identity of a Docker container. Only these can start again under the same one; namespaces and processes never
-do."""
+"""A Docker container ID. Only Docker containers restart under the same ID; namespaces and processes do not."""
 ENDED_MAX = 256
-"""Facts about containers that have ended. The limit is there because neighbours hold them, too."""
+"""The maximum number of facts about exited containers, which are replicated to all hosts."""
 
 
 class KeptForRestart:
-    """Reads and writes the facts (`KeptRecord`). It has no state, so several parts may have one each."""
+    """Reads and writes `KeptRecord` facts. It is stateless, so each component can have its own instance."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -40,9 +38,9 @@ class KeptForRestart:
     def keep_addresses(
         self, attachment: AttachmentId, record: AttachmentRecord, added: Collection[str], mac: str
     ) -> None:
-        """Keep addresses that people have just added to an interface. `record` is the interface with them.
+        """Save the addresses that a user has just added to an interface. `record` already includes them.
 
-        `mac` is the MAC address that they asked for; empty for none.
+        `mac` is the requested MAC address, or empty if none was requested.
         """
         if not added or not DOCKER_ID.fullmatch(attachment[0]):
             return
@@ -52,7 +50,7 @@ class KeptForRestart:
         self._keep_interface(attachment, replace(record, mac=mac, addresses=addresses, netns=""))
 
     def drop_addresses(self, attachment: AttachmentId, addresses: Collection[str]) -> None:
-        """Stop keeping addresses that people have taken from an interface, and the names of these addresses."""
+        """Forget addresses that a user has removed from an interface, together with their DNS names."""
         bare = [cidr_of(text).address for text in addresses]
         for kept, name in tuple(self.names(attachment[0])):
             if kept.is_own and isinstance(name, NameRecord) and name.address in bare:
@@ -67,7 +65,7 @@ class KeptForRestart:
             self._context.write(gone(kept_key(attachment_key(*attachment)), KeptRecord))
 
     def restore(self, attachment: AttachmentId, before: AttachmentRecord | None) -> None:
-        """Restore what was kept of an interface before a request that has failed."""
+        """Roll an interface's saved state back to what it was before a failed request."""
         if before == self.interface(attachment):
             return
         if before is None:
@@ -76,24 +74,23 @@ class KeptForRestart:
             self._keep_interface(attachment, before)
 
     def interface(self, attachment: AttachmentId) -> AttachmentRecord | None:
-        """Return what people gave an interface: addresses, multicast route, and MAC address (empty if they named
-        none)."""
+        """Return an interface's saved addresses, multicast route and MAC address (empty if none was requested)."""
         kept = self._context.facts.get(self._context.me, kept_key(attachment_key(*attachment)), KeptRecord)
         record = None if kept is None else parse(kept.kind, kept.body)
         return record if isinstance(record, AttachmentRecord) else None
 
     def addresses(self, container: str) -> tuple[Address, ...]:
-        """Return the addresses that people gave a container."""
+        """Return the saved addresses of a container."""
         records = (parse(kept.kind, kept.body) for _, kept in self._of(container))
         texts = (text for record in records if isinstance(record, AttachmentRecord) for text in record.addresses)
         return tuple(cidr_of(text).address for text in texts)
 
     def describe(self, container: str, netns: str) -> str:
-        """Return what a running container has not got back yet, as text; empty if nothing is missing.
+        """Return what still has to be restored for a running container, or an empty string.
 
-        The text is `MAC MULTICAST CIDR…`, with `-` for any MAC address, and without a CIDR if only names are missing.
-        An address that another container here has got meanwhile is left out, because the latest request would win it.
-        Addresses of the allocator's range cannot be lost in that way.
+        The format is `MAC MULTICAST CIDR…`, with `-` for any MAC address, and without CIDRs if only names are missing.
+        An address that another local container has taken in the meantime is omitted, because the most recent request
+        would win it. This cannot happen to addresses in the allocator's range.
         """
         records = [parse(kept.kind, kept.body) for _, kept in self._of(container)]
         interface = next((record for record in records if isinstance(record, AttachmentRecord)), None)
@@ -107,12 +104,12 @@ class KeptForRestart:
     # Names.
 
     def keep_name(self, container: str, key: str, record: Body, *, is_own: bool) -> None:
-        """Keep a name of a container that has ended, if there is room. `is_own` is that of `KeptRecord`."""
+        """Save a name of an exited container if the stream has room. For `is_own`, see `KeptRecord`."""
         if self._context.room:
             self._write(container, key, record, is_own=is_own, ended_ms=self._context.at.wall_ms)
 
     def names(self, container: str) -> Iterator[tuple[KeptRecord, Body]]:
-        """Yield the names that are kept of a container, or of all containers if it is empty."""
+        """Yield the saved names of a container, or of all containers if `container` is empty."""
         for _, kept in self._of(container):
             record = parse(kept.kind, kept.body)
             if record is not None and not isinstance(record, AttachmentRecord):
@@ -123,17 +120,16 @@ class KeptForRestart:
         self._context.write(gone(kept_key(kept.key), KeptRecord))
 
     def present(self, container: str, address: Address) -> Address | None:
-        """Return the address that a running container has in the place of an earlier one: the same, or one in its
-        subnet; None if it has neither."""
+        """Return a container's current equivalent of an earlier address: the same, one in the same subnet, or None."""
         cidrs = self._cidrs(container)
         if any(cidr.address == address for cidr in cidrs):
             return address
         return next((cidr.address for cidr in cidrs if address in cidr.subnet), None)
 
-    # The life of containers.
+    # Container lifecycle.
 
     def ended(self, container: str) -> None:
-        """Note that a container has ended, and delete what is kept of those that ended longest ago."""
+        """Mark a container as exited, and evict the oldest entries beyond `ENDED_MAX`."""
         for _, kept in self._of(container):
             if not kept.ended_ms:
                 self._context.write(put(kept_key(kept.key), replace(kept, ended_ms=self._context.at.wall_ms)))
@@ -142,10 +138,10 @@ class KeptForRestart:
             self.drop(kept)
 
     def back(self, container: str) -> None:
-        """Note that a container runs again and has got what it could get.
+        """Mark a container as running again, after its addresses have been restored as far as possible.
 
-        An address is deleted if the container has another one in the same subnet. The others are tried again at its
-        next start.
+        A saved address is deleted if the container now has another one in the same subnet. Other missing addresses are
+        retried at its next start.
         """
         cidrs = self._cidrs(container)
         for _, kept in self._of(container):
@@ -161,16 +157,16 @@ class KeptForRestart:
                 self._write(container, kept.key, record, is_own=False, ended_ms=0)
 
     def containers(self) -> tuple[str, ...]:
-        """Return the containers that have ended and get something back at their next start."""
+        """Return the exited containers that have saved state."""
         return tuple(dict.fromkeys(kept.container for _, kept in self._of("") if kept.ended_ms))
 
     def removed(self, container: str) -> None:
-        """Delete what is kept of a container that will never start again."""
+        """Delete the saved state of a container that was removed."""
         if container:
             self.clear(container)
 
     def clear(self, container: str = "") -> None:
-        """Delete what is kept of a container, or of all containers if it is empty."""
+        """Delete the saved state of a container, or of all containers if `container` is empty."""
         for _, kept in self._of(container):
             self.drop(kept)
 

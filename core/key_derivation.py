@@ -1,11 +1,10 @@
-"""Derives all keys that protect traffic between two neighbours from the secret that they share.
+"""Derives the traffic keys of two neighbours from their shared secret.
 
-Pure: bytes in, bytes out. The handshake makes the secrets and the keyring stores them; this module keeps none. Each use
-has a label, so that no two uses share a key. Each direction has its own key, so that nothing can be sent back to its
-sender. `next_secret` replaces a secret by one from which the earlier cannot be computed: whoever learns the later
-secret cannot read earlier traffic.
+These functions are pure. The handshake produces the secrets and the keyring stores them. Each purpose has its own label
+for domain separation, and each direction has its own key to prevent reflection. `next_secret` is a one-way ratchet: a
+later secret does not reveal earlier traffic.
 
-Source: HKDF's expansion (RFC 5869) with BLAKE2b's key and personalisation (RFC 7693) in place of HMAC.
+Source: HKDF's expansion (RFC 5869), with BLAKE2b's key and personalisation (RFC 7693) in place of HMAC.
 """
 
 from __future__ import annotations
@@ -13,10 +12,10 @@ from __future__ import annotations
 from hashlib import blake2b
 
 SECRET_SIZE = 32
-"""Bytes of secrets and keys: 128 bits of security with room to spare, as ChaCha20 and BLAKE2b want them."""
+"""The size of secrets and keys in bytes, as ChaCha20 and BLAKE2b require."""
 SESSION_SIZE = 8
-"""Bytes. Among some thousands of sessions, two get the same name once in 10^12 clusters; the name says nothing about
-the secret."""
+"""The size of a session ID in bytes. With a few thousand sessions, the probability of a collision is about 10^-12. The
+ID reveals nothing about the secret."""
 EPOCH_MAX = (1 << 32) - 1
 """Four bytes. At one epoch an hour they last 490,000 years."""
 
@@ -26,8 +25,8 @@ FROM_ACCEPTOR = b"i"
 """Direction: from the side that accepted."""
 
 ASKS_FOR_STREAM = b"frame"
-"""First bytes of a connection that is to carry frames; the tag of a session and a direction follows. They are as long
-as `weave`, with which other connections begin."""
+"""The first bytes of a `stream` connection, followed by a tag for the session and direction. They have the same length
+as `weave`, which starts a control connection."""
 STREAM_TAG_SIZE = 8
 """Bytes of that tag; see `datapath.sleeve.keys.tag`."""
 
@@ -40,7 +39,7 @@ _NEXT = b"weave next"
 
 
 def session_of(secret: bytes) -> str:
-    """Return the public name of a secret: 16 hex digits, the same at both ends."""
+    """Return the public session ID of a secret: 16 hex digits, identical at both ends."""
     assert len(secret) == SECRET_SIZE, "a whole secret"
     return blake2b(secret, digest_size=SESSION_SIZE, person=_SESSION).hexdigest()
 

@@ -1,8 +1,8 @@
-"""The messages that agents send each other, as data. `core.wire` turns them into bytes and back.
+"""The control messages that agents exchange. `core.wire` encodes and decodes them.
 
-Gossip takes three messages: `Have` announces what the sender holds, `Need` asks for what the receiver lacks, and
-`Deltas` brings it. A periodic `Digest` finds what got lost on the way: if two digests differ, `Buckets` narrow the
-difference down, and a `Have` of the buckets that differ repairs it.
+Gossip uses three messages: `Have` announces the sender's sequence numbers, `Need` requests missing facts, and `Deltas`
+delivers them. A periodic `Digest` provides anti-entropy: if two digests differ, `Buckets` narrows down the difference,
+and a `Have` for the differing buckets repairs it.
 """
 
 from __future__ import annotations
@@ -31,19 +31,18 @@ class Hello:
     nickname: str
     """Its nickname."""
     uid: int
-    """64 random bits, drawn at each start. They tell a connection to oneself from one to another host of the same
-    name."""
+    """A 64-bit random value chosen at startup. It distinguishes a self-connection from a duplicate peer name."""
     incarnation: int
     """The incarnation of its fact stream."""
     port: int
-    """The control port at which it listens."""
+    """The control port on which the sender listens."""
     dial: int
-    """Number of this connection attempt, counted by the side that dialled; 0 from the side that accepted."""
+    """The dialler's counter for this connection attempt, or 0 from the accepting side."""
     transports: str = "fastdp sleeve stream"
-    """Transports by which frames may come to the sender, as words. Source: Weave Net's feature `Overlays`."""
+    """The transports that the sender accepts, separated by spaces. Source: Weave Net's `Overlays` feature."""
     trusts: bool = False
-    """The sender trusts the network in which the receiver seems to be. If both do, frames between them need no
-    encryption."""
+    """The receiver's address is in one of the sender's trusted subnets. If both sides set this, frames are not
+    encrypted."""
     esp: bool = False
     """The sender's kernel can encrypt VXLAN."""
     addresses: str = field(default="", repr=False)
@@ -53,47 +52,45 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """The sender is still there. Older versions do not answer the question in it."""
+    """A keepalive, optionally with a liveness probe. Older versions do not respond to the probe."""
 
     asks: int = 0
-    """Number of a question whether the receiver is still there; 0 for none."""
+    """The ID of a liveness probe, or 0 for none."""
     answers: int = 0
-    """Number of the question that this answers; 0 for none."""
+    """The ID of the probe that this responds to, or 0 for none."""
     is_unprobed: bool = False
-    """The sender's prober is not running, so its silence means nothing. Older versions never send this, and ignore
-    it."""
+    """The sender's prober is not running, so missing probes do not indicate a failure. Older versions ignore this."""
     need: str = field(default="", repr=False)
-    """What the sender needs the connection for from now on, one of `NEEDS`; empty for no change. At first it is
-    `LINK`."""
+    """The sender's new purpose for the connection, one of `NEEDS`, or empty for no change. It is initially `LINK`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Renew:
-    """The sender needs new keys, so the receiver should dial again. Only for one whose Hello has named `addresses`."""
+    """Asks the receiver to reconnect for a new handshake. Sent only to peers whose Hello contained `addresses`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Have:
-    """The sender holds these streams, up to these numbers."""
+    """Announces the sender's sequence numbers for these streams."""
 
     heads: tuple[tuple[Origin, int], ...]
-    """Stream and number of its last fact."""
+    """Each stream's origin and newest sequence number."""
 
 
 @dataclass(frozen=True, slots=True)
 class Need:
-    """The sender wants the facts of these streams that it lacks."""
+    """Requests the facts that the sender is missing from these streams."""
 
     known: tuple[tuple[Origin, int], ...]
-    """Stream and number of the last fact that it holds; 0 for none."""
+    """Each stream's origin and the sender's newest sequence number for it, or 0 for none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deltas:
-    """Parts of fact streams."""
+    """Updates to fact streams."""
 
     deltas: tuple[Delta, ...]
-    """Each can be joined by itself."""
+    """Each delta can be joined independently."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,20 +113,20 @@ class Buckets:
 
 @dataclass(frozen=True, slots=True)
 class SpaceAsk:
-    """A host without free addresses asks the owner of a range for some."""
+    """A request for address space, from a host without free addresses to the owner of a range."""
 
     lo: Address
-    """Beginning of the range `[lo, hi)`; any free part of it will do."""
+    """The start of the range `[lo, hi)`. Any free part of it satisfies the request."""
     hi: Address
     exact: bool
-    """The whole range is wanted, for a claim."""
+    """The whole range is required, to claim a specific address."""
     ring: str = ""
-    """Ring id of the sender; empty if it does not say."""
+    """The sender's ring ID, or empty if it is not specified."""
 
 
 @dataclass(frozen=True, slots=True)
 class SpaceRefused:
-    """The owner could give nothing. Addresses that are given arrive as facts."""
+    """The owner has no space to grant. A successful grant arrives as a fact instead."""
 
     lo: Address
     hi: Address
@@ -138,28 +135,28 @@ class SpaceRefused:
 
 @dataclass(frozen=True, slots=True)
 class Routed:
-    """A message for one peer, which may be several links away. Hosts on the way relay it; it may be lost."""
+    """A message for a peer that may be several hops away. It is relayed on a best-effort basis."""
 
     source: PeerName
     destination: PeerName
     ttl: int
-    """Relays that may still pass it on, at most 64."""
+    """The remaining hop count, at most 64."""
     body: SpaceAsk | SpaceRefused
 
 
 @dataclass(frozen=True, slots=True)
 class EspOffer:
-    """The sender can receive VXLAN inside ESP, by a new security association."""
+    """The sender has installed a new inbound ESP security association for VXLAN."""
 
     epoch: int
-    """Number of the key in the session, ascending from 0."""
+    """The index of the key within the session, starting at 0."""
     spi: int
     """Chosen by the sender."""
 
 
 @dataclass(frozen=True, slots=True)
 class EspTaken:
-    """The sender now sends VXLAN by the association that was offered last."""
+    """The sender has switched its outbound VXLAN to the most recently offered security association."""
 
     epoch: int
     """As in the offer; -1 if the sender has lost its association and wants a new offer."""
@@ -167,7 +164,7 @@ class EspTaken:
 
 @dataclass(frozen=True, slots=True)
 class NameTaken:
-    """The sender closes the connection, because it is connected to another host with the receiver's name."""
+    """The sender rejects the connection because another connected host already has the receiver's peer name."""
 
     why: str
 

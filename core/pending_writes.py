@@ -1,16 +1,15 @@
-"""Saves facts, and holds back everything that must wait until they are on disk.
+"""Commits facts to the journal, and holds back the effects that depend on them until they are durable.
 
-Parts write changes of our own stream to the context, and learn deltas of other hosts. At the end of each `apply`,
-`flush` gives the changes their numbers and emits one `Persist`. Effects that rest on these changes, such as answers,
-wait here until the commit is confirmed.
+Components write our own changes and received deltas to the context. At the end of each `apply`, `flush` assigns
+sequence numbers to the changes and emits one `Persist`. Dependent effects, such as responses, are queued here until the
+commit is confirmed.
 
 Rules:
-
-- Until we know what others know of us (`Context.in_sync`), no change gets a number. So a rolled-back journal is found
-  out before a number is used twice.
-- While the disk fails, everything is kept and offered again later. Requests that wait for it are told at once.
-- Changes without a number count towards the limits of our stream (`Context.excess`), and only the newest change of each
-  key is kept. So they cannot grow beyond what the stream may hold.
+- No sequence number is assigned until we have learned what peers know about our stream (`Context.in_sync`). A journal
+  rollback is therefore detected before a number is reused.
+- While the disk is failing, all changes are kept and retried. Waiting requests get an error immediately.
+- Unnumbered changes count towards the limits of our stream (`Context.excess`), and only the newest change for each key
+  is kept, so the backlog is bounded.
 """
 
 from __future__ import annotations
@@ -30,16 +29,15 @@ from crdt.stream import Stream
 DISK = "disk"
 DISK_RETRY_MS = 5_000
 COMMITS_MAX = 16
-"""Commits that may be under way at the same time. Later changes go into the next one, so a slow disk gets fewer and
-larger commits."""
+"""The maximum number of commits in flight. Later changes are batched, so a slow disk gets fewer and larger commits."""
 
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """A `Persist` that is under way."""
+    """A `Persist` that is in flight."""
 
     own: Delta | None
-    """Our own facts; neighbours may hear of them once it is confirmed."""
+    """Our own facts, which may be gossiped once the commit is confirmed."""
     foreign: tuple[Delta, ...]
     """Facts of other hosts."""
     dropped: tuple[Origin, ...]
@@ -47,14 +45,14 @@ class Commit:
 
 
 class PendingWrites(Component):
-    """Everything of one host that is to be saved."""
+    """The write queue between a replica and its journal."""
 
     timers = (DISK,)
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self.own = context.store.stream(context.facts.me) or Stream.empty(context.facts.me)
-        """Our stream with everything that has a number, on disk or not."""
+        """Our stream with all numbered facts, whether or not they are durable."""
         self.trouble = ""
         """Why the journal fails at present; empty if it works."""
         self._under_way: dict[Ticket, Commit] = {}
@@ -68,16 +66,16 @@ class PendingWrites(Component):
 
     @property
     def durable_seq(self) -> int:
-        """The number up to which our own stream is on disk."""
+        """The highest sequence number of our stream that is on disk."""
         head = self._context.store.head(self.own.origin)
         return 0 if head is None else head.seq
 
     def queues(self) -> dict[str, int]:
-        """Return how many commits are under way, and how many effects wait for one."""
+        """Return the number of commits in flight and of effects that are waiting for one."""
         return {"commits": len(self._under_way), "effects": len(self._waiting)}
 
     def persisted(self, event: Persisted) -> None:
-        """Take the facts of a commit that is on disk into the store. Other parts find them as `Context.saved`."""
+        """Merge a confirmed commit into the store. Other components see it as `Context.saved`."""
         context, commit = self._context, self._under_way.pop(event.ticket)
         if event.ticket == self._retry:
             self._retry, self.trouble = None, ""
@@ -102,10 +100,10 @@ class PendingWrites(Component):
         self._context.timer(DISK, DISK_RETRY_MS)
 
     def timer(self, _name: str) -> None:
-        """Offer the journal everything that it has refused."""
+        """Retry all failed writes."""
         if self._under_way:
             self._context.mark("commits.retry-too-early")
-            # Commits from before the failure have not all been reported yet.
+            # Some commits from before the failure are still in flight.
             self._context.timer(DISK, DISK_RETRY_MS)
             return
         store = self._context.store
@@ -114,17 +112,17 @@ class PendingWrites(Component):
         own = self.own.delta(durable) if self.own.head.seq > durable else None
         held = (origin for origin in self._unsaved if store.head(origin) is not None)
         foreign = tuple(store.delta_for(origin, 0) for origin in held)
-        # An empty commit is useful, too: it shows whether the disk works again.
+        # Even an empty commit is useful, because it tests whether the disk has recovered.
         self._persist(Commit(own, foreign, tuple(self._undropped)))
         self._retry = Ticket(self._last_ticket)
         self._unsaved.clear()
         self._undropped.clear()
 
     def flush(self) -> None:
-        """Turn what was written and learnt into a commit, and release the effects that wait for none."""
+        """Commit the written and received facts, and release the effects that no longer need to wait."""
         context = self._context
         if self.trouble:
-            # Learnt facts are in the store, and are saved from there.
+            # Received facts are already in the store, and are saved from there on the next retry.
             self._unsaved.update((delta.origin, None) for delta in context.learnt)
             self._undropped.update((origin, None) for origin in context.dropped)
             context.learnt, context.dropped = [], []
@@ -143,7 +141,7 @@ class PendingWrites(Component):
             self._release()
 
     def start_over(self, me: Origin, changes: list[Change]) -> None:
-        """Continue with a new incarnation and these changes. Effects that waited for the old one wait for them."""
+        """Switch to a new incarnation that starts with these changes. Queued effects now wait for them instead."""
         self.own = Stream.empty(me)
         self._merged = 0
         self._measure()
@@ -158,7 +156,7 @@ class PendingWrites(Component):
             self._persist(Commit(own, foreign, dropped))
 
     def _number(self) -> bool:
-        """Number the written changes, if we may speak; say whether there were any."""
+        """Assign sequence numbers to the written changes if we are in sync, and return whether there were any."""
         context = self._context
         if not context.changes or not context.in_sync:
             return False
@@ -168,9 +166,9 @@ class PendingWrites(Component):
         return True
 
     def _merge(self) -> None:
-        """Keep only the newest change of each key that waits for a number. O(changes that wait).
+        """Keep only the newest unnumbered change for each key. O(unnumbered changes).
 
-        A key that was written and deleted meanwhile leaves nothing, because nobody has heard of it.
+        A key that was written and then deleted needs no tombstone, because it was never published.
         """
         context, own = self._context, self.own
         newest = {change.key: change for change in context.changes}
@@ -184,7 +182,7 @@ class PendingWrites(Component):
         self._measure()
 
     def _measure(self) -> None:
-        """Compute how much fits into our stream, the changes without a number deducted."""
+        """Compute the remaining capacity of our stream, after deducting the unnumbered changes."""
         context, own = self._context, self.own
         context.size_left, context.count_left = STREAM_SIZE_MAX - own.size, STREAM_FACTS_MAX - own.count
         for change in context.changes:
@@ -200,7 +198,7 @@ class PendingWrites(Component):
         self._context.emit(Persist(ticket, deltas, commit.dropped, sync=commit.own is not None))
 
     def _release(self) -> None:
-        """Release the effects whose facts are on disk. While nothing can be saved, refuse the other requests."""
+        """Release the effects whose facts are durable. While the disk is failing, fail the remaining requests."""
         context, durable = self._context, self.durable_seq
         while self._waiting and self._waiting[0][0] <= durable:
             context.emit(self._waiting.popleft()[1])
@@ -211,12 +209,12 @@ class PendingWrites(Component):
                 context.emit(Answer(effect.request, Refusal(self.unsaved())))
 
     def refusal(self) -> str:
-        """Return the message for a request of which nothing was done."""
+        """Return the error message for a request that was rejected without any effect."""
         return f"cannot save: {self.trouble}; then ask again"
 
     def unsaved(self) -> str:
-        """Return the message for a request that was under way when the journal failed.
+        """Return the error message for a request that was in flight when the journal failed.
 
-        Its change has a number in our stream, and later ones rest on it, so it cannot be taken back.
+        Its change already has a sequence number that later changes build on, so it cannot be rolled back.
         """
         return f"not saved yet: {self.trouble}; it is done as soon as the journal works again, see 'weave status'"

@@ -1,4 +1,4 @@
-"""Calls pods by `namespace/name` in texts for people. Their runtimes know them by 64 digits, which kubectl hides."""
+"""Replaces container IDs with `namespace/name` in messages, because kubectl does not show the 64-digit IDs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ CONTAINER = re.compile(r"\b[0-9a-f]{64}\b")
 
 
 def with_pod_names(text: str, facts: FactIndex) -> str:
-    """Return a text with the names of pods in place of their containers. O(peers) for each container in it."""
+    """Return the text with pod names in place of container IDs. O(peers) for each ID."""
 
     def name_of(found: re.Match[str]) -> str:
         records = filter(None, (facts.get(peer, workload_key(found[0]), WorkloadRecord) for peer in facts.peers()))

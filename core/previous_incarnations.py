@@ -1,9 +1,9 @@
-"""Finds the facts of previous incarnations of this host that the present one has not adopted yet.
+"""Finds the facts of this host's previous incarnations that the current one has not adopted yet.
 
-A host that has lost its disk starts a new incarnation with an empty fact stream, while its neighbours still hold the
-old one. To adopt a stream means to write its facts again. The Replica does that with most facts, and `recovery` with
-ranges and addresses. Until then this host assigns nothing, because only the old stream says which addresses are in use
-and which ranges were granted to others.
+A host that has lost its journal starts a new incarnation with an empty stream, while its neighbours still have the old
+one. Adopting a stream means republishing its facts. `core.incarnations` does this for most facts, and the allocator for
+ranges and leases. Until then, this host allocates nothing, because only the old stream records which addresses are in
+use and which ranges were granted to other hosts.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from crdt.fact import Origin
 ADOPTED = AttachmentRecord | ShortIdRecord | RetiredRecord | FenceRecord | NameRecord | PortRecord | TextRecord
 ADOPTED |= UnmaskedRecord | ClosedRecord | ServiceRecord | TurnRecord | KeptRecord | WorkloadRecord
 ADOPTED |= InterfaceRecord | PolicyRecord
-"""Facts that a new incarnation writes again unchanged. Addresses and ranges are left to the allocator."""
+"""Facts that a new incarnation republishes unchanged. The allocator handles leases and ranges."""
 _BEGINNINGS: dict[type[Body], str] = {
     AddressRecord: keys.ADDRESS_PREFIX,
     AttachmentRecord: keys.ATTACHMENT_PREFIX,
@@ -82,10 +82,10 @@ def previous_incarnations(context: Context) -> tuple[Origin, ...]:
 
 
 def previous_facts(context: Context) -> Iterator[tuple[str, Body]]:
-    """Yield key and body of all facts in these streams that this host can have written.
+    """Yield the key and body of each plausible fact in the previous incarnations' streams.
 
-    The streams come from other hosts, and any peer can forge one. A fact under the key of another kind is skipped,
-    because it would replace the fact that we have under that key.
+    These streams come from peers and could be forged. A fact whose key belongs to another type is skipped, because it
+    would overwrite our own fact with that key.
     """
     for origin in previous_incarnations(context):
         stream = context.store.stream(origin)
@@ -97,5 +97,5 @@ def previous_facts(context: Context) -> Iterator[tuple[str, Body]]:
 
 
 def has_recovered(context: Context) -> bool:
-    """Say whether this host knows what others know of it, and has adopted the facts of its previous incarnations."""
+    """Return whether this host is in sync and has adopted the facts of its previous incarnations."""
     return context.in_sync and not previous_incarnations(context)

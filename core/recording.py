@@ -1,18 +1,18 @@
-"""Writes and reads recordings (`--record`): every event that one replica was told, and a digest of what it decided.
+"""The file format of recordings (`--record`): every event that a replica received, with a digest of its effects.
 
-The agent writes a recording (`adapters/agent/recorder.py`); the simulator replays it, and sees whether the replica
-decides the same again. The inputs are complete, because nothing else enters a replica.
+The agent writes a recording (`adapters/agent/recorder.py`), and the simulator replays it to check that the replica
+produces the same effects. The recording is complete, because a replica has no other inputs.
 
-A recording is `MAGIC`, then records: `Begun`, one `Found` for each stream that the journal held, then `Told` and
-`Decided` in turn, and at last `Failed` or `Ended` if there was time for it. A record is four bytes of length, four of
-checksum, then MessagePack. The agent writes `Told` before the replica decides, so an event that ends the agent is
-there, too. The agent may end at any byte, so an unfinished record at the end is no error. Anything else that differs
-from this raises `RecordingError`.
+A file consists of `MAGIC` and a sequence of records: `Begun`, one `Found` for each stream in the journal, alternating
+`Told` and `Decided`, and finally `Failed` or `Ended` if the agent had time to write it. Each record has a 4-byte
+length, a 4-byte checksum and a MessagePack body. `Told` is written before the event is applied, so an event that
+crashes the agent is included. A truncated last record is not an error, because the agent can be killed at any point.
+Any other deviation raises `RecordingError`.
 
-Decisions are kept as a small digest each: complete ones would double the file, and a replay gives them. Notes are left
-out, because their wording may change between versions while everything that is done stays the same.
+Effects are stored only as digests, because full effects would double the file size and a replay reproduces them. Log
+messages (`Note`) are excluded, because their wording can change between versions without any change in behaviour.
 
-Ideas: the replays of rr and of VOPR.
+Source: the replay mechanisms of rr and TigerBeetle's VOPR.
 """
 
 from __future__ import annotations
@@ -33,46 +33,46 @@ from crdt.fact import STORE_ORIGINS_MAX, Delta, Origin
 
 PREFIX = b"weave recording "
 MAGIC = PREFIX + b"1\n"
-"""The first bytes of every file; the number is that of the format."""
+"""The file signature, including the format version."""
 RECORD_SIZE_MAX = 16 * 1024 * 1024
 """Bytes. The largest message has 2 MiB; a dump of the kernel on a host with 4,095 peers has less than this."""
 HEADER_SIZE = 8
 """Bytes of length and checksum."""
 DIGEST_SIZE = 4
-"""Bytes. A changed effect goes unseen with a chance of one in four billion, and its consequences would still be
-seen."""
+"""Bytes. A changed effect is missed with a probability of one in four billion, and its consequences would still
+show."""
 
 
 class RecordingError(Exception):
-    """The bytes are no recording. The text names the record, counted from 1, its field, and the rule that it breaks."""
+    """The data is not a valid recording. The message names the record (from 1), the field and the violated rule."""
 
 
 @dataclass(frozen=True, slots=True)
 class Begun:
-    """What the replica was made from, except the streams, which follow."""
+    """The replica's constructor arguments, except for the streams, which follow as `Found` records."""
 
     config: Config
     """Its settings, including the software version."""
     origin: Origin
-    """The name of its own stream."""
+    """The origin of its own stream."""
     stream_count: int
     """How many `Found` follow."""
     entropy: int
     """Seed of its `random.Random`."""
     python: str
-    """Version of Python; the numbers of `random` depend on it."""
+    """The Python version, on which the output of `random` depends."""
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A stream that the journal held."""
+    """A stream that was loaded from the journal."""
 
     stream: Delta
 
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """An event that the replica was told."""
+    """An event that the replica received."""
 
     at: Instant
     event: Event
@@ -85,12 +85,12 @@ class Decision:
     effect: str
     """Its type."""
     digest: bytes
-    """Of all its fields, `DIGEST_SIZE` bytes."""
+    """A hash of all its fields, `DIGEST_SIZE` bytes long."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """What the replica decided on the event before."""
+    """The effects of the preceding event."""
 
     decisions: tuple[Decision, ...]
     """In order, without notes."""
@@ -98,7 +98,7 @@ class Decided:
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """The replica failed at the event before: a bug, and the end of the recording."""
+    """The replica raised an exception on the preceding event. This is a bug, and ends the recording."""
 
     error: str
     """The exception."""
@@ -132,7 +132,7 @@ _EFFECT = codec_of(Effect)
 
 def encode(record: Record) -> bytes:
     """Return a record with length and checksum. The caller must not write one of more than `RECORD_SIZE_MAX` bytes."""
-    # Texts from the operating system may hold bytes that are no characters.
+    # Strings from the operating system may contain surrogate escapes.
     body: bytes = msgpack.packb(_RECORD.plain(record), unicode_errors="surrogatepass")
     return len(body).to_bytes(4, "big") + zlib.crc32(body).to_bytes(4, "big") + body
 
@@ -148,9 +148,9 @@ class Recording:
     def __init__(self, data: bytes) -> None:
         """Read everything before the first event. Raises: RecordingError."""
         self.torn_size = 0
-        """Bytes of an unfinished record at the end; known when all entries have been read."""
+        """The size of a truncated last record in bytes. It is set once all entries have been read."""
         self.ended: str | None = None
-        """The reason for its end that the agent wrote; known when all entries have been read, None if there is none."""
+        """Why the recording ended, or None if no reason was written. It is set once all entries have been read."""
         if not data.startswith(MAGIC):
             rule = "a recording of another format than 1" if data.startswith(PREFIX) else "no recording of weave"
             raise RecordingError(f"{rule}: it begins with {data[: len(MAGIC)]!r}")
@@ -159,13 +159,12 @@ class Recording:
         if not isinstance(begun, Begun):
             raise RecordingError("record 1: it should say what the agent began with, and does not")
         self.begun = begun
-        """What the Replica was made from."""
+        """The replica's constructor arguments."""
         self.recovered = Recovered(begun.origin, tuple(self._found(begun.stream_count)))
-        """What the journal held."""
+        """The contents of the journal at startup."""
 
     def entries(self) -> Iterator[Entry]:
-        """Yield events with their decisions; this works only once. Raises: RecordingError, after everything before the
-        damage."""
+        """Yield each event with its effects, in a single pass. Raises: RecordingError, on reaching corrupt data."""
         waiting: tuple[int, Told] | None = None
         for number, record in self._records:
             if self.ended is not None:
@@ -207,7 +206,7 @@ class Recording:
 
 
 def version_of(data: bytes) -> str:
-    """Return the version that has written a recording, even if its settings are unknown here; empty if none is."""
+    """Return the version that wrote a recording, even if its settings cannot be parsed, or an empty string."""
     try:
         _, body = next(_bodies(data))
         return str(msgpack.unpackb(body, unicode_errors="surrogatepass")[1]["config"]["version"])
@@ -216,7 +215,7 @@ def version_of(data: bytes) -> str:
 
 
 def records_of(data: bytes) -> Iterator[tuple[int, Record | RecordingError]]:
-    """Yield each record with its number, or why this version cannot read it. Raises: RecordingError at damage."""
+    """Yield each record with its number, or the error from decoding it. Raises: RecordingError on corrupt data."""
     for number, body in _bodies(data):
         try:
             yield number, _decode(number, body)

@@ -1,16 +1,16 @@
-"""Turns typed values into plain ones that MessagePack can hold, and back. The type annotations say how.
+"""Converts typed values to and from plain MessagePack-compatible values, based on their type annotations.
 
-`core.recording` uses it for events and effects. `codec_of` returns the codec of a type:
+`core.recording` uses this for events and effects. `codec_of` returns the codec for a type:
 
-- A dataclass or named tuple is a map from field names to values. So a version that adds a field with a default reads
-  what older ones wrote.
-- A member of a union of those is `[type, map]`.
-- Enums are written as their value, integers beyond 64 bits as bytes.
-- Messages and deltas are left to `core.wire`, which has limits of its own.
-- A field whose metadata holds `SECRET` is never written, and reads as its default.
+- A dataclass or named tuple becomes a map from field names to values. A version that adds a field with a default can
+  therefore read older data.
+- A member of a union of such types becomes `[type, map]`.
+- An enum is written as its value, and an integer beyond 64 bits as bytes.
+- Messages and deltas are delegated to `core.wire`, which enforces its own limits.
+- A field with `SECRET` in its metadata is never written, and is read as its default.
 
-Reading is strict: the result has the annotated types at every level, or `PlainError` is raised. It is not meant for
-data of peers, because it does not limit sizes.
+Decoding is strict: the result has the annotated types at every level, or `PlainError` is raised. Do not use it for data
+from peers, because it does not limit sizes.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ NATIVE_MIN, NATIVE_MAX = -(1 << 63), (1 << 64) - 1
 
 
 class PlainError(Exception):
-    """A value does not have the type of its place. The text names the place from the outside in, then the rule."""
+    """A value does not have the expected type. The message contains the field path and the violated rule."""
 
     def __init__(self, rule: str, place: str = "") -> None:
         super().__init__(f"{place}: {rule}" if place else rule)
@@ -45,7 +45,7 @@ class PlainError(Exception):
         self._place = place
 
     def within(self, name: str) -> PlainError:
-        """Return the same error, one level further out."""
+        """Return the same error with the enclosing field prepended to its path."""
         return PlainError(self._rule, f"{name}.{self._place}" if self._place else name)
 
 
@@ -53,14 +53,14 @@ class PlainError(Exception):
 class Codec:
     """Writes and reads the values of one type."""
 
-    plain: Callable[[Any], object]  # a value of the type, which annotations cannot say for unions
+    plain: Callable[[Any], object]  # Any, because the type of a union member cannot be annotated here
     """Returns the plain form of a value."""
-    typed: Callable[[Any], Any]  # takes anything at all, returns a value of the type
+    typed: Callable[[Any], Any]  # accepts any input, and returns a value of the type
     """Returns the value of a plain form. Raises: PlainError, and nothing else."""
 
 
 @cache
-def codec_of(kind: Any) -> Codec:  # a type, or what typing makes of an annotation
+def codec_of(kind: Any) -> Codec:  # a type, or a typing construct such as a union
     """Return the codec of a type. Raises: TypeError if the type has no plain form."""
     if kind in _GIVEN:
         return _GIVEN[kind]
@@ -186,7 +186,7 @@ def _fields_of(kind: type) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str,
     )
 
 
-def _at(name: str, codec: Codec, value: object) -> Any:  # whatever the codec makes of it
+def _at(name: str, codec: Codec, value: object) -> Any:  # the result type depends on the codec
     try:
         return codec.typed(value)
     except PlainError as error:
@@ -230,7 +230,7 @@ def _wired(read: Callable[[bytes], Any]) -> Callable[[object], Any]:  # what `co
     return typed
 
 
-_GIVEN: dict[Any, Codec] = {  # types, and unions, which are none
+_GIVEN: dict[Any, Codec] = {  # keyed by types and by unions
     bool: _scalar(bool),
     str: _scalar(str),
     bytes: _scalar(bytes),

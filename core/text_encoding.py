@@ -1,6 +1,6 @@
-"""Decodes texts as editors and shells save them: UTF-8 or UTF-16, with or without a byte order mark, any line ends.
+"""Decodes user-written files: UTF-8 or UTF-16, with or without a byte order mark, and with any newline convention.
 
-Pure. The commands and the agent use it for files that people have written.
+The commands and the agent both use it. It performs no I/O.
 """
 
 from __future__ import annotations
@@ -8,21 +8,21 @@ from __future__ import annotations
 import codecs
 
 MARKS = (
-    # UTF-32's begins like UTF-16's.
+    # The UTF-32 mark starts with the UTF-16 mark, so it must be tested first.
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
     (codecs.BOM_UTF16_BE, "utf-16-be"),
 )
-"""Byte order marks, as Windows editors and `>` in its shell write them."""
+"""Byte order marks, as written by Windows editors and PowerShell's `>`."""
 ASCII_END = 0x80
 
 
 def text_of(data: bytes) -> str:
-    """Return the text of a file, with plain line ends. Raises: UnicodeDecodeError, with the position in the file.
+    """Decode a file and normalise its newlines to LF. Raises: UnicodeDecodeError, with the offset in the file.
 
-    A text without a byte order mark is UTF-8, unless every other byte at its beginning is zero, as in UTF-16.
+    Without a byte order mark, the file is read as UTF-8 unless its first two bytes look like UTF-16.
     """
     mark, encoding = next((found for found in MARKS if data.startswith(found[0])), (b"", _unmarked(data)))
     try:
@@ -34,7 +34,7 @@ def text_of(data: bytes) -> str:
 
 
 def _unmarked(data: bytes) -> str:
-    """Return the encoding of a text without a byte order mark. Files of ours begin with ASCII."""
+    """Guess the encoding of a file without a byte order mark, assuming that it starts with an ASCII character."""
     first, second = (*data[:2], 0, 0)[:2]
     if 0 < first < ASCII_END and second == 0 and len(data) > 1:
         return "utf-16-le"

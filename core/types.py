@@ -1,7 +1,7 @@
-"""The basic types of the whole project: names, numbers, times, addresses and subnets, and how they are written as text.
+"""Basic types that the whole project uses (IDs, times, IP addresses and subnets), with their parsing and formatting.
 
-Addresses are 128-bit integers. IPv4 lies where RFC 4291 §2.5.5.2 maps it (`::ffff:a.b.c.d`). So one line of integers
-holds both families, and no data structure needs to tell them apart.
+IP addresses are 128-bit integers. IPv4 addresses use the mapped form of RFC 4291 §2.5.5.2 (`::ffff:a.b.c.d`), so one
+integer range covers both families and data structures do not need to distinguish them.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from typing import NewType
 PeerName = NewType("PeerName", str)
 """Peer name: the stable identity of a host, written like a MAC address, `7e:21:4a:70:2f:45`."""
 LinkId = NewType("LinkId", int)
-"""Number of a TCP connection between agents. The shell assigns it, and never twice in a run."""
+"""The ID of a TCP connection between agents. The I/O layer assigns it, and never reuses it within a run."""
 RequestId = NewType("RequestId", int)
-"""Number of a request, which gets one `Answer`. The shell assigns it."""
+"""The ID of a request, which gets exactly one `Answer`. The I/O layer assigns it."""
 NOBODY = RequestId(0)
-"""Number of requests that the host makes itself; nobody waits for the answer."""
+"""The ID of internal requests, whose responses are discarded."""
 CLUSTER = RequestId(-1)
-"""Number of the requests that follow from what the API server of a Kubernetes cluster says; the answer is logged."""
+"""The ID of requests that are triggered by the Kubernetes API server. Their responses are logged."""
 Ticket = NewType("Ticket", int)
-"""Number of a `Persist`. They are confirmed in order."""
+"""The ID of a `Persist`. Commits are confirmed in order."""
 ShortId = NewType("ShortId", int)
-"""Short id: the number of a peer in the data path, 1..4095; 0 is no peer."""
+"""A peer's ID in the datapath, from 1 to 4095. 0 means no peer."""
 Address = NewType("Address", int)
 """A 128-bit address; IPv4 in its mapped form."""
 
@@ -35,38 +35,36 @@ V4_MAPPED = 0xFFFF << 32
 ADDRESS_END = 1 << 128
 """One past the greatest address of all."""
 TEXTS_MAX = 1 << 14
-"""Entries of the caches of address texts, which take some MiB. The same addresses are written and read again and
-again."""
+"""The size of the parsing and formatting caches, which take a few MiB. The same addresses recur constantly."""
 _PLAIN_IPV4 = re.compile(r"N\.N\.N\.N/N".replace("N", "(0|[1-9][0-9]{0,2})"))
 IPV4, IPV6 = "IPv4", "IPv6"
 """The address families, for messages."""
 PORT_MAX = 65_535
 CONTAINER_SIZE_MAX = 128
-"""Bytes of a container's identity. It has to fit into an interface's alias, together with the path of the namespace."""
+"""The maximum size of a container ID in bytes. It must fit into an interface alias together with the namespace path."""
 EXACT_MAX = (1 << 53) - 1
-"""The greatest integer up to which floating point numbers are exact (RFC 7493 §2.2). Greater ones are written to JSON
-as text."""
+"""The largest integer that a double represents exactly (RFC 7493 §2.2). Larger ones are encoded in JSON as strings."""
 _HOST_PORT = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:]+))(?::([0-9]{1,5}))?")
 MAC = re.compile("[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
-"""The MAC address of a single interface, written as the kernel shows it."""
+"""A unicast MAC address in the kernel's notation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Instant:
-    """A point in time, as the shell reports it."""
+    """A point in time, as reported by the I/O layer."""
 
     mono_ms: int
-    """Milliseconds of a clock that never goes back. All decisions use it."""
+    """Milliseconds on the monotonic clock. All decisions use this clock."""
     wall_ms: int
-    """Milliseconds since 1970. People see it; no decision uses it."""
+    """Milliseconds since the Unix epoch. This is only for display, never for decisions."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class HostPort:
-    """An end of a connection in the underlay."""
+    """The address and port of a connection endpoint in the underlay."""
 
     host: str
-    """A numeric address, with its zone if it needs one; or a name, which the shell resolves whenever it connects."""
+    """An IP address with an optional zone, or a hostname that is resolved for each connection attempt."""
     port: int
     """TCP port, 1..65535."""
 
@@ -95,7 +93,7 @@ class Subnet:
 
     @property
     def size(self) -> int:
-        """Number of addresses, including those that no host may have."""
+        """The number of addresses, including reserved ones."""
         return self.hi - self.lo
 
     @property
@@ -112,9 +110,9 @@ class Subnet:
 
 @lru_cache(TEXTS_MAX)
 def host_port_of(text: str, port_unless_given: int = 0) -> HostPort:
-    """Read `host[:port]`. IPv6 may stand in brackets, and must before a port.
+    """Parse `host[:port]`. An IPv6 address may be in brackets, and must be if a port follows.
 
-    IPv6 is returned in its usual form, and IPv4 inside IPv6 as IPv4. Raises: ValueError with the message of Weave Net.
+    IPv6 addresses are normalised, and IPv4-mapped addresses become IPv4. Raises: ValueError, with Weave Net's message.
     """
     found = _HOST_PORT.fullmatch(text)
     # A text that is neither a name nor in brackets can only be an IPv6 address.
@@ -132,7 +130,7 @@ def host_port_of(text: str, port_unless_given: int = 0) -> HostPort:
 
 
 def is_v4(address: Address) -> bool:
-    """Say whether the address lies in the mapped IPv4 block."""
+    """Return whether the address lies in the mapped IPv4 block."""
     return address >> 32 == 0xFFFF
 
 
@@ -142,23 +140,23 @@ def family_of(address: Address) -> str:
 
 
 def address_of(text: str) -> Address:
-    """Read an IPv4 or IPv6 address.
+    """Parse an IPv4 or IPv6 address.
 
-    Raises: ValueError with a message for people.
+    Raises: ValueError, with a message for the user.
     """
     try:
         ip = ipaddress.ip_address(text)
     except ValueError as error:
         raise ValueError(f"invalid IP address: {text}") from error
     if ip.version == 6 and (ip.ipv4_mapped or ip.scope_id):
-        # The first should be written as IPv4; of the second, the zone would be lost.
+        # An IPv4-mapped address should be written as IPv4, and a zone would be lost.
         raise ValueError(f"IPv4 inside IPv6, and zones, are not understood: {text}")
     return Address(V4_MAPPED | int(ip)) if ip.version == 4 else Address(int(ip))
 
 
 @lru_cache(TEXTS_MAX)
 def address_text(address: Address) -> str:
-    """Write an address as people read it. A number beyond 128 bits, which a peer may send, is written in hex."""
+    """Format an address. A value beyond 128 bits, which a faulty peer could send, is formatted in hex."""
     if not 0 <= address < ADDRESS_END:
         return f"{address:#x}"
     if is_v4(address):
@@ -167,9 +165,9 @@ def address_text(address: Address) -> str:
 
 
 def subnet_of(text: str) -> Subnet:
-    """Read `a.b.c.d/n` or its like in IPv6; host bits must be zero.
+    """Parse an IPv4 or IPv6 CIDR whose host bits are zero.
 
-    Raises: ValueError with Weave Net's message for stray host bits.
+    Raises: ValueError, with Weave Net's message if host bits are set.
     """
     interface = _interface_of(text)
     if interface.ip != interface.network.network_address:
@@ -199,13 +197,13 @@ class Cidr:
 
 @lru_cache(1024)
 def cidr_of(text: str) -> Cidr:
-    """Read `a.b.c.d/n` or its like in IPv6; host bits may be set.
+    """Parse an IPv4 or IPv6 CIDR, whose host bits may be set.
 
     Raises: ValueError.
     """
     plain = _PLAIN_IPV4.fullmatch(text)
     if plain is not None:
-        # An agent reads the addresses of all containers when it starts, and `ipaddress` takes several times as long.
+        # Fast path: the agent parses all container addresses at startup, and `ipaddress` is several times slower.
         *octets, prefix = map(int, plain.groups())
         if max(octets) <= 255 and prefix <= 32:
             return Cidr(Address(V4_MAPPED | int.from_bytes(octets, "big")), prefix)
@@ -224,9 +222,9 @@ def _interface_of(text: str) -> ipaddress.IPv4Interface | ipaddress.IPv6Interfac
 
 
 def utc_text(wall_ms: int) -> str:
-    """Write a moment of a wall clock, in UTC: `2026-11-25 08:00:00`."""
+    """Format a wall-clock time in UTC, as in `2026-11-25 08:00:00`."""
     days, rest_ms = divmod(wall_ms, 86_400_000)
-    # Days to a civil date, after Howard Hinnant's `civil_from_days`: the standard library's clock has no place here.
+    # Howard Hinnant's `civil_from_days` algorithm, because `core` must not import the standard time modules.
     era_days = days + 719_468
     era, day_of_era = divmod(era_days, 146_097)
     year_of_era = (day_of_era - day_of_era // 1_460 + day_of_era // 36_524 - day_of_era // 146_096) // 365

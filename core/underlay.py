@@ -1,10 +1,10 @@
-"""Publishes this host's own addresses and what its links carry, and chooses the MTU of containers.
+"""Publishes this host's underlay addresses and link MTU, and selects the container MTU.
 
-The shell reports both (`UnderlaySeen`). Network policies recognise a host by its addresses. The network is one Ethernet
-segment, so every host without `--mtu` takes the smallest MTU that any reachable host has published. It becomes
-`Context.config.mtu`, and the reconciler changes the interfaces in place.
+The I/O layer reports both in `UnderlaySeen`. Network policies identify a host by its addresses. The overlay is a single
+Ethernet segment, so every host without `--mtu` uses the lowest MTU that any reachable host has published. The result
+becomes `Context.config.mtu`, and the reconciler updates the interfaces in place.
 
-The MTU falls at once. It rises only after `RISE_MS`, so the restart of a host changes nothing.
+The MTU decreases immediately, but increases only after `RISE_MS`, so that restarting a host does not change it.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from core.types import IPV6, Address, PeerName, cidr_of
 RISE_TIMER = "underlay/rise"
 RISE_MS = 60_000
 ADDRESSES_MAX = 16
-"""Own addresses of one host that count."""
+"""The maximum number of underlay addresses that are used per host."""
 UNKNOWN = UnderlayRecord((), 0, 0)
 
 
 def addresses_of(facts: FactIndex, peer: PeerName) -> tuple[Address, ...]:
-    """Return the addresses by which other machines know a host."""
+    """Return a host's underlay addresses."""
     return tuple(cidr_of(text).address for text in _record_of(facts, peer).addresses[:ADDRESSES_MAX])
 
 
@@ -50,13 +50,13 @@ class Underlay(Component):
             context.config = replace(context.config, mtu=self._usable(before.mtu))
 
     def seen(self, event: UnderlaySeen) -> None:
-        """Take in this host's links. While it has no neighbours, the links to the last ones count."""
+        """Record this host's addresses and link MTU. While it has no neighbours, the last known MTU applies."""
         self._addresses, self._state = event.addresses, ()
         if self._context.config.learns_mtu:
             self._mtu_max = event.mtu_max or self._mtu_max
 
     def facts_changed(self) -> None:
-        """Follow the links of all hosts, and publish ours. O(peers) if anything has changed that matters."""
+        """Track the link MTUs of all hosts, and publish ours. O(peers) if anything relevant has changed."""
         context, facts = self._context, self._context.facts
         if self._addresses is None:
             return
@@ -83,13 +83,13 @@ class Underlay(Component):
         context = self._context
         if not self._mtu_max:
             return context.config.mtu
-        # A host that publishes nothing would not follow us above the MTU of the launch.
+        # A host that publishes no MTU would not follow an increase above the launch MTU.
         silent = max(self._launch_mtu, context.config.mtu)
         others = (peer for peer in context.facts.peers() if peer != context.me and peer in context.network.reached)
         return self._usable(min((self._mtu_max, *(_record_of(context.facts, one).mtu_max or silent for one in others))))
 
     def _usable(self, mtu: int) -> int:
-        """Return an MTU, or the least with which the containers here keep their addresses."""
+        """Clamp an MTU to the minimum that the local containers' address families require."""
         if mtu >= MTU_MIN_IPV6:
             return mtu
         context = self._context

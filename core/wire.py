@@ -1,10 +1,11 @@
-"""Encodes messages and deltas as bytes and decodes them, for the connections between agents and for recordings.
+"""The wire format of control messages and deltas, used between agents and in recordings.
 
-A frame is one MessagePack array: a tag, then the fields of the message in order. `decode` returns a message that
-`encode` accepts, or raises `PeerFault`, on any bytes: every number, text and count has a limit. Lists of pairs or facts
-are flattened, so that a hostile frame cannot grow into millions of small lists. Numbers of 128 bits are sent as bytes.
+A frame is a MessagePack array of a type tag followed by the message's fields. For any input, `decode` either returns a
+message that `encode` accepts or raises `PeerFault`; every integer, string and count is bounded. Lists of pairs and
+facts are flattened, so that a malicious frame cannot expand into millions of small lists. 128-bit integers are sent as
+bytes.
 
-Newer versions may append up to `EXTRAS_MAX` plain values to a message or delta; this one ignores them.
+Newer versions may append up to `EXTRAS_MAX` scalar values to a message or delta, which this version ignores.
 """
 
 from __future__ import annotations
@@ -58,23 +59,23 @@ NICKNAME_SIZE_MAX = 256
 RING_ID_SIZE_MAX = 64
 """Bytes; ours have 12."""
 REASON_SIZE_MAX = 1024
-"""Bytes of UTF-8; for people, so about a paragraph."""
+"""Bytes of UTF-8, enough for a paragraph of human-readable text."""
 TTL_MAX = 64
-"""Relays that a message may pass; no sensible network is wider."""
+"""The maximum hop count of a routed message. No reasonable network has a larger diameter."""
 DELTAS_MAX = STORE_ORIGINS_MAX
 """Deltas in one message: one per origin at most."""
 EXTRAS_MAX = 16
-"""Values that a newer version may append; more looks like an attack."""
+"""The maximum number of values that a newer version may append. More is treated as an attack."""
 LISTS_MAX = 2 * DELTAS_MAX + 8
 """Lists in one frame: two per delta and a few around them."""
 TRANSPORTS_SIZE_MAX = 256
-"""Bytes; there are three words so far."""
+"""Bytes. There are currently three transport names."""
 ADDRESSES_SIZE_MAX = 96
 """Bytes; an IPv6 address has at most 45."""
 BEFORE_CHOICE = "fastdp"
-"""Transports of a peer that names none: an older version, which has no other."""
+"""The transports of an older peer that does not list any."""
 SPI_MIN, SPI_MAX = 0x1000, (1 << 32) - 1
-"""Smaller SPIs are reserved, or left to people who configure ESP by hand."""
+"""Lower SPIs are reserved, or left for manually configured ESP."""
 PROTOCOL_VERSION_MAX = 1 << 16
 U64_MAX = (1 << 64) - 1
 ADDRESS_SIZE = 17
@@ -144,7 +145,7 @@ class _Fields:
 
     @property
     def has_more(self) -> bool:
-        """Say whether anything is left."""
+        """Return whether anything is left."""
         return self._next < len(self._values)
 
     def integer(self, lo: int, hi: int) -> int:
@@ -155,7 +156,7 @@ class _Fields:
         return value
 
     def boolean(self) -> bool:
-        """Return a truth value."""
+        """Return a boolean."""
         value = self.take()
         if type(value) is not bool:
             raise self._fault("not a boolean")
@@ -169,14 +170,14 @@ class _Fields:
         return value
 
     def word(self, size_max: int) -> str:
-        """Return text that is not empty and has no zero character, as names, keys and kinds must be."""
+        """Return a non-empty string without NUL characters, as required for names, keys and kinds."""
         value = self.text(size_max)
         if not value or "\0" in value:
             raise self._fault("empty, or contains a zero character")
         return value
 
     def number(self, size: int) -> int:
-        """Return an unsigned integer that travels as `size` bytes."""
+        """Return an unsigned integer that is encoded as `size` bytes."""
         value = self.take()
         if type(value) is not bytes or len(value) != size:
             raise self._fault(f"not {size} bytes")
@@ -257,7 +258,7 @@ def _pack_hello(hello: Hello) -> list[object]:
         hello.transports,
         hello.trusts,
         hello.esp,
-        # Left out if empty, so that recordings of older versions replay as they were decided.
+        # Omitted if empty, so that recordings from older versions replay identically.
         *([hello.addresses] if hello.addresses else []),
     ]
 
@@ -281,7 +282,7 @@ def _read_hello(fields: _Fields) -> Hello:
 
 
 def _read_heartbeat(fields: _Fields) -> Heartbeat:
-    # Older versions send nothing in it, or two numbers.
+    # Older versions send either no fields or two integers.
     if not fields.has_more:
         return Heartbeat()
     asks, answers = fields.integer(0, SEQ_MAX), fields.integer(0, SEQ_MAX)

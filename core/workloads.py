@@ -1,12 +1,11 @@
-"""Publishes what runs in this host's containers: namespace, name, labels and named ports of a Kubernetes pod.
+"""Publishes the workload metadata of this host's containers: namespace, name, labels and named ports.
 
-A request to attach a container (`AttachAsked`) says what runs in it, and `WorkloadIs` that this has changed. Each host
-writes the facts of its own containers, so that no host has to watch all pods of a cluster. A fact goes with its
-container.
+The metadata arrives with `AttachAsked` and is updated by `WorkloadIs`. Each host publishes the facts for its own
+containers, so no host has to watch all pods in a cluster. The facts are deleted when the container exits.
 
-Kubernetes does not limit the number of labels and ports, so the pods of a host share the room of its stream. What does
-not fit into one fact goes on in `workload/<container>/1`, `/2` and so on. These have no names, and the time of the
-first fact; `workload_of` joins them.
+Kubernetes does not limit the number of labels and ports, so a host's pods share the capacity of its stream. Metadata
+that does not fit into one fact continues in `workload/<container>/1`, `/2` and so on. Continuation facts have no names
+and share the first fact's timestamp; `workload_of` reassembles them.
 """
 
 from __future__ import annotations
@@ -31,27 +30,27 @@ TEXT_SIZE_MAX = 512
 PART_SIZE_MAX = FACT_BODY_SIZE_MAX - 4 * TEXT_SIZE_MAX
 """Bytes of the labels and ports in one fact. The rest is for the names."""
 USUAL_SIZE, SPARED_SIZE = 5 * 1024, STREAM_SIZE_MAX // 4
-"""Bytes. A workload of more than the usual size must spare that much of the stream, or one pod could keep all others
-from starting."""
+"""Bytes. A workload larger than `USUAL_SIZE` must leave `SPARED_SIZE` of the stream free. Otherwise, one pod could
+prevent all others from starting."""
 GONE_MAX = 1_024
-"""Containers that are remembered as gone, in case facts of previous incarnations arrive. Few go before that."""
+"""How many exited containers are remembered, in case facts about them arrive later from a previous incarnation."""
 PORT = re.compile(r"[^=/\s]+=([1-9][0-9]{0,4})/(tcp|udp|sctp)")
 VISIBLE = re.compile(r"\S{1,512}")
 LABEL = re.compile(r"[^=]+=.*")
 
 
 class Workloads(Component):
-    """The facts about what runs in our containers."""
+    """Maintains the workload facts of this host's containers."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
         self._gone: dict[str, None] = {}
-        """The latest containers that have ended."""
+        """The most recently exited containers."""
         self._fresh: dict[str, None] | None = {}
-        """Containers that this run has published; None once nobody needs them any more."""
+        """The containers published in this run, or None once stale facts have been cleaned up."""
 
     def publish(self, request: RequestId, command: WorkloadIs) -> None:
-        """Write what runs in a container; answer once it is on disk."""
+        """Publish a workload, and respond once it is on disk."""
         problem = self.why_refused(command)
         if problem:
             self._context.refuse(request, problem)
@@ -60,11 +59,11 @@ class Workloads(Component):
         self._context.answer(request)
 
     def why_refused(self, command: WorkloadIs) -> str:
-        """Say why a workload cannot be published; empty if it can."""
+        """Return why a workload cannot be published, or an empty string."""
         return problem_of(command) or self._impostor_problem(command) or self._room_problem(command)
 
     def write(self, command: WorkloadIs) -> None:
-        """Write what runs in a container, unless that is known."""
+        """Write a workload's facts, unless they are unchanged."""
         context = self._context
         record = _record(command, context.at.wall_ms)
         for container in self._containers_of(command):
@@ -79,13 +78,13 @@ class Workloads(Component):
                     context.write(put(key, part))
 
     def withdraw(self, container: str) -> None:
-        """Delete what is published of a container that did not get onto the network."""
+        """Delete the workload facts of a container whose attachment failed."""
         if self._fresh is not None:
             self._fresh.pop(container, None)
         self._delete(container)
 
     def container_gone(self, event: ContainerGone) -> None:
-        """Delete what is published of a container that has ended."""
+        """Delete the workload facts of a container that has exited."""
         container = event.container
         self._gone[container] = None
         if len(self._gone) > GONE_MAX:
@@ -93,14 +92,14 @@ class Workloads(Component):
         self._delete(container)
 
     def has_gone(self, key: str) -> bool:
-        """Say whether a fact of a previous incarnation speaks of a container that has ended since."""
+        """Return whether a fact from a previous incarnation refers to a container that has since exited."""
         container = container_of(key)
         return bool(container) and container in self._gone
 
     def facts_changed(self) -> None:
-        """Delete what an earlier run has published of containers without an interface, once all facts are known.
+        """After recovery, delete facts that an earlier run published for containers without an interface.
 
-        They have ended while no agent ran, or will be attached anew by their runtime.
+        These containers either exited while no agent was running, or will be attached again by their runtime.
         """
         if self._fresh is None or not (self._context.has_claimed and has_recovered(self._context)):
             return
@@ -118,13 +117,13 @@ class Workloads(Component):
             self._context.write(gone(key, WorkloadRecord))
 
     def _impostor_problem(self, command: WorkloadIs) -> str:
-        """Say whose identity a pod has that is not its own; empty if it has its own.
+        """Return an error if a pod claims another pod's UID, or an empty string.
 
-        Everybody who may create pods can give them annotations of kubelet's, and with these the identity of another
-        pod. The first one counts: a pod is published when its runtime attaches it.
+        Anyone who can create pods can copy the kubelet's annotations, and with them another pod's UID. The first pod to
+        be attached with a UID keeps it.
         """
         if command.uid in ("", command.container):
-            # It is no pod. A container of Docker may get another name.
+            # This is not a pod, and Docker containers can be renamed.
             return ""
         whose = (command.namespace, command.name)
         ours = self._context.facts.of(self._context.me, WorkloadRecord)
@@ -134,7 +133,7 @@ class Workloads(Component):
         return f"{command.namespace}/{command.name} has the identity of {title_of(first)}, {command.uid}; it is ignored"
 
     def _room_problem(self, command: WorkloadIs) -> str:
-        """Say that the stream has no room for a large workload; empty if it has."""
+        """Return an error if the stream has no room for a large workload, or an empty string."""
         context, size = self._context, _size(_record(command, 0))
         if size <= USUAL_SIZE:
             return ""
@@ -149,7 +148,7 @@ class Workloads(Component):
         )
 
     def _containers_of(self, command: WorkloadIs) -> list[str]:
-        """Return the container that a command names, or else all of its pod."""
+        """Return the container that a command specifies, or otherwise all containers of its pod."""
         if command.container:
             return [command.container]
         ours = self._context.facts.of(self._context.me, WorkloadRecord)
@@ -165,17 +164,17 @@ class Workloads(Component):
 
 
 def container_of(key: str) -> str:
-    """Return the container that a fact about a workload speaks of; empty for other facts."""
+    """Return the container of a workload fact's key, or an empty string for other keys."""
     return read_workload_key(key).partition("/")[0]
 
 
 def workload_of(facts: FactIndex, peer: PeerName, container: str) -> WorkloadRecord | None:
-    """Return what runs in a container, with all labels and ports; None if that is unknown."""
+    """Return a container's workload with all its labels and ports, or None if it is unknown."""
     first = facts.get(peer, workload_key(container), WorkloadRecord)
     if first is None:
         return None
     parts = [first]
-    # A part with another time is left from a previous incarnation.
+    # A part with a different timestamp is left over from a previous incarnation.
     while (part := facts.get(peer, _part_key(container, len(parts)), WorkloadRecord)) and part.at_ms == first.at_ms:
         parts.append(part)
     if len(parts) == 1:
@@ -185,13 +184,13 @@ def workload_of(facts: FactIndex, peer: PeerName, container: str) -> WorkloadRec
 
 
 def workloads_of(facts: FactIndex, peer: PeerName) -> Iterator[WorkloadRecord]:
-    """Yield what runs in the containers of a host."""
+    """Yield the workloads of a host's containers."""
     containers = dict.fromkeys(container_of(key) for key, _ in facts.of(peer, WorkloadRecord))
     return filter(None, (workload_of(facts, peer, container) for container in containers))
 
 
 def problem_of(command: WorkloadIs) -> str:
-    """Say what is wrong with a workload; empty if nothing is."""
+    """Return a validation error for a workload, or an empty string."""
     whose = f"{command.namespace}/{command.name}"[:TEXT_SIZE_MAX]
     texts = (command.container, command.namespace, command.name, command.uid, *command.labels, *command.ports)
     if not all(text.isprintable() for text in texts):
@@ -209,9 +208,9 @@ def problem_of(command: WorkloadIs) -> str:
 
 
 def workload_names(facts: FactIndex) -> dict[str, str]:
-    """Return what people call the pods of all hosts, by container. Containers of Docker go by their own names.
+    """Return the display names of all pods, by container ID. Docker containers are not included.
 
-    Other hosts may have written anything, so only names of visible characters are among them.
+    Names from other hosts are untrusted, so only those that consist of visible characters are returned.
     """
     found = ((read_workload_key(key), record) for _, key, record in facts.all(WorkloadRecord))
     titles = ((container, title_of(record)) for container, record in found if record.uid != container)
@@ -219,7 +218,7 @@ def workload_names(facts: FactIndex) -> dict[str, str]:
 
 
 def title_of(record: WorkloadRecord) -> str:
-    """Return what people call a workload: `namespace/name`."""
+    """Return a workload's display name, `namespace/name`."""
     return f"{record.namespace}/{record.name}" if record.namespace else record.name
 
 
@@ -249,7 +248,7 @@ def _size(record: WorkloadRecord) -> int:
 
 
 def _text_size(text: str) -> int:
-    """Return the bytes that a text takes in MessagePack at most."""
+    """Return an upper bound for the MessagePack size of a string."""
     return len(text.encode()) + 3
 
 

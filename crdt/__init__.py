@@ -1,1 +1,1 @@
-"""The shared state: facts, the streams they form, and the store, whose `join` is the only merge."""
+"""The replicated state: facts, the per-host streams that contain them, and the store that merges streams."""

@@ -1,8 +1,9 @@
-"""A short summary of a store. Two hosts compare their summaries to find what differs, without listing all they hold.
+"""A compact summary of a store for anti-entropy: two hosts compare digests to find the streams that differ.
 
-Every stream belongs to one of 64 buckets, by a hash of its origin. A bucket is a 64-bit number, the sum of the
-checksums of its streams; the root is a hash over all buckets. Equal digests mean equal stores, unless hashes collide.
-The store updates its digest whenever a stream changes. That costs two additions, however large the store is.
+Each stream is assigned to one of 64 buckets by a hash of its origin. A bucket is the 64-bit sum of its streams'
+checksums, and the root is a hash over all buckets. Barring hash collisions, equal digests imply equal stores.
+
+The store updates its digest incrementally whenever a stream changes, in constant time.
 
 Source: Dynamo's anti-entropy trees (DeCandia et al., 2007), reduced to two levels.
 """

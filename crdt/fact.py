@@ -1,10 +1,10 @@
-"""Facts, and the deltas in which they travel between hosts: immutable data, and the limits on its size.
+"""Immutable types for facts and for the deltas that replicate them, with their size limits.
 
-A fact is one statement of one origin about one key. Its number identifies it for ever: an origin never issues two facts
-with the same number (law S1). To keep that law, an origin writes its facts to disk before it publishes them, and begins
-a new incarnation when its journal is lost.
+A fact is one origin's value for one key. Its sequence number identifies it permanently: an origin never issues two
+facts with the same number (law S1). To guarantee this, an origin writes its facts to disk before it publishes them, and
+starts a new incarnation if its journal is lost.
 
-Source: Scuttlebutt reconciliation (van Renesse et al., 2008); chitchat's ALGORITHM.md.
+Source: Scuttlebutt reconciliation (van Renesse et al., 2008); the chitchat gossip library.
 """
 
 from __future__ import annotations
@@ -24,30 +24,30 @@ STREAM_FACTS_MAX = 16_384
 STREAM_SIZE_MAX = 1024 * 1024
 """Bytes of keys, kinds and bodies of one origin: a whole stream must fit into one frame."""
 STORE_ORIGINS_MAX = 4096
-"""Origins of one store: the datapath has numbers for 4,095 peers."""
+"""Origins in one store. The datapath has short IDs for 4,095 peers."""
 SEQ_MAX = 1 << 62
-"""No origin ever issues so many facts. The limit keeps numbers within signed 64 bits everywhere."""
+"""Never reached in practice. The limit keeps sequence numbers within a signed 64-bit integer."""
 FINGERPRINT_MASK = (1 << 128) - 1
 
 
 class LimitExceeded(Exception):
-    """This host tried to write more than a stream may hold; nothing was changed."""
+    """A write would exceed the limits of this host's stream. Nothing was changed."""
 
 
 class Origin(NamedTuple):
-    """One incarnation of one peer: the author of one stream.
+    """One incarnation of one peer, which is the single writer of one stream.
 
-    It is a tuple because nearly every look-up uses it as a key, and tuples are hashed and compared without Python code.
+    Origins are used as keys in nearly every lookup, so this is a tuple: tuples are hashed and compared in C.
     """
 
     peer: str
     """The peer name, at most 64 bytes. It does not change with the incarnation."""
     incarnation: int
-    """From 1; raised when the journal was lost or rolled back."""
+    """Starts at 1, and is incremented when the journal is lost or rolled back."""
 
 
 class _Weighed:
-    """The slot in which `weigh` keeps its result. A fact is immutable, so the result stays valid."""
+    """The slot in which `weigh` caches its result. Facts are immutable, so the result stays valid."""
 
     __slots__ = ("weight",)
     weight: Weight
@@ -58,17 +58,17 @@ class Fact(_Weighed):
     """One statement of one origin about one key."""
 
     seq: int
-    """Its number within the origin's stream: from 1, never reused."""
+    """The sequence number within the origin's stream. It starts at 1 and is never reused."""
     key: str
     kind: str
-    """How to read the body: name and version of its schema, such as `dns.2`."""
+    """The name and version of the body's schema, such as `dns.2`."""
     body: bytes | None
     """None deletes the key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A fact that this host is about to write; it has no number yet."""
+    """A fact that this host is about to write and that has no sequence number yet."""
 
     key: str
     kind: str
@@ -78,34 +78,34 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class StreamHead:
-    """The state of a stream in three numbers. Streams of one origin with equal heads hold the same facts."""
+    """The version of a stream. Two streams of one origin with equal heads contain the same facts."""
 
     seq: int
-    """The number of its newest fact."""
+    """The sequence number of the newest fact."""
     floor: int
-    """Tombstones at or below this number have been forgotten."""
+    """Tombstones with this or a lower sequence number have been discarded."""
     fingerprint: int
     """The sum of the hashes of all its facts, modulo 2**128."""
 
 
 @dataclass(frozen=True, slots=True)
 class Delta:
-    """Facts of one origin, for a host that holds its stream up to number `since`."""
+    """An update for a host that already has the origin's stream up to the sequence number `since`."""
 
     origin: Origin
     since: int
-    """The delta has every fact newer than this; 0 replaces the whole stream."""
+    """The delta contains every fact newer than this. 0 means that it replaces the whole stream."""
     head: StreamHead
     """The head of the stream once the delta is applied."""
     facts: tuple[Fact, ...]
-    """By ascending number; of each key only the newest."""
+    """The newest fact for each key, in sequence order."""
 
 
 class Weight(NamedTuple):
-    """What one fact adds to the fingerprint and the size of its stream."""
+    """One fact's contribution to the fingerprint and the size of its stream."""
 
     origin: Origin
-    """The author: the hash depends on it."""
+    """The origin for which the hash was computed."""
     hash: int
     """128 bits, over all fields of the fact and its origin."""
     size: int
@@ -113,10 +113,10 @@ class Weight(NamedTuple):
 
 
 def weigh(origin: Origin, fact: Fact) -> Weight | None:
-    """Return what a fact adds to a stream of that origin; None if the fact exceeds a limit.
+    """Return a fact's contribution to a stream of this origin, or None if the fact exceeds a limit.
 
-    The result is computed once per fact and kept with it. It is needed again when the fact is replaced, and by every
-    store that shares the object.
+    The result is cached on the fact, because it is needed again when the fact is replaced and by every store that
+    shares the object.
     """
     try:
         weight: Weight = fact.weight
@@ -140,7 +140,7 @@ def size_of(fact: Fact | Change) -> int:
 
 
 def is_within_limits(fact: Fact | Change) -> bool:
-    """Say whether key, kind and body are within their size limits."""
+    """Return whether key, kind and body are within their size limits."""
     return (
         0 < _byte_size(fact.key) <= KEY_SIZE_MAX
         and 0 < _byte_size(fact.kind) <= KIND_SIZE_MAX
@@ -157,5 +157,5 @@ def _hash_of(origin: Origin, fact: Fact) -> int:
 
 
 def _byte_size(text: str) -> int:
-    # Nearly every key is ASCII, which needs no encoding to be measured.
+    # Nearly every key is ASCII, whose size is known without encoding it.
     return len(text) if text.isascii() else len(text.encode("utf-8", "surrogatepass"))

@@ -1,8 +1,8 @@
-"""A map from ranges of integers to values. Each point keeps the greatest value that was ever assigned to it.
+"""An interval map in which each integer keeps the greatest value that was ever assigned to it.
 
-Ranges are half-open. The greatest value of each point does not depend on the order of assignments, nor on repetition
-(maximum is commutative, associative and idempotent). So all hosts compute the same owner of an address from the same
-facts, without negotiation (`core/ipam`).
+Ranges are half-open. Taking the maximum is commutative, associative and idempotent, so the result does not depend on
+the order or repetition of assignments. All hosts therefore derive the same owner of an address from the same facts,
+without coordination (`core/ipam`).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class IntervalMap(Generic[V]):
         return value if point < hi else None
 
     def items(self) -> Iterator[tuple[int, int, V]]:
-        """Yield `(lo, hi, value)` ascending, as few runs as possible."""
+        """Yield maximal runs as `(lo, hi, value)`, in ascending order."""
         for lo, (hi, value) in self._runs.items():
             yield lo, hi, value
 

@@ -1,8 +1,8 @@
-"""Ranges of integers stacked on top of each other. Each point belongs to the group of the greatest layer above it.
+"""Overlapping integer ranges, stacked as layers. Each point belongs to the group of its highest-ranked layer.
 
-`intervals.IntervalMap` keeps only the greatest value of each point; here layers can also be removed again. So a change
-costs only the ranges that it touches. The result does not depend on the order of changes. The ring keeps the claims of
-hosts to addresses in it (`core/ipam/ring.py`).
+Unlike `intervals.IntervalMap`, which keeps only the maximum, this structure also supports removal, at a cost
+proportional to the affected ranges. The result does not depend on the order of changes. The IPAM ring stores hosts'
+ownership claims in it (`core/ipam/ring.py`).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from sortedcontainers import SortedDict
 T = TypeVar("T")
 
 Rank = tuple[int, int, str]
-"""Layers are compared by it. The last part is the name of the group."""
+"""The sort key of layers. Its last element is the name of the group."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,7 @@ class Layer(Generic[T]):
 
     rank: Rank
     order: tuple[object, ...]
-    """Decides between layers of equal rank. Only equal layers have equal values."""
+    """The tie-breaker between layers of equal rank. It is equal only for identical layers."""
     content: T
     """What the caller stores with the layer."""
 
@@ -44,7 +44,7 @@ class Layers(Generic[T]):
         self._change(lo, hi, lambda stack: tuple(sorted((*stack, layer), key=_order, reverse=True)))
 
     def remove(self, lo: int, hi: int, layer: Layer[T]) -> None:
-        """Remove a layer that `add` has put over the same `[lo, hi)`."""
+        """Remove a layer that was added with the same `[lo, hi)`."""
         self._change(lo, hi, lambda stack: tuple(one for one in stack if one is not layer))
 
     def at(self, point: int) -> tuple[Layer[T], ...]:

@@ -1,23 +1,23 @@
-"""The shared state: the fact streams of all hosts, one stream per origin. Every host has a copy.
+"""The replicated state: one fact stream per origin. Every host has a full copy.
 
-`write` appends this host's own facts; `join` merges what other hosts have sent. Of each origin, `join` keeps the stream
-with the higher sequence number. There is no other way in.
+The store has only two inputs. `write` appends this host's own facts, and `join` merges a delta from another host by
+keeping the stream with the higher sequence number.
 
 Rules:
-- This file knows nothing about kinds of facts. If a merge seems to need that, the key or the writer is wrong.
-- The store is a join-semilattice, because numbers are never reused (S1) and the content of a stream follows from
-  `(origin, seq)` (S2).
-- Every join checks its result against the fingerprint in the delta's head. So corruption, a wrong compaction and a
-  reused number are found at the first exchange.
+- This module is independent of fact types. If a merge seems to need them, the key or the writer is wrong.
+- The store is a join-semilattice, because sequence numbers are never reused (S1) and a stream's content is determined
+  by `(origin, seq)` (S2).
+- Every join verifies its result against the fingerprint in the delta's head, so corruption, incorrect compaction and
+  reused sequence numbers are detected at the first exchange.
 
-What `join` returns, with `h` the number held:
+Results of `join`, where `h` is the local sequence number:
 
     head.seq < h, or = h with equal fingerprint     Stale
     head.seq = h, fingerprint differs               Equivocation
     since = 0                                       replace, verify: Joined
     since > h                                       Gap
     0 < since <= h                                  patch, verify: Joined
-    wrong shape or fingerprint                      Corrupt
+    malformed, or wrong fingerprint                 Corrupt
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ from crdt.stream import NOTHING, Stream, is_well_formed
 
 
 class Joined(NamedTuple):
-    """The delta had new facts, and they are in the store. A tuple for speed: nearly every join returns one."""
+    """The delta contained new facts, which were merged. This is the common result, so it is a tuple for speed."""
 
     origin: Origin
     changed: tuple[Fact, ...]
-    """The facts that are new here, tombstones included, by ascending number."""
+    """The new facts, including tombstones, in sequence order."""
     removed: tuple[str, ...]
     """Keys that vanished without a tombstone, because the whole stream was replaced."""
 
@@ -47,25 +47,25 @@ class Stale:
     """The delta had nothing new."""
 
     origin: Origin
-    """Whose stream."""
+    """The origin of the stream."""
 
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """The delta begins after the newest fact held. The host must ask for the facts since `known`."""
+    """The delta starts after the newest local fact. The host must request the facts since `known`."""
 
     origin: Origin
-    """Whose stream."""
+    """The origin of the stream."""
     known: int
-    """The number of the newest fact held."""
+    """The sequence number of the newest local fact."""
 
 
 @dataclass(frozen=True, slots=True)
 class Equivocation:
-    """One number has two contents: the origin reused a number, or another host writes under its name."""
+    """One sequence number has two different contents: the origin reused it, or another host uses its name."""
 
     origin: Origin
-    """Whose stream."""
+    """The origin of the stream."""
     seq: int
 
 
@@ -74,20 +74,20 @@ class Corrupt:
     """The delta does not match its own head; nothing was changed."""
 
     origin: Origin
-    """Whose stream."""
+    """The origin of the stream."""
     why: str
-    """The rule that it broke."""
+    """The check that failed."""
 
 
 JoinResult = Joined | Stale | Gap | Equivocation | Corrupt
 
 
 class Pool:
-    """Streams that the stores of one process share, for simulations with many hosts. Unused ones are freed.
+    """Interns streams across the stores of one process, for simulations with many hosts. Unused streams are freed.
 
-    Origin and number determine the content (S2). So once one store has joined and verified a stream, the others take it
-    over without computing it again: a thousand replicas in agreement hold one copy. Real hosts use no pool, for each
-    must verify what another, perhaps faulty, host has sent.
+    Origin and sequence number determine a stream's content (S2). Once one store has joined and verified a stream, the
+    others can reuse it, so a thousand converged replicas share one copy. Real hosts use no pool, because each must
+    verify what a possibly faulty peer has sent.
     """
 
     __slots__ = ("_streams",)
@@ -125,7 +125,7 @@ class Store:
     __hash__ = None  # type: ignore[assignment]  # compared, never a key
 
     def write(self, me: Origin, changes: Sequence[Change]) -> Delta:
-        """Append facts to this host's own stream; return the delta for hosts that had it up to now.
+        """Append facts to this host's own stream, and return the delta for hosts that were up to date.
 
         Raises: LimitExceeded, with nothing changed.
         """
@@ -172,7 +172,7 @@ class Store:
         return self._streams[origin].delta(known)
 
     def have(self) -> dict[Origin, int]:
-        """Return the number of the newest fact held of each origin."""
+        """Return the newest local sequence number of each origin."""
         return {origin: self._streams[origin].head.seq for origin in self.origins()}
 
     def head(self, origin: Origin) -> StreamHead | None:
@@ -181,7 +181,7 @@ class Store:
         return None if stream is None else stream.head
 
     def seq(self, origin: Origin) -> int:
-        """Return the number of the newest fact held of an origin; 0 if the origin is unknown."""
+        """Return the newest local sequence number of an origin, or 0 if the origin is unknown."""
         stream = self._streams.get(origin)
         return 0 if stream is None else stream.head.seq
 
@@ -189,7 +189,7 @@ class Store:
         return self._streams.get(origin)
 
     def origins(self) -> tuple[Origin, ...]:
-        """Return all origins, ascending. They are sorted again only when one has come or gone."""
+        """Return all origins in ascending order. The result is cached until an origin is added or removed."""
         if self._origins is None:
             self._origins = tuple(sorted(self._streams))
         return self._origins
@@ -208,7 +208,7 @@ class Store:
         return sum(1 for stream in self._streams.values() for _ in stream.live())
 
     def drop(self, origin: Origin) -> bool:
-        """Remove a stream; say whether there was one."""
+        """Remove a stream; return whether there was one."""
         stream = self._streams.pop(origin, None)
         if stream is None:
             return False

@@ -1,10 +1,10 @@
-"""The facts of one origin as of one sequence number.
+"""An immutable snapshot of one origin's facts at one sequence number.
 
 Rules:
-- A Stream is immutable, and its content is a function of `(origin, seq)` (law S2). Therefore the floor moves only
-  together with an append, and a delta is applied whole or not at all.
-- Of each key only the newest fact is kept. A tombstone (a fact without a body) is kept until the floor passes it.
-- Facts are kept in the order of their numbers, so that the facts newer than a given number are found at the end.
+- A stream's content is a function of `(origin, seq)` (law S2). The floor therefore advances only together with an
+  append, and deltas are applied atomically.
+- Only the newest fact for each key is kept. A tombstone (a fact without a body) is kept until the floor passes it.
+- Facts are stored in sequence order, so those newer than a given number are found at the end.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from crdt.fact import (
 )
 
 DELETIONS_KEPT_MAX = 64
-"""A writer forgets its oldest tombstones beyond this. A host that is further behind then gets the whole stream."""
+"""A writer discards its oldest tombstones beyond this count. A host that is further behind gets the whole stream."""
 
 
 NOTHING = StreamHead(0, 0, 0)
@@ -87,7 +87,7 @@ class Stream:
         return None if fact is None or fact.body is None else fact
 
     def live(self) -> Iterator[Fact]:
-        """Yield all facts but tombstones, by key."""
+        """Yield all facts except tombstones, sorted by key."""
         for key in sorted(self._facts):
             if self._facts[key].body is not None:
                 yield self._facts[key]
@@ -98,7 +98,7 @@ class Stream:
         return tuple(reversed(newer))
 
     def append(self, changes: Sequence[Change]) -> Stream:
-        """Return the stream with more facts of its own writer. To delete an unknown key uses up a number, too.
+        """Return the stream with the writer's changes appended. Deleting an unknown key also uses a sequence number.
 
         Raises: LimitExceeded, with this stream unchanged.
         """
@@ -128,7 +128,7 @@ class Stream:
         """Return the facts above `known`, for a host that has the others; all facts if `known` is below the floor."""
         since = known if self.head.floor <= known <= self.head.seq else 0
         if self._newest_delta is None or self._newest_delta.since != since:
-            # Most neighbours lack the same few facts, so the newest delta is kept.
+            # Most neighbours are missing the same few facts, so the last delta is cached.
             self._newest_delta = Delta(self.origin, since, self.head, self.since(since))
         return self._newest_delta
 
@@ -158,11 +158,11 @@ class Stream:
         return Stream(self.origin, delta.head, facts, size)
 
     def live_keys(self) -> tuple[str, ...]:
-        """Return the keys of all facts but tombstones, ascending."""
+        """Return the sorted keys of all facts except tombstones."""
         return tuple(fact.key for fact in self.live())
 
     def _put(self, facts: dict[str, Fact], fact: Fact) -> tuple[int, int]:
-        """Append a fact and remove the older one of its key; return what that adds to fingerprint and size."""
+        """Replace the fact for a key, and return the change in fingerprint and size."""
         new, old = weigh(self.origin, fact), facts.pop(fact.key, None)
         facts[fact.key] = fact
         assert new is not None, "it was found to be within limits"
@@ -173,7 +173,7 @@ class Stream:
         return new.hash - gone.hash, new.size - gone.size
 
     def _forget(self, facts: dict[str, Fact], floor: int) -> tuple[int, int]:
-        """Remove the tombstones at or below the floor; return what that takes from fingerprint and size."""
+        """Discard the tombstones at or below the floor, and return the reduction in fingerprint and size."""
         fingerprint = size = 0
         for fact in [fact for fact in facts.values() if fact.body is None and fact.seq <= floor]:
             weight = weigh(self.origin, facts.pop(fact.key))
@@ -184,7 +184,7 @@ class Stream:
 
 
 def is_well_formed(delta: Delta) -> bool:
-    """Say whether `Stream.delta` could have made a delta, as far as the delta alone shows."""
+    """Return whether a delta is internally consistent, as those from `Stream.delta` are."""
     head = delta.head
     if not (0 <= head.floor <= head.seq <= SEQ_MAX and 0 <= delta.since <= head.seq):
         return False
@@ -208,5 +208,5 @@ def _floor_after(facts: dict[str, Fact], floor: int) -> int:
     if len(deletions) <= DELETIONS_KEPT_MAX:
         return floor
     deletions.sort()
-    # Half of them are forgotten at once: so a slow host needs the whole stream once per 32 deletions, not at each.
+    # Discard half of them at once, so that a slow host needs the whole stream only once per 32 deletions.
     return max(floor, deletions[-DELETIONS_KEPT_MAX // 2 - 1])

@@ -1,1 +1,1 @@
-"""What people and scripts are shown: status, picture, past, and reasons. Nothing here decides."""
+"""Read-only views for users and scripts: status, topology map, history and explanations. They make no decisions."""

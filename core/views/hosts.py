@@ -1,4 +1,4 @@
-"""Lists all hosts with their containers, for `weave ls`. Pure. The result is what `weave ls --json` prints."""
+"""Lists all hosts with their containers, in the format that `weave ls --json` prints."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Item = dict[str, Any]  # JSON of any kind
 
 
 def hosts(status: Status, facts: FactIndex) -> list[Item]:
-    """Return this host, then the others by nickname; not those that have left or were removed. O(all facts)."""
+    """Return this host, then the others by nickname, omitting those that have left or were removed. O(all facts)."""
     containers, hops = _containers(status, facts), dict(status.mesh.next_hops)
     owners = {owner.peer for owner in (() if status.ipam is None else status.ipam.owners)}
     removed = {read_retired_key(key) for _, key, _ in facts.all(RetiredRecord)}

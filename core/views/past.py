@@ -1,8 +1,8 @@
-"""Computes the status of a host at an earlier time, from the facts that it held then (`weave at`, `weave why`).
+"""Reconstructs a host's status at an earlier time from the facts that it had then, for `weave at` and `weave why`.
 
-Views are functions of facts, so the same views work for the past. What never was a fact is not known: why a connection
-failed, requests that waited, what the kernel held, alarms of the moment. Settings that are no facts are those of now;
-range and nickname are facts.
+Views are functions of facts, so the same views work for past states. Anything that is not stored as a fact is
+unavailable: connection errors, pending requests, kernel state and transient alarms. The IP range and nickname come from
+the facts; other settings have their current values.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ NOT_KNOWN = "whether the kernel carried it is not known of the past"
 
 
 class Past:
-    """The facts of one host at one time, and the views of them. It changes nothing."""
+    """A read-only snapshot of one host's facts and views at one time."""
 
     def __init__(self, config: Config, streams: Iterable[Delta], at_ms: int, entropy: random.Random) -> None:
-        """Read whole streams, which must have been verified. `at_ms` is a time on the host's wall clock. O(all facts).
+        """Load whole, previously verified streams. `at_ms` is a time on the host's wall clock. O(all facts).
 
-        `entropy` is never used, because a view decides nothing.
+        `entropy` is never used, because views make no decisions.
         """
         store = Store()
         for delta in streams:
@@ -69,12 +69,12 @@ class Past:
         self.context.network = FixedNetwork(reached=topology.reached, next_hops=topology.next_hops)
         universe = self.context.config.universe
         self.seed = None if universe is None else Bootstrap(self.context, universe)
-        """How the ring came to be; None if allocation is off."""
+        """The ring's bootstrap state, or None if allocation is disabled."""
         if self.seed is not None:
             self.seed.recognise()
 
     def describe(self) -> Status:
-        """Return the status, as far as facts tell it. O(all facts)."""
+        """Return the parts of the status that can be derived from facts. O(all facts)."""
         context = self.context
         ipam, zone = self._ipam(), Zone(context)
         zone.facts_changed()
@@ -98,7 +98,7 @@ class Past:
         )
 
     def reachable(self, peer: PeerName) -> bool:
-        """Say whether a path led to a peer."""
+        """Return whether there was a route to a peer."""
         return self.context.network.reachable(peer)
 
     def _ipam(self) -> IpamStatus | None:
@@ -125,7 +125,7 @@ class Past:
 
 
 def _as_then(config: Config, facts: FactIndex) -> Config:
-    """Return the settings, corrected by what facts say of them."""
+    """Return the configuration, overridden with the values that the facts record."""
     peer = facts.get(config.peer, peer_key(), PeerRecord)
     if peer is not None:
         config = replace(config, nickname=peer.nickname, version=peer.version, port=peer.port)

@@ -1,7 +1,6 @@
-"""The status of one host as data: what `weave status`, `weave ps`, `weave report`, metrics and pages show.
+"""The status of one host as data, for `weave status`, `weave ps`, `weave report`, metrics and the web UI.
 
-`Replica.describe` fills it in, and `core.views.past` does so for an earlier time. The callers turn it into text.
-Nothing here decides anything.
+`Replica.describe` produces the current status, and `core.views.past` a past one. Callers do the formatting.
 """
 
 from __future__ import annotations
@@ -29,15 +28,15 @@ class Status:
     mesh: MeshStatus
     """Peers and connections."""
     ipam: IpamStatus | None
-    """Allocation; None when it is off."""
+    """The IPAM status, or None if allocation is disabled."""
     attachments: tuple[AttachmentStatus, ...]
     """By container and interface."""
     names: tuple[NameStatus, ...]
-    """Every address of every name, by name."""
+    """All DNS records, sorted by name."""
     services: tuple[ServiceStatus, ...]
     """Sorted by name."""
     kernel: tuple[KernelTrouble, ...]
-    """Operations that fail."""
+    """Kernel operations that are failing."""
     disk: str
     """Why changes cannot be saved; empty when they can."""
     origins: int
@@ -47,13 +46,12 @@ class Status:
     digest: str
     """Fingerprint of the whole store in hex; equal on hosts that have converged."""
     alarms: tuple[str, ...]
-    """What somebody should look at, one line each."""
+    """Problems that need an operator's attention, one line each."""
     kept: tuple[str, ...] = ()
-    """Docker containers that have ended and get something back at their next start; see
-    `core.kept_for_restart`."""
+    """Exited Docker containers with state to restore at their next start; see `core.kept_for_restart`."""
     policy: PolicyStatus | None = None
     """Network policy; None if there is none."""
     workloads: Mapping[str, str] = field(default_factory=dict)
-    """What people call the workloads of all hosts, by container: `namespace/name` of Kubernetes' pods."""
+    """The `namespace/name` of all Kubernetes pods, by container ID."""
     server: ServerStatus | None = None
-    """The name server; only the shell knows it."""
+    """The status of the DNS server, which the I/O layer fills in."""

@@ -1,1 +1,1 @@
-"""The network as data to be drawn, for the page of the agent: made from a status, compared, and described in words."""
+"""The data model of the web UI's topology map: built from a status, diffed, and described as events."""

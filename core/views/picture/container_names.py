@@ -1,6 +1,6 @@
-"""Finds what people call a container, and what runs in it, for the picture: never the hash that a runtime gives it.
+"""Chooses a display name, namespace and ports for each container in the topology map. Runtime IDs are never shown.
 
-`draw` makes one `ContainerNames` for each picture, from the same status and facts, and asks it about each container.
+`draw` creates one `ContainerNames` per snapshot, from the same status and facts, and queries it for each container.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from core.views.status import Status
 from core.workloads import VISIBLE
 
 HASH = re.compile(r"[0-9a-f]{12,}")
-"""An identity of Docker or containerd, or its beginning, which Docker also makes the host name of a container."""
+"""A Docker or containerd ID, or the prefix of one that Docker uses as the default hostname."""
 
 
 class ContainerNames:
@@ -33,9 +33,9 @@ class ContainerNames:
         }
 
     def name_of(self, peer: PeerName, container: str) -> str:
-        """Return the name of a pod, the name under which Docker knows a container, or its host name; else nothing.
+        """Return the pod name, Docker name or hostname of a container, or an empty string.
 
-        A container that was given a host name of its own goes by that, because others reach it by it.
+        A custom hostname takes precedence over the Docker name, because other containers use it to connect.
         """
         workload = self._workloads.get((peer, container))
         given = workload.name if workload is not None and _is_name(workload.name) else ""
@@ -45,7 +45,7 @@ class ContainerNames:
             return given
         if host_names:
             return min(host_names, key=lambda name: (len(name), name))
-        # In a lab, the network namespace of a container begins with the names of the lab and its host.
+        # In a lab, a container's network namespace is prefixed with the names of the lab and the host.
         own = container.rpartition(f"-{self._hosts.get(peer, '')}.")[2]
         return own if _is_name(own) else ""
 
@@ -62,5 +62,5 @@ class ContainerNames:
 
 
 def _is_name(text: str) -> bool:
-    """Return whether people can tell something by a text. Other hosts may have written anything."""
+    """Return whether a string is suitable as a display name. Names from other hosts are untrusted."""
     return VISIBLE.fullmatch(text) is not None and text.isprintable() and HASH.fullmatch(text) is None

@@ -1,10 +1,10 @@
-"""The type of a picture, and the difference between two.
+"""The types of a topology snapshot (`Picture`), and the diff between two snapshots.
 
-A picture has sections, a section has items, and each item keeps its id. Items are what JSON can hold. The page reads
-nothing else, so a new kind of thing to show needs only a new section: `core.views.picture.draw` fills it, and the page
-lists it.
+A snapshot consists of sections, which map stable IDs to JSON-compatible items. The web UI reads nothing else, so
+showing a new kind of object needs only a new section: `core.views.picture.draw` fills it, and the web UI lists it.
 
-Law: `put` and `gone` applied to the one picture make the other. The page applies them (`model.mjs`).
+Invariant: applying a diff's `put` and `gone` to the first snapshot yields the second. The web UI does this in
+`model.mjs`.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from collections.abc import Mapping
 from typing import TypedDict
 
 Value = None | bool | int | float | str | tuple["Value", ...] | Mapping[str, "Value"]
-"""What JSON can hold."""
+"""A JSON-compatible value."""
 Item = Mapping[str, Value]
-"""One thing to show, by field."""
+"""One displayed object, by field name."""
 Section = Mapping[str, Item]
-"""Things of one kind, by id."""
+"""Objects of one kind, by ID."""
 Picture = Mapping[str, Section]
 """All sections, by name."""
 
@@ -36,7 +36,7 @@ Differences = Mapping[str, Difference]
 
 
 def differences(before: Picture, after: Picture) -> dict[str, Difference]:
-    """Return what turns one picture into another. O(items)."""
+    """Return the diff between two snapshots. O(items)."""
     found: dict[str, Difference] = {}
     for name in dict.fromkeys((*before, *after)):
         old, new = before.get(name, {}), after.get(name, {})

@@ -1,7 +1,7 @@
-"""Computes the traffic of our links from two readings of the data path's counters.
+"""Computes the traffic rate of each local link from two readings of the datapath's counters.
 
-The data path counts bytes by the peer at the far end, not by the next hop. Everything sent to a peer went through the
-next hop to it; what came from a peer is assumed to have come the same way back.
+The datapath counts bytes per remote peer, not per next hop. Outbound traffic is attributed to the next hop towards that
+peer, and inbound traffic is assumed to take the same route.
 """
 
 from __future__ import annotations
@@ -24,9 +24,10 @@ def rates(
     numbers: Mapping[PeerName, ShortId],
     hops: Mapping[PeerName, PeerName],
 ) -> dict[str, tuple[int, int]]:
-    """Return bytes per second out and in, by id of the link; idle links are left out.
+    """Return outbound and inbound bytes per second by link ID, omitting idle links.
 
-    `hops` leads from a destination to the next hop. If a reading is lower than the one before, the counter began anew.
+    `hops` maps each destination to its next hop. A reading that is lower than the previous one indicates a counter
+    reset.
     """
     if span_ms <= 0:
         return {}
