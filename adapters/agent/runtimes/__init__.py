@@ -1,1 +1,1 @@
-"""Puts containers on the network for other container runtimes than Docker."""
+"""Attaches containers for runtimes other than Docker, through CNI and netavark."""

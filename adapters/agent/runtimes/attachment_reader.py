@@ -1,5 +1,4 @@
-"""What the plugins of runtimes read of the agent's state: which interfaces containers should have, and what the kernel
-has."""
+"""Read-only queries for the CNI and netavark plugins: the desired attachments, and their actual state in the kernel."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from core.types import cidr_of
 
 
 class AttachmentReader:
-    """A view of a replica and of its kernel. All methods belong to the replica's thread."""
+    """A view of the replica and the kernel. All methods must be called on the replica's thread."""
 
     def __init__(self, replica: Replica, settings: Settings, kernel: KernelAccess) -> None:
         self._replica = replica
@@ -27,27 +26,27 @@ class AttachmentReader:
 
     @property
     def config(self) -> Config:
-        """The settings, with the present MTU."""
+        """The configuration, with the current MTU."""
         return self._replica.config
 
     def attachment(self, attachment: AttachmentId) -> AttachmentRecord | None:
-        """Return an interface; None if there is none."""
+        """Return the record of an attachment; None if there is none."""
         facts = self._replica.facts
         return facts.get(self.config.peer, attachment_key(*attachment), AttachmentRecord)
 
     def exposed(self) -> tuple[str, ...]:
-        """Return the addresses by which this host is a gateway; not those that only its services use."""
+        """Return the host's exposed addresses that can act as gateways, excluding those that only services use."""
         record = self.attachment(EXPOSED)
         closed = [body.subnet for _, body in self._replica.facts.of(self.config.peer, ClosedRecord)]
         addresses = () if record is None else record.addresses
         return tuple(cidr for cidr in addresses if str(cidr_of(cidr).subnet) not in closed)
 
     def is_known(self, attachment: AttachmentId) -> bool:
-        """Say whether there is an interface, or one that is being removed."""
+        """Return whether an attachment exists or is still being removed."""
         return self._replica.attachments.is_known(attachment)
 
     def is_pod(self, container: str) -> bool:
-        """Say whether a container was attached for a pod of Kubernetes."""
+        """Return whether a container was attached as a Kubernetes pod."""
         record = self._replica.facts.get(self.config.peer, workload_key(container), WorkloadRecord)
         return record is not None and record.uid != container
 
@@ -58,19 +57,19 @@ class AttachmentReader:
         return tuple(ifname for name, ifname in found if name == container)
 
     def addresses(self) -> frozenset[str]:
-        """Return the addresses of all containers here, without the length of the prefix. O(interfaces)."""
+        """Return the addresses of all local containers, without prefix lengths. O(interfaces)."""
         records = self._replica.facts.of(self.config.peer, AttachmentRecord)
         return frozenset(cidr.partition("/")[0] for _, record in records for cidr in record.addresses)
 
     def routed_by_others(self, attachment: AttachmentId) -> tuple[str, ...]:
-        """Return the destinations to which a container has routes by its other interfaces. O(interfaces)."""
+        """Return the destinations that a container routes through its other interfaces. O(interfaces)."""
         container, own = attachment
         keys = (interface_key(container, ifname) for ifname in self.interfaces_of(container) if ifname != own)
         found = (self._replica.facts.get(self.config.peer, key, InterfaceRecord) for key in keys)
         return tuple(route.partition(" ")[0] for settings in found if settings is not None for route in settings.routes)
 
     def made_for(self, network: str) -> Iterator[AttachmentId]:
-        """Yield the interfaces that runtimes asked for in a CNI network. O(interfaces)."""
+        """Yield the attachments that runtimes have created in a CNI network. O(interfaces)."""
         facts, me = self._replica.facts, self.config.peer
         for key, _ in facts.of(me, AttachmentRecord):
             attachment = read_attachment_key(key)
@@ -79,7 +78,7 @@ class AttachmentReader:
                 yield attachment
 
     async def lacks(self, attachment: AttachmentId) -> str:
-        """Look at an interface in the kernel; return what it lacks, empty if it is complete."""
+        """Compare an attachment with the kernel's state; return the missing objects, or an empty string."""
         wanted = self._replica.desired((attachment,))
         there = await self._kernel.observe(Part((host_ifname(*attachment),)))
         missing = [item for item in wanted if attachment_of(item) == attachment and item not in there]

@@ -1,8 +1,8 @@
-"""Puts containers on the network for their runtimes, and takes them off: the part that CNI and netavark share.
+"""Attaches and detaches containers on behalf of container runtimes: the logic shared by the CNI and netavark plugins.
 
-The plugins read what a runtime asks for (`Wanted`), and write the answer in its format; `Connector` asks the agent. All
-state is the agent's own: an interface that a runtime asked for is an attachment like any other, with an
-`InterfaceRecord` that names the network. So an agent that has just started knows what an earlier one has done.
+Each plugin parses the runtime's request into a `Wanted` and formats the result; `Connector` sends the requests to the
+replica. The plugins keep no state: a runtime's interface is an ordinary attachment, with an `InterfaceRecord` that
+names the network, so it survives an agent restart.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ from core.kernel.plan import EXPOSED, AttachmentId
 from core.types import RequestId, cidr_of, subnet_of
 
 ADD_TIMEOUT_S = 30.0
-"""For an address: other hosts may have to be asked. Runtimes ask again, Kubernetes for minutes."""
+"""The timeout for address allocation, which may involve other hosts. Runtimes retry; Kubernetes does so for minutes."""
 DEL_TIMEOUT_S = 30.0
 PAUSE_S = 0.05
-"""Between two attempts to change an interface that is being changed."""
+"""The retry delay while another request is changing the same interface."""
 
 Ask = Callable[[Callable[[RequestId], Event]], Awaitable[Ok | Refusal]]
 
@@ -42,7 +42,7 @@ class Connector:
         self._ask = ask
         self._tell = tell
         self.turns = Turns()
-        """They make calls for one interface wait for each other; whoever calls `connect` or `detach` holds one."""
+        """Per-interface locks that serialise requests. Callers of `connect` and `detach` must hold the lock."""
 
     async def connect(
         self,
@@ -52,16 +52,16 @@ class Connector:
         asked: Wanted,
         find_workload: Callable[[], Awaitable[WorkloadIs | None]] | None = None,
     ) -> Result:
-        """Put a container on the network; `network` is the runtime's name for it.
+        """Attach a container; `network` is the runtime's name for the network.
 
-        An interface of an earlier life, whose end nobody has told, makes room. If this fails, call `undo`.
-        `find_workload` returns what runs in it, which policies go by; None for nothing. Raises: CniError.
+        A stale interface whose removal was never reported is detached first. If this method fails, call `undo`.
+        `find_workload` returns the container's identity for network policies, or None. Raises: CniError.
         """
         await self.detach(attachment)
         container, ifname = attachment
         needs_none = asked.gateway or (asked.routes is not None and all(gateway for _, gateway in asked.routes))
         gateways = {} if needs_none else await self.gateways(asked.addresses)
-        # The kernel takes one route to each destination. So a second network leaves the default route to the first.
+        # The kernel accepts one route per destination, so a second network leaves the default route to the first.
         others = self._state.routed_by_others(attachment)
         routes = tuple(route for route in _routes(asked, gateways) if route[0] not in others)
         texts = tuple(f"{to} {gateway}" for to, gateway in routes)
@@ -74,7 +74,7 @@ class Connector:
             names=asked.names,
             mac=asked.mac,
             settings=InterfaceRecord(network, texts, asked.mtu, asked.limits),
-            # Asked last: labels that change before the request are in it, and later ones find it.
+            # Looked up last: earlier label changes are included, and later ones find the request.
             workload=None if find_workload is None else await find_workload(),
         )
         addresses = await self._attach(event)
@@ -98,8 +98,10 @@ class Connector:
         return tuple(reply.text.split())
 
     async def gateways(self, addresses: Sequence[str]) -> dict[bool, str]:
-        """Return the bridge's addresses that containers use as gateways, by whether they are IPv6. The host gets them
-        if it has none. `addresses` are those that a container asks for. Raises: CniError."""
+        """Return the bridge's gateway addresses, keyed by whether they are IPv6, exposing the host where necessary.
+
+        `addresses` are those that the container requests. Raises: CniError.
+        """
         subnets = tuple(_subnet(text) for text in addresses) or tuple(map(str, self._state.config.subnets))
         universe = self._state.config.universe
         async with self.turns.at(*EXPOSED):
@@ -121,10 +123,10 @@ class Connector:
         return {is_ipv6: gateways[is_ipv6] for is_ipv6 in gateways if any((":" in one) == is_ipv6 for one in subnets)}
 
     async def expose(self, address: str = "") -> None:
-        """Give the host an address in the network: this one, or any in each subnet where it has none.
+        """Assign the host an overlay address: `address` if given, and one in each default subnet where it has none.
 
-        A node of Kubernetes needs it before its first pod: ports of services lead through every node, and API servers
-        call pods. Raises: CniError.
+        A Kubernetes node needs this before its first pod, because every node forwards NodePort traffic, and API servers
+        connect to pods. Raises: CniError.
         """
         if address:
             async with self.turns.at(*EXPOSED):
@@ -132,21 +134,22 @@ class Connector:
         await self.gateways(())
 
     async def remove(self, attachment: AttachmentId, *, is_chosen: bool) -> None:
-        """Remove an interface, and with the last one all that is known of the container. Raises: CniError.
+        """Remove an interface and, if it was the last one, all state of the container. Raises: CniError.
 
-        `is_chosen`: its user has chosen the addresses. So another container may get them at once: it is the successor.
+        `is_chosen` means that the user requested static addresses. They are released immediately, so that a replacement
+        container can reuse them.
         """
         async with self.turns.at(*attachment):
             await self.undo(attachment, is_chosen=is_chosen)
 
     async def undo(self, attachment: AttachmentId, *, is_chosen: bool = False) -> None:
-        """Do as `remove` for a caller that holds the turn, such as one whose `connect` has failed. Raises: CniError."""
+        """Like `remove`, for a caller that holds the lock, such as after a failed `connect`. Raises: CniError."""
         await self.detach(attachment, is_chosen=is_chosen)
         if not self._state.interfaces_of(attachment[0]):
             self._tell(ContainerGone(attachment[0]))
 
     async def detach(self, attachment: AttachmentId, *, is_chosen: bool = False) -> None:
-        """Remove an interface if it is there. Raises: CniError."""
+        """Remove an interface if it exists. Raises: CniError."""
         until_s, why = time.monotonic() + DEL_TIMEOUT_S, ""
         while self._state.is_known(attachment):
             if time.monotonic() > until_s:
@@ -156,13 +159,13 @@ class Connector:
             asked = DetachAsked(RequestId(0), *attachment, addresses, is_ended=not is_chosen)
             reply = await self._ask(lambda number: replace(asked, request=number))  # noqa: B023
             if isinstance(reply, Refusal):
-                # Another request changes the interface.
+                # Another request is changing the interface.
                 why = reply.why
                 await asyncio.sleep(PAUSE_S)
 
 
 def _subnet(text: str) -> str:
-    """Return the subnet of an address as `weave attach` takes it."""
+    """Return the subnet of an address argument of `weave attach`: a CIDR or `net:CIDR`."""
     return text.removeprefix("net:") if text.startswith("net:") else str(cidr_of(text).subnet)
 
 

@@ -1,4 +1,4 @@
-"""Runs calls about the same thing one after the other: a later one waits instead of being refused."""
+"""Per-key asyncio locks that serialise requests for the same object, so that a later one waits instead of failing."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from dataclasses import dataclass, field
 class _Turn:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     count: int = 0
-    """Requests that wait or run."""
+    """The number of requests that hold or await the lock."""
 
 
 class Turns:
-    """The locks of all objects that have a request now."""
+    """One lock for each key that is in use."""
 
     def __init__(self) -> None:
         self._turns: dict[tuple[str, ...], _Turn] = {}
 
     @asynccontextmanager
     async def at(self, *thing: str) -> AsyncIterator[None]:
-        """Wait until no other request for this object runs, and keep others waiting within this context."""
+        """Hold the lock for a key within this context."""
         turn = self._turns.setdefault(thing, _Turn())
         turn.count += 1
         try:
