@@ -1,1 +1,1 @@
-"""The CNI plugin `weave-net`: puts containers of Kubernetes, containerd, CRI-O and Podman on the network."""
+"""The CNI plugin `weave-net`, which attaches containers for Kubernetes, containerd, CRI-O and Podman."""

@@ -1,8 +1,9 @@
-"""Reads what a network configuration asks for, with Weave Net's keys and defaults.
+"""Parses a CNI network configuration into the settings of one interface, with Weave Net's keys and defaults.
 
-Addresses may be asked for in several places, of which the first counts: `runtimeConfig` (the capabilities `ips` and
-`mac`), `args` in the configuration, CNI_ARGS, then `ipam`. Source: CONVENTIONS.md of containernetworking/cni; Weave
-Net's plugin/net/cni.go and plugin/ipam/cni.go.
+Static addresses can be requested in several places. In order of precedence, they are `runtimeConfig` (the capabilities
+`ips` and `mac`), `args` in the configuration, CNI_ARGS, and `ipam`.
+
+Source: CONVENTIONS.md of containernetworking/cni; Weave Net's plugin/net/cni.go and plugin/ipam/cni.go.
 """
 
 from __future__ import annotations
@@ -17,43 +18,44 @@ from core.attach.interface_settings import NUMBER_MAX
 from core.types import Subnet, address_of, cidr_of, subnet_of
 
 OWN_ADDRESSES = ("", "weave-ipam")
-"""Values of `ipam.type` for which addresses come from the agent."""
+"""The values of `ipam.type` that select the agent's IPAM."""
 BURST_MS, BURST_MIN, BURST_UNKNOWN = 50, 8 * 64 * 1024, 1 << 31
-"""What may come at once if nobody says it: as much as the rate gives in that time. It is at least 64 KiB, since packets
-that are larger would never pass."""
+"""The default burst is `BURST_MS` of traffic at the configured rate. Every burst is at least 64 KiB, because a packet
+larger than the burst would never pass.
+"""
 DNS = {"servers": "nameservers", "searches": "search", "options": "options"}
-"""Keys of the capability `dns`, and those of results."""
+"""Maps the keys of the `dns` capability to those of a CNI result."""
 DEFAULT_ROUTES = {False: "0.0.0.0/0", True: "::/0"}
-"""By whether it is IPv6."""
-Json = Mapping[str, Any]  # whatever people wrote
+"""Keyed by whether the route is IPv6."""
+Json = Mapping[str, Any]  # unvalidated user input
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What a container is to get."""
+    """The requested settings of a container's interface."""
 
     addresses: tuple[str, ...]
-    """As `weave attach` takes them; empty for one of each default subnet."""
+    """In the syntax of `weave attach`; empty for one address in each default subnet."""
     gateway: str
-    """Address of the gateway that the configuration names; empty if it names none."""
+    """The configured gateway address; empty if there is none."""
     routes: tuple[tuple[str, str], ...] | None
     """Destination and gateway, which may be empty; None for a default route."""
     mac: str
     """MAC address; empty for any."""
     mtu: int
-    """In bytes; 0 for that of the network."""
+    """In bytes; 0 for the network's MTU."""
     limits: tuple[int, ...]
-    """Rate and burst in bits of what the container receives, then of what it sends; empty for no limits."""
+    """The container's ingress rate and burst, then its egress rate and burst, in bits; empty for no limits."""
     dns: Json
-    """Name servers, for the result."""
+    """The DNS settings to return in the result."""
     names: tuple[str, ...] = ()
-    """Names that all hosts are to know for it."""
+    """The DNS names to register for the container."""
 
 
 def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> Wanted:
-    """Return what a call of ADD asks for.
+    """Parse the settings of an ADD request.
 
-    `bridge` is the name of the network's bridge, `subnets` are its default subnets. Raises: CniError.
+    `bridge` is the name of the network's bridge, and `subnets` are its default subnets. Raises: CniError.
     """
     config = call.config
     if config.get("isGateway"):
@@ -92,7 +94,7 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> Wanted:
 
 
 def names_addresses(call: Call) -> bool:
-    """Say whether a call names the addresses of its container. Nothing is wrong with any call."""
+    """Return whether a request specifies static addresses; False if it is malformed."""
     try:
         return any(_addresses(call, part(call.config, "runtimeConfig"), part(call.config, "ipam")))
     except (CniError, ValueError, TypeError, KeyError, AttributeError):
@@ -123,7 +125,7 @@ def _limits(asked: Json) -> tuple[int, ...]:
         if rate > NUMBER_MAX:
             raise CniError(BAD_CONFIGURATION, f"bandwidth: {direction}Rate is more than {NUMBER_MAX} bits per second")
         if not 0 < burst < BURST_UNKNOWN:
-            # Kubernetes' runtimes know no burst, and give the largest number that there is.
+            # Kubernetes has no burst setting, so its runtimes pass the largest possible value.
             burst = rate * BURST_MS // 1000
         found += (rate, max(burst, BURST_MIN)) if rate else (0, 0)
     return tuple(found) if any(found) else ()
@@ -141,8 +143,7 @@ def _addresses(call: Call, runtime: Json, ipam: Json) -> Iterator[str]:
 
 
 def _whole(text: str, subnets: Sequence[Subnet]) -> str:
-    """Return an address with the length of its prefix, which may be that of a subnet that it is in. Raises:
-    ValueError."""
+    """Return an address as a CIDR. A missing prefix length is that of the containing subnet. Raises: ValueError."""
     if "/" in text:
         return str(cidr_of(text))
     address = address_of(text)

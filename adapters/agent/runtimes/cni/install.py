@@ -1,7 +1,7 @@
-"""Installs the CNI plugin on a host, and writes the network configuration by which container runtimes find it.
+"""Installs the CNI plugin binary, and writes the network configuration through which container runtimes find it.
 
-On a node of Kubernetes the agent does that (`adapters/agent/kubernetes/node_plugins.py`), elsewhere `weave setup-cni`.
-`remove_network` comes first when weave leaves a host.
+On a Kubernetes node the agent does this (`adapters/agent/kubernetes/node_plugins.py`); elsewhere `weave setup-cni`
+does. When uninstalling, call `remove_network` first.
 """
 
 from __future__ import annotations
@@ -17,25 +17,25 @@ from typing import Any
 MESSENGER = Path(__file__).parent / "messenger"
 PLUGIN = "weave-net"
 PLUGINS = "/opt/cni/bin"
-"""Directory of CNI plugins, unless WEAVE_CNI_PLUGIN_DIR says otherwise."""
+"""The directory of CNI plugins, unless WEAVE_CNI_PLUGIN_DIR overrides it."""
 NETWORKS = "/etc/cni/net.d"
 """Directory of network configurations. Runtimes take the first file by name."""
 NETWORK = "10-weave.conflist"
 OLD_NETWORKS = ("10-weave.conf",)
-"""Files of early versions of Weave Net, which would come first."""
+"""The files of early Weave Net versions, which would sort first and take precedence."""
 CAPABILITIES = {"ips": True, "mac": True, "bandwidth": True}
-"""The standard plugin `bandwidth` fails beside our programs."""
+"""weavenet implements `bandwidth` itself, because the standard plugin conflicts with its eBPF programs."""
 PORTMAP = {"type": "portmap", "capabilities": {"portMappings": True}, "snat": True}
 READY = "cni.ready"
-"""A file beside the agent's socket, for which the messenger looks."""
+"""A marker file next to the agent's socket, which the plugin binary checks for STATUS."""
 OTHER_PLUGINS = ("/usr/lib/cni", "/usr/libexec/cni")
 """Where Debian and Fedora keep the standard plugins."""
 OLDEST_RUNTIME = "0.4.0"
-"""The version of the specification for runtimes that read `cniVersion` alone; containerd 1.4 knows no later one."""
+"""The CNI version for runtimes that read only `cniVersion`; containerd 1.4 supports no later one."""
 VERSIONS = ("0.3.1", OLDEST_RUNTIME, "1.0.0", "1.1.0")
-"""Others take the newest of these that they know."""
+"""Runtimes that read `cniVersions` use the newest of these that they support."""
 ANSWER_S = 5.0
-"""For a plugin to say which versions it knows."""
+"""The timeout for a plugin's response to VERSION."""
 
 
 class InstallError(Exception):
@@ -48,7 +48,7 @@ def plugin_directory(env: Mapping[str, str]) -> Path:
 
 
 def install_plugin(directory: Path) -> Path:
-    """Install the plugin, in place of an older one; return its path. Calls under way go on. Raises: InstallError."""
+    """Install or replace the plugin without disturbing running invocations; return its path. Raises: InstallError."""
     source = MESSENGER / f"{PLUGIN}-{platform.machine()}"
     try:
         data = source.read_bytes()
@@ -60,16 +60,16 @@ def install_plugin(directory: Path) -> Path:
 
 
 def write_network(directory: Path, plugins: Path, runtime: str = "") -> Path:
-    """Do as `update_network`, with the `portmap` in `plugins` or where distributions keep it. Raises: InstallError."""
+    """Call `update_network` with the `portmap` from `plugins` or the distribution. Raises: InstallError."""
     places = (Path(place) / "portmap" for place in (plugins, *OTHER_PLUGINS))
     return update_network(directory, next((path for path in places if path.exists()), None), runtime)
 
 
 def update_network(directory: Path, portmap: Path | None, runtime: str = "") -> Path:
-    """Write the network configuration, unless people have changed it; return its path.
+    """Write the network configuration, unless the user has edited it; return its path.
 
-    `portmap` is the standard plugin for published ports, if there is one. `runtime` is the directory of the agent's
-    socket, if it is not the usual one. Raises: InstallError.
+    `portmap` is the standard plugin for published ports, if it is installed. `runtime` is the directory of the agent's
+    socket, if it is not the default. Raises: InstallError.
     """
     target, text = directory / NETWORK, network_text(runtime, portmap)
     found, wanted = read_network(directory), json.loads(text)
@@ -79,7 +79,7 @@ def update_network(directory: Path, portmap: Path | None, runtime: str = "") -> 
     return target
 
 
-def read_network(directory: Path) -> dict[str, Any]:  # whatever people wrote
+def read_network(directory: Path) -> dict[str, Any]:  # unvalidated user input
     """Return the network configuration; one without plugins if it is missing or broken."""
     try:
         found = json.loads((directory / NETWORK).read_bytes())
@@ -89,12 +89,12 @@ def read_network(directory: Path) -> dict[str, Any]:  # whatever people wrote
 
 
 def mark_ready(runtime: Path) -> None:
-    """Let STATUS succeed until this host boots again, with or without an agent. Raises: InstallError."""
+    """Make STATUS succeed until the next reboot, even while the agent is down. Raises: InstallError."""
     replace_file(runtime / READY, b"", 0o600)
 
 
 def remove_network(directory: Path) -> None:
-    """Remove the network configuration. From then on no runtime asks for new containers. Raises: InstallError."""
+    """Remove the network configuration, so that runtimes stop attaching new containers. Raises: InstallError."""
     _remove(directory, NETWORK, *OLD_NETWORKS)
 
 
@@ -104,14 +104,14 @@ def remove_plugin(directory: Path) -> None:
 
 
 def network_text(runtime: str, portmap: Path | None) -> str:
-    """Return the network configuration; `portmap` is the plugin for published ports, if there is one.
+    """Return the network configuration; `portmap` is the plugin for published ports, if it is installed.
 
-    A runtime asks all plugins for what the version has that it takes: for their status since 1.1.0. A `portmap` that
-    does not know that version answers with an error, and the node would never be ready.
+    Only CNI versions that `portmap` supports are listed. With 1.1.0, a runtime sends STATUS to every plugin in the
+    chain; an older `portmap` would return an error, and the node would never become ready.
     """
     first: dict[str, object] = {"type": PLUGIN, "hairpinMode": True, "capabilities": CAPABILITIES}
     if runtime:
-        # Runtimes have an environment of their own.
+        # Runtimes run the plugin with their own environment, which lacks WEAVE_RUNTIME_DIR.
         first["weaveRuntimeDir"] = runtime
     plugins = [first]
     if portmap is not None:
@@ -128,7 +128,7 @@ def _without_portmap(network: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _versions_of(plugin: Path) -> tuple[str, ...]:
-    """Return the versions of the specification that a plugin knows; those of old ones if it cannot be asked here."""
+    """Return the CNI versions that a plugin supports; assume an old plugin if it cannot be run here."""
     try:
         asked = subprocess.run(
             (plugin,), env={"CNI_COMMAND": "VERSION"}, input=b"{}", capture_output=True, timeout=ANSWER_S, check=True
@@ -147,8 +147,8 @@ def _remove(directory: Path, *names: str) -> None:
 
 
 def replace_file(target: Path, data: bytes, mode: int) -> None:
-    """Write a file beside its place, then move it there, so that nobody ever reads half of it. Raises: InstallError."""
-    # Runtimes read every file with their suffixes; this one has none of them.
+    """Replace a file atomically, by writing a temporary file and renaming it. Raises: InstallError."""
+    # Runtimes load every file with a configuration suffix, so the temporary name has none.
     beside = target.with_name(f".{target.name}.new")
     try:
         target.parent.mkdir(parents=True, exist_ok=True)

@@ -1,9 +1,9 @@
-"""Carries out the calls of the CNI plugin: ADD, DEL, CHECK, STATUS, GC and VERSION.
+"""Implements the CNI commands: ADD, DEL, CHECK, STATUS, GC and VERSION.
 
-The messenger `weave-net`, which runtimes start, passes each call to the agent's control socket; `CniPlugin.answer`
-returns what it prints. `Connector` attaches and detaches.
+Runtimes execute `weave-net`, a thin binary (`messenger/`) that forwards each invocation to the agent's Unix socket and
+prints what `CniPlugin.answer` returns. `Connector` does the attaching and detaching.
 
-A call for an interface waits for other calls for the same one. Source: CNI specification 1.1.0, section 3.
+Requests for the same interface are serialised. Source: CNI specification 1.1.0, section 3.
 """
 
 from __future__ import annotations
@@ -41,36 +41,36 @@ from core.events import Commanded, Prime, WorkloadIs
 from core.kernel.plan import AttachmentId
 
 STATUS_TIMEOUT_S = 2.0
-"""For the first hosts of a network to agree on the addresses; after that the answer comes at once."""
+"""How long STATUS waits for the initial IPAM consensus. Once that is reached, STATUS responds immediately."""
 
 
 class Pods(Protocol):
-    """Knows the pods of this node."""
+    """Looks up the pods of this node."""
 
     async def workload(self, namespace: str, name: str, uid: str) -> WorkloadIs:
-        """Return what is to be published of a pod; its container is not known there. Raises: Exception."""
+        """Return a pod's identity for network policies, without the container ID. Raises: Exception."""
 
 
 class CniPlugin(AgentPart):
-    """The plugin of one agent."""
+    """The agent's side of the CNI plugin."""
 
     def __init__(self, state: AttachmentReader, ask: Ask, connector: Connector, pods: Pods | None = None) -> None:
-        """`pods` is there on a node of Kubernetes."""
+        """`pods` is set only on a Kubernetes node."""
         self._state = state
         self._ask = ask
         self._connector = connector
         self._pods = pods
 
     def routes(self) -> Iterable[Route]:
-        """Return that of the messenger."""
+        """Return the route to which the plugin binary posts."""
         return (Route("POST", "/cni", self.serve, Audience.ROOT),)
 
     async def serve(self, request: web.Request) -> web.Response:
-        """Answer the messenger."""
+        """Handle a request from the plugin binary."""
         return response(*await self.answer(await request.read()))
 
     async def answer(self, body: bytes) -> tuple[bool, dict[str, Any] | None]:
-        """Return whether a call succeeded, and what the plugin prints; None for nothing."""
+        """Return whether an invocation succeeded, and the JSON for the plugin to print; None for no output."""
         version = NEWEST
         try:
             call = parse(body)
@@ -90,7 +90,7 @@ class CniPlugin(AgentPart):
     async def _add(self, call: Call) -> dict[str, Any]:
         config, attachment, netns = self._state.config, (call.container, call.ifname), call.netns
         asked, before = wanted(call, config.bridge, config.subnets), part(call.config, "prevResult")
-        # What is wrong here must be refused before anything is attached.
+        # Validate this before anything is attached.
         part(before, "dns")
         async with self._connector.turns.at(*attachment):
             present = self._state.attachment(attachment)
@@ -105,15 +105,15 @@ class CniPlugin(AgentPart):
         return result_text(result, call.version, before)
 
     async def _workload(self, call: Call) -> WorkloadIs | None:
-        """Return what is to be published of a container; None if it is no pod of Kubernetes. Raises: CniError."""
+        """Return a container's identity for network policies; None if it is not a pod. Raises: CniError."""
         namespace, name, uid = (call.arguments.get(f"K8S_POD_{what}", "") for what in ("NAMESPACE", "NAME", "UID"))
-        # Podman gives the name of its container as that of a pod, without a namespace.
+        # Podman passes its container name as the pod name, without a namespace.
         if self._pods is None or not name or not namespace:
             return None
         try:
             return await self._pods.workload(namespace, name, uid)
         except Exception as error:
-            # Whatever it is, the pod must not be on the network without its labels: policies go by them.
+            # Fail closed on any error: policies select by label, so a pod must not be attached without its labels.
             raise CniError(TRY_AGAIN, str(error)) from error
 
     async def _delete(self, call: Call) -> None:
@@ -143,7 +143,7 @@ class CniPlugin(AgentPart):
             reply = Refusal("the hosts have not agreed on who gives which addresses; see 'weave status ipam'")
         if isinstance(reply, Refusal):
             raise CniError(NOT_AVAILABLE, reply.why)
-        # Without the mark the messenger asks again next time.
+        # If the marker cannot be written, the plugin binary queries the agent again next time.
         with contextlib.suppress(InstallError):
             mark_ready(self._state.runtime)
 
@@ -151,12 +151,12 @@ class CniPlugin(AgentPart):
         valid = dict.fromkeys(_valid(call))
         failure: CniError | None = None
         for attachment in tuple(self._state.made_for(call.network)):
-            # Kubernetes' runtime knows only its pods. Podman and others may use the same network.
+            # The Kubernetes runtime lists only its pods, but Podman and others may use the same network.
             if attachment not in valid and (self._pods is None or self._state.is_pod(attachment[0])):
                 try:
                     await self._connector.remove(attachment, is_chosen=False)
                 except CniError as error:
-                    # The specification wants as much removed as possible.
+                    # The specification requires GC to remove as much as possible despite errors.
                     failure = failure or error
         if failure is not None:
             raise failure
@@ -166,7 +166,7 @@ class CniPlugin(AgentPart):
 
 
 def _valid(call: Call) -> Iterator[AttachmentId]:
-    """Yield the interfaces that a runtime still knows. Raises: CniError."""
+    """Yield the attachments that a GC request lists as still valid. Raises: CniError."""
     name = "cni.dev/valid-attachments"
     if name not in call.config:
         raise CniError(BAD_CONFIGURATION, f"{name} is missing, so all containers might be in use")
@@ -178,7 +178,7 @@ def _valid(call: Call) -> Iterator[AttachmentId]:
 
 
 def _addresses_in(result: object, ifname: str, netns: str) -> Iterator[str]:
-    """Yield the addresses that an earlier result gives an interface. Raises: CniError."""
+    """Yield the addresses that `prevResult` assigns to an interface. Raises: CniError."""
     try:
         assert isinstance(result, dict)
         interfaces = result.get("interfaces") or ()

@@ -1,8 +1,9 @@
-"""One call of a CNI plugin: reads the environment and standard input of the plugin, as the messenger passes them on.
+"""Parses one CNI invocation: the environment and standard input that the plugin binary forwards to the agent.
 
-The body of the messenger's request is one line `CNI_NAME=value` for each variable, an empty line, and what the runtime
-wrote to standard input. For netavark the variables are `COMMAND` and `NETNS`. Source: CNI specification 1.1.0, section
-2.
+The HTTP request body has one line `CNI_NAME=value` per variable, an empty line, and the plugin's standard input. For
+netavark the variables are `COMMAND` and `NETNS`.
+
+Source: CNI specification 1.1.0, section 2.
 """
 
 from __future__ import annotations
@@ -18,22 +19,22 @@ from aiohttp import web
 from adapters.agent.runtimes.cni.versions import NEWEST, OLDEST, SUPPORTED
 
 NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.\-]*")
-"""Names of networks and identities of containers, as the specification has them."""
+"""The syntax of network names and container IDs in the specification."""
 IFNAME_SIZE_MAX = 15
-"""Bytes; the limit of Linux."""
+"""In bytes: IFNAMSIZ without the terminating zero."""
 
 INCOMPATIBLE, UNSUPPORTED, BAD_VARIABLE, BAD_JSON, BAD_CONFIGURATION = 1, 2, 4, 6, 7
 TRY_AGAIN, NOT_AVAILABLE = 11, 50
 """Error codes of the specification."""
 REFUSED, DIFFERS = 100, 101
-"""Error codes of our own: the network refuses a request; an interface is not what it should be."""
+"""Plugin-specific error codes: the agent rejected the request; an interface differs from its expected state."""
 
 FAILED = 422
-"""HTTP status of a call that failed; the body is the error as the runtime reads it."""
+"""The HTTP status of a failed invocation; the body is the CNI error object."""
 
 
 class CniError(Exception):
-    """A call failed; the text says why, to people."""
+    """An invocation failed, with a CNI error code and a message for users."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -42,16 +43,16 @@ class CniError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One call."""
+    """One invocation of the plugin."""
 
     command: str
     """`ADD`, `DEL` and so on."""
     variables: Mapping[str, str] = field(repr=False)
-    """The variables `CNI_…`."""
-    config: Mapping[str, Any]  # whatever the runtime wrote; readers check each part that they use
+    """The `CNI_*` environment variables."""
+    config: Mapping[str, Any]  # unvalidated; callers check each field that they use
     """The network configuration."""
     version: str
-    """The version of the specification that the configuration asks for; one that is supported."""
+    """The configuration's `cniVersion`, which is always a supported one."""
 
     @property
     def network(self) -> str:
@@ -60,7 +61,7 @@ class Call:
 
     @property
     def container(self) -> str:
-        """The identity of the container. Raises: CniError."""
+        """The container ID. Raises: CniError."""
         return self._variable("CNI_CONTAINERID", NAME.fullmatch(self.variables.get("CNI_CONTAINERID", "")) is not None)
 
     @property
@@ -77,7 +78,7 @@ class Call:
 
     @property
     def arguments(self) -> dict[str, str]:
-        """What the runtime says in CNI_ARGS, such as the name of a pod."""
+        """The key-value pairs in CNI_ARGS, such as the pod name."""
         pairs = (item.partition("=") for item in self.variables.get("CNI_ARGS", "").split(";"))
         return {name: value for name, equals, value in pairs if equals}
 
@@ -89,13 +90,13 @@ class Call:
 
 
 def parse(body: bytes) -> Call:
-    """Return the call that a messenger passed on. Raises: CniError."""
+    """Parse a request body from the plugin binary. Raises: CniError."""
     variables, config = split(body)
     command = variables.get("CNI_COMMAND", "")
     if not command:
         raise CniError(BAD_VARIABLE, "CNI_COMMAND is missing")
     found = read_object(config)
-    # Configurations of old have none.
+    # Early configurations have no `cniVersion`.
     version = found.get("cniVersion") or OLDEST
     if version not in SUPPORTED:
         raise CniError(INCOMPATIBLE, f"version {version!r} of CNI is not supported; {OLDEST} to {NEWEST} are")
@@ -103,14 +104,14 @@ def parse(body: bytes) -> Call:
 
 
 def split(body: bytes) -> tuple[dict[str, str], bytes]:
-    """Return the variables of a call, and what the runtime wrote to standard input."""
+    """Split a request body into the environment variables and the standard input."""
     head, _, config = body.partition(b"\n\n")
     pairs = (line.partition("=") for line in head.decode(errors="replace").split("\n"))
     return {name: value for name, equals, value in pairs if equals}, config
 
 
 def read_object(config: bytes) -> dict[str, Any]:
-    """Return the JSON object that a runtime wrote. Raises: CniError."""
+    """Parse the plugin's standard input as a JSON object. Raises: CniError."""
     try:
         found = json.loads(config)
     except (ValueError, RecursionError) as error:
@@ -121,6 +122,6 @@ def read_object(config: bytes) -> dict[str, Any]:
 
 
 def response(is_good: bool, printed: Mapping[str, Any] | None) -> web.Response:
-    """Return the answer to the messenger: whether the call succeeded, and what is to be printed, None for nothing."""
+    """Return the HTTP response for the plugin binary: success or failure, and the JSON to print, if any."""
     text = "" if printed is None else json.dumps(printed)
     return web.Response(status=200 if is_good else FAILED, text=text, content_type="application/json")

@@ -1,7 +1,7 @@
-"""Writes results and errors of CNI calls in the form of each version of the specification.
+"""Formats CNI results and errors for each version of the specification.
 
-Containers' addresses are the same in all versions; what differs is where they stand: under `ip4` and `ip6` up to 0.2.0,
-in a list from 0.3.0 on, without their family since 1.0.0. Source: SPEC.md of each release of containernetworking/cni.
+The versions differ mainly in how they list addresses: under `ip4` and `ip6` up to 0.2.0, in the `ips` list since 0.3.0,
+and without the `version` field since 1.0.0. Source: SPEC.md of each release of containernetworking/cni.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ SUPPORTED = ("0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0")
 """Versions of the specification, ascending."""
 OLDEST, NEWEST = SUPPORTED[0], SUPPORTED[-1]
 FIRST_WITH = {"CHECK": "0.4.0", "STATUS": "1.1.0", "GC": "1.1.0"}
-"""The first version that has a command; the others were there from the beginning."""
+"""The version that introduced each command. The other commands exist in all versions."""
 WITHOUT_LISTS, WITH_FAMILY = SUPPORTED[:2], SUPPORTED[2:5]
 
 
 @dataclass(frozen=True, slots=True)
 class Interface:
-    """An interface that a call has made."""
+    """An interface that ADD has created."""
 
     name: str
     mac: str = ""
@@ -31,25 +31,25 @@ class Interface:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What ADD has done."""
+    """The result of ADD, independent of the version."""
 
     interfaces: tuple[Interface, ...]
-    """The container's own comes last."""
+    """The container's interface comes last."""
     addresses: tuple[tuple[str, str], ...]
     """CIDR and gateway of each address of the last interface; the gateway may be empty."""
     routes: tuple[tuple[str, str], ...]
     """Destination and gateway."""
     dns: Mapping[str, Any] = field(default_factory=dict)  # as it was given
-    """Name servers, as the configuration has them."""
+    """The DNS settings, copied from the configuration."""
 
 
 def is_known(command: str, version: str) -> bool:
-    """Say whether a version of the specification has a command."""
+    """Return whether a version of the specification has a command."""
     return SUPPORTED.index(version) >= SUPPORTED.index(FIRST_WITH.get(command, OLDEST))
 
 
 def result_text(result: Result, version: str, before: Mapping[str, Any] | None = None) -> dict[str, Any]:
-    """Return the result of ADD as a version writes it, added to that of an earlier plugin in a chain."""
+    """Format the result of ADD for a version, merged with the result of the previous plugin in the chain."""
     if version in WITHOUT_LISTS:
         return {"cniVersion": version, **dict(_by_family(result)), "dns": dict(result.dns)}
     before = before or {}
@@ -65,7 +65,7 @@ def result_text(result: Result, version: str, before: Mapping[str, Any] | None =
 
 
 def error_text(code: int, text: str, version: str) -> dict[str, Any]:
-    """Return an error as the specification has it."""
+    """Return a CNI error object."""
     return {"cniVersion": version, "code": code, "msg": f"weave: {text}"}
 
 
