@@ -1,4 +1,4 @@
-"""Reads the two clocks of this machine together."""
+"""Reads the monotonic clock and the wall clock together."""
 
 from __future__ import annotations
 

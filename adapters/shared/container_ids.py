@@ -1,16 +1,16 @@
-"""How containers are identified: by Docker's ids, shown by their first digits, and by those of endpoints."""
+"""Container identifiers: Docker's full and short IDs, and the names used for endpoints on Docker networks."""
 
 from __future__ import annotations
 
 import re
 
 SHOWN_ID = 12
-"""Characters of a container that Docker shows, and we: of its identity, or of the name it was asked for by."""
+"""The length of a short ID, as Docker displays it. Container names that stand in for an ID are truncated likewise."""
 DOCKER_ID = re.compile("[0-9a-f]{64}")
 ENDPOINT = "endpoint-"
-"""Prefix of the holder's name for interfaces on Docker's networks; the id of the endpoint follows."""
+"""Prefix of the container identifier for an interface on a Docker network; the endpoint ID follows."""
 
 
 def with_short_ids(text: str) -> str:
-    """Return a text in which containers are called as Docker shows them."""
+    """Replace every full container ID in a text with its short ID."""
     return DOCKER_ID.sub(lambda found: found[0][:SHOWN_ID], text)

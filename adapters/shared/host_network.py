@@ -1,7 +1,8 @@
-"""Reads interfaces, routes and listening ports of this host with the standard library only.
+"""Reads this host's interface addresses, routes and listening ports through ioctl and /proc.
 
-Commands use it because loading a netlink library would take too long: `weave attach` warns of a route that overlaps
-with an address. `Checker` reports the ports on which programs listen, so that no service takes one of them.
+It uses only the standard library, because importing a netlink library would slow down the CLI. `weave attach` uses it
+to warn about a route that overlaps a container's subnet. `Checker` uses it to report the ports that local programs
+listen on, so that no service takes them over.
 """
 
 from __future__ import annotations
@@ -21,12 +22,13 @@ ROUTES = Path("/proc/net/route")
 SOCKETS = Path("/proc/self/net")
 BRIDGE = "weave"
 UP = 1
-"""Flag of a route in use. Source: linux/route.h."""
+"""RTF_UP: the route is usable. Source: linux/route.h."""
 CATCH_ALL_BITS = 8
-"""Routes with a prefix up to this length, such as 0.0.0.0/1 and 10.0.0.0/8 of VPNs, do not say what is in use."""
+"""Routes with a prefix up to this length, such as a VPN's 0.0.0.0/1 or 10.0.0.0/8, do not show which subnets are used.
+"""
 FILES = {"tcp": ("tcp", "tcp6"), "udp": ("udp", "udp6")}
 STATES = {"tcp": "0A", "udp": "07"}
-"""The states in these files that mean: listening (TCP), and not connected (UDP)."""
+"""The values of the state column for a listening TCP socket and an unconnected UDP socket."""
 
 
 def ipv4_of(name: str) -> str:
@@ -40,10 +42,10 @@ def ipv4_of(name: str) -> str:
 
 
 def overlap(cidr: str, routes: Path = ROUTES, bridge: str = BRIDGE) -> str:
-    """Return the route that an IPv4 network with host bits overlaps; empty for none.
+    """Return a route that overlaps an IPv4 CIDR, which may have host bits set; empty if there is none.
 
-    Routes by our own bridge are no trouble, nor are the default route and the wide routes of VPNs. What is no CIDR
-    overlaps nothing: it is refused elsewhere.
+    Routes through the weave bridge, the default route and the catch-all routes of VPNs are ignored. An invalid CIDR
+    overlaps nothing; it is rejected elsewhere.
     """
     try:
         wanted = ipaddress.IPv4Network(cidr, strict=False)
@@ -58,15 +60,16 @@ def _routes(lines: list[str], bridge: str) -> Iterator[ipaddress.IPv4Network]:
     for line in lines:
         device, destination, _, flags, _, _, _, mask, *_ = line.split()
         if device != bridge and int(flags, 16) & UP and int(mask, 16):
-            # In the byte order of the machine, as the kernel prints it.
+            # The kernel prints these values in host byte order.
             network, netmask = (socket.inet_ntoa(struct.pack("=I", int(text, 16))) for text in (destination, mask))
             yield ipaddress.IPv4Network(f"{network}/{netmask}", strict=False)
 
 
 def listening_on(ports: Sequence[tuple[str, int]], *, on_loopback: bool = False) -> tuple[tuple[str, int], ...]:
-    """Return those of `ports` (protocol and number) on which programs of this host listen, in the same order.
+    """Return those of `ports` (protocol and number) on which local programs listen, in the same order.
 
-    Either loopback addresses count (`on_loopback`), or all others. O(listeners), for UDP O(sockets).
+    With `on_loopback`, only sockets bound to a loopback address count; otherwise only the others do. O(listeners), for
+    UDP O(sockets).
     """
     protocols = dict.fromkeys(protocol for protocol, _ in ports)
     listened = {(protocol, port) for protocol in protocols for port in _listening_ports(protocol, on_loopback)}
@@ -94,8 +97,7 @@ def _listening_ports(protocol: str, on_loopback: bool) -> Iterator[int]:
 
 
 def _is_loopback(text: str) -> bool:
-    """Return whether an address is on loopback. The kernel writes it as 32-bit words in the byte order of the
-    machine."""
+    """Return whether an address from /proc is loopback. It is printed as 32-bit words in host byte order."""
     words = (int(text[start : start + 8], 16) for start in range(0, len(text), 8))
     found = ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
     mapped = found.ipv4_mapped if isinstance(found, ipaddress.IPv6Address) else None

@@ -1,10 +1,9 @@
-"""Exchanges one HTTP request and its answer with a server on this host: the agent, or the Docker daemon.
+"""A minimal HTTP client for the agent's API and the Docker daemon, with one request per connection.
 
-Commands call `exchange`, which blocks. Daemons call `exchange_async` and `lines`. An address is `unix://PATH` or
-`tcp://HOST:PORT`.
+The CLI uses the blocking `exchange`; daemons use `exchange_async` and `lines`. An address is `unix://PATH` or
+`tcp://HOST:PORT`. `http_message.py` formats requests and parses responses.
 
-`http_message.py` has the form of requests and answers. Each command loads this module, so it imports asyncio only in
-the functions that need it.
+Every CLI command imports this module, so asyncio is imported only in the functions that need it.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ if TYPE_CHECKING:
 
 CONNECT_TIMEOUT_S = 3
 LINE_SIZE_MAX = 1024 * 1024
-"""Bytes of one line in an answer without an end: an event of Docker carries all labels of its container."""
+"""The maximum line size of a streaming response, in bytes. A Docker event carries all labels of its container."""
 
 
 def exchange(
@@ -41,9 +40,9 @@ def exchange(
     timeout_s: float | None = None,
     context: ssl.SSLContext | None = None,
 ) -> Answer:
-    """Return the answer to a request; `kind` is the media type of its body, which may be a file.
+    """Send a request and return the response; `kind` is the media type of the body, which may be a file.
 
-    Without a time limit, the answer may take as long as it takes: Control-C ends the wait. Raises: OSError.
+    Without a timeout, this waits indefinitely, until Ctrl-C. Raises: OSError.
     """
     size = len(body) if isinstance(body, bytes) else os.fstat(body.fileno()).st_size
     with connected(address, timeout_s, context) as connection:
@@ -69,7 +68,7 @@ async def exchange_async(
     timeout_s: float | None = None,
     context: ssl.SSLContext | None = None,
 ) -> Answer:
-    """Do the same as `exchange` without blocking. A cancelled request closes its connection. Raises: OSError."""
+    """The asynchronous version of `exchange`. Cancelling it closes the connection. Raises: OSError."""
     import asyncio
 
     async with asyncio.timeout(timeout_s):
@@ -82,7 +81,7 @@ async def exchange_async(
 
 
 async def lines(address: str, path: str, *, context: ssl.SSLContext | None = None) -> AsyncIterator[bytes]:
-    """Yield the lines of an answer without an end. Raises: OSError; RequestError with the body of another answer."""
+    """Yield the lines of a streaming response. Raises: OSError; RequestError with the body of an error response."""
     import asyncio
 
     reader, writer = await _opened(address, context)
@@ -102,13 +101,13 @@ async def lines(address: str, path: str, *, context: ssl.SSLContext | None = Non
 
 
 def host_and_port(address: str) -> tuple[str, int]:
-    """Take `tcp://HOST:PORT` apart; no host is this one."""
+    """Split `tcp://HOST:PORT` into host and port; an empty host means localhost."""
     host, _, port = address.removeprefix("tcp://").rpartition(":")
     return host.strip("[]") or "localhost", int(port)
 
 
 def connected(address: str, timeout_s: float | None = None, context: ssl.SSLContext | None = None) -> socket.socket:
-    """Return a connection; a server that has no room for another client has some seconds. Raises: OSError."""
+    """Connect to a server, waiting up to `CONNECT_TIMEOUT_S` if its listen backlog is full. Raises: OSError."""
     if not address.startswith("unix://"):
         host, port = host_and_port(address)
         connection = socket.create_connection((host, port), CONNECT_TIMEOUT_S)
@@ -116,7 +115,7 @@ def connected(address: str, timeout_s: float | None = None, context: ssl.SSLCont
         return connection if context is None else context.wrap_socket(connection, server_hostname=host)
     connection = socket.socket(socket.AF_UNIX)
     try:
-        # With Python's own time limit, this fails at once when as many others wait as the server has room for.
+        # `settimeout` would make the socket non-blocking, and `connect` would then fail at once on a full backlog.
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", CONNECT_TIMEOUT_S, 0))
         connection.connect(address.removeprefix("unix://"))
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", 0, 0))

@@ -1,11 +1,11 @@
-"""Writes and reads HTTP/1.1 messages (RFC 9112): for clients, and for the Docker proxy, which passes them on unchanged.
+"""HTTP/1.1 message parsing and framing (RFC 9112), for the HTTP client and for the pass-through Docker proxy.
 
-The bytes of a head are kept as received; only the fields that decide where the message ends are interpreted. A head
-that two programs could interpret in two ways is refused, never repaired. The bytes of a body are neither changed nor
-kept: `Body` counts them as they pass, in pieces of any size, to find its end.
+A message head (start line and header fields) is kept byte for byte; only the fields that determine framing are
+interpreted. A head with ambiguous framing, which would allow request smuggling, is rejected and never repaired. Bodies
+are neither modified nor buffered: `Body` tracks the bytes as they stream through, to find the end of the message.
 
-Our own requests are HTTP/1.0: the answer ends with the connection. `http_client.py` sends them. Each command loads this
-module, so it imports nothing that takes long.
+Our own requests, which `http_client.py` sends, use HTTP/1.0, so the response ends when the connection closes. Every CLI
+command imports this module, so it avoids slow imports.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import re
 from typing import NamedTuple
 
 ANSWER_SIZE_MAX = 64 * 1024 * 1024
-"""Bytes: Docker's list of tens of thousands of containers with their labels."""
+"""The maximum response size in bytes: enough for Docker's list of tens of thousands of containers with their labels."""
 PIECE_SIZE = 64 * 1024
 """Bytes that are read at a time."""
 BAD = 300
@@ -23,9 +23,9 @@ NOT_FOUND = 404
 WITH_BODY = ("POST", "PUT", "PATCH")
 """Methods whose requests have a body, which may be empty."""
 UNRESERVED = frozenset(b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.-~")
-"""Bytes that mean themselves everywhere in a URL. Source: RFC 3986 §2.3."""
+"""The bytes that never need percent-encoding. Source: RFC 3986 §2.3."""
 IN_PATHS = UNRESERVED | frozenset(b"%/:?&=+,@")
-"""Bytes that a path and its query keep as they are."""
+"""The bytes that are not percent-encoded in a path and its query."""
 
 Answer = tuple[int, bytes]
 """Status and body."""
@@ -35,64 +35,64 @@ FIELDS_MAX = 128
 """Header lines; Docker's clients send ten."""
 LENGTH_MAX = 1 << 62
 STREAMS = ("application/vnd.docker.raw-stream", "application/vnd.docker.multiplexed-stream")
-"""Types of answers after which a connection carries raw bytes both ways: API up to 1.41, and from 1.42 on."""
+"""The media types with which Docker hijacks a connection as a raw bidirectional stream: up to API 1.41, and since."""
 TOKEN = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+")
 REQUEST_LINE = re.compile(rb"([!#$%&'*+\-.^_`|~0-9A-Za-z]+) ([\x21-\x7e\x80-\xff]+) HTTP/1\.([01])")
 STATUS_LINE = re.compile(rb"HTTP/1\.([01]) ([1-9][0-9]{2})(?: [^\r\n]*)?")
 HTTP_2 = b"PRI * HTTP/2.0\r\n\r\n"
-"""How a client begins that knows that the server speaks HTTP/2 (RFC 9113 §3.4): to a reader of HTTP/1, a head."""
+"""The start of the HTTP/2 connection preface (RFC 9113 §3.4), which an HTTP/1 parser reads as a message head."""
 CLOSE, CHUNKED = -1, -2
-"""Lengths of bodies that end with the connection, and with a chunk of no bytes."""
+"""Special body lengths: delimited by closing the connection, and chunked transfer coding."""
 LINE_SIZE_MAX = 4096
-"""Bytes of a chunk's size with its extensions, or of one line of a trailer."""
+"""The maximum size of a chunk-size line with its extensions, or of a trailer line, in bytes."""
 TRAILER_LINES_MAX = 128
 SIZE = re.compile(b"[0-9a-fA-F]{1,15}")
 
 
 class RequestError(Exception):
-    """A server refused a request, or did not answer. The text is for people."""
+    """A server rejected a request, or did not respond. The message is meant for users."""
 
     def __init__(self, status: int, message: str) -> None:
-        """`status` is that of the answer; 0 for no answer."""
+        """`status` is the HTTP status code; 0 if there was no response."""
         super().__init__(message)
         self.status = status
 
 
 class HeadError(ConnectionError):
-    """The other side sends no HTTP, or breaks off; the text says why."""
+    """The other side sent a malformed or truncated HTTP message."""
 
 
 class Head(NamedTuple):
-    """The first lines of a message."""
+    """The start line and header fields of a message."""
 
     raw: bytes
-    """All bytes up to and with the empty line."""
+    """All bytes up to and including the empty line."""
     line: bytes
-    """The first line."""
+    """The start line."""
     fields: tuple[tuple[bytes, bytes], ...]
     """Names in lower case and values, in order."""
     is_http_10: bool
-    """The sender speaks HTTP/1.0."""
+    """The sender uses HTTP/1.0."""
 
     def field(self, name: bytes) -> bytes | None:
         """Return the value of the first field of that name (lower case)."""
         return next((value for key, value in self.fields if key == name), None)
 
     def has_token(self, name: bytes, token: bytes) -> bool:
-        """Say whether a comma-separated field has this word, in any case."""
+        """Return whether a comma-separated field contains a token, ignoring case."""
         return any(
             token == part.strip().lower() for key, value in self.fields if key == name for part in value.split(b",")
         )
 
     @property
     def keeps_open(self) -> bool:
-        """The sender means to use the connection again."""
+        """Whether the sender wants a persistent (keep-alive) connection."""
         if self.is_http_10:
             return self.has_token(b"connection", b"keep-alive")
         return not self.has_token(b"connection", b"close")
 
     def with_length(self, size: int) -> bytes:
-        """Return the head for a body of that many bytes, all else as it is."""
+        """Return the head with its framing fields replaced by `Content-Length: size`."""
         first, *lines = self.raw.split(b"\r\n")[:-2]
         replaced = (b"content-length", b"transfer-encoding", b"trailer")
         kept = [line for line in lines if line.partition(b":")[0].strip().lower() not in replaced]
@@ -103,9 +103,9 @@ class Request(NamedTuple):
     """The head of a request."""
 
     head: Head
-    """As it came."""
+    """As received."""
     method: str
-    """Case matters."""
+    """Case-sensitive."""
     target: str
     """Path and query, not decoded."""
     length: int
@@ -113,36 +113,36 @@ class Request(NamedTuple):
 
     @property
     def path(self) -> str:
-        """The target without its query, and without a server in front of it (RFC 9112 §3.2.2)."""
+        """The target without its query, and without the scheme and authority of the absolute form (RFC 9112 §3.2.2)."""
         path = self.target.partition("?")[0]
         return path if path.startswith("/") else "/" + path.partition("://")[2].partition("/")[2]
 
     @property
     def query(self) -> str:
-        """What follows the question mark."""
+        """The query string, without the question mark."""
         return self.target.partition("?")[2]
 
 
 class Response(NamedTuple):
-    """The head of an answer."""
+    """The head of a response."""
 
     head: Head
-    """As it came."""
+    """As received."""
     status: int
     """100 to 999."""
     length: int
     """Bytes of the body, or CHUNKED, or CLOSE."""
     is_stream: bool
-    """From here on the connection carries raw bytes both ways."""
+    """The connection is upgraded or hijacked: from here on it carries raw bytes in both directions."""
 
     @property
     def is_interim(self) -> bool:
-        """Another answer to the same request follows."""
+        """Whether this is an interim (1xx) response, which the final response follows."""
         return self.status < 200 and self.status != 101
 
 
 def quoted(text: str, safe: frozenset[int] = UNRESERVED) -> str:
-    """Return a text as a part of a URL: UTF-8, in which `%XX` stands for each byte that is not safe."""
+    """Percent-encode a text as UTF-8, except for the bytes in `safe`."""
     return "".join(chr(byte) if byte in safe else f"%{byte:02X}" for byte in text.encode())
 
 
@@ -159,7 +159,7 @@ def head_of(method: str, path: str, size: int, kind: str) -> bytes:
 
 
 def answer_of(raw: bytes, method: str) -> Answer:
-    """Read the whole answer to a request with that method. Raises: HeadError."""
+    """Parse a complete response to a request with that method. Raises: HeadError."""
     if len(raw) > ANSWER_SIZE_MAX:
         raise HeadError(f"the answer has more than {ANSWER_SIZE_MAX} bytes")
     end = head_end(raw)
@@ -172,7 +172,7 @@ def answer_of(raw: bytes, method: str) -> Answer:
 
 
 def head_end(data: bytes | bytearray) -> int:
-    """Return the size of the head that data begin with; 0 if its end is not there yet. Raises: HeadError."""
+    """Return the size of the head at the start of `data`; 0 if it is still incomplete. Raises: HeadError."""
     end = data.find(b"\r\n\r\n", 0, HEAD_SIZE_MAX)
     if end >= 0:
         return end + 4
@@ -182,7 +182,7 @@ def head_end(data: bytes | bytearray) -> int:
 
 
 def read_request(raw: bytes) -> Request:
-    """Read the head of a request. Raises: HeadError."""
+    """Parse the head of a request. Raises: HeadError."""
     head = _head(raw)
     found = REQUEST_LINE.fullmatch(head.line)
     if found is None:
@@ -192,7 +192,7 @@ def read_request(raw: bytes) -> Request:
 
 
 def read_response(raw: bytes, method: str) -> Response:
-    """Read the head of an answer to a request with that method. Raises: HeadError."""
+    """Parse the head of a response to a request with that method. Raises: HeadError."""
     head = _head(raw)
     found = STATUS_LINE.fullmatch(head.line)
     if found is None:
@@ -204,7 +204,7 @@ def read_response(raw: bytes, method: str) -> Response:
     if method == "HEAD" or status < 200 or status in (204, 304):
         return Response(head, status, 0, False)
     kind = (head.field(b"content-type") or b"").partition(b";")[0].strip().lower().decode("latin-1")
-    # Answers of the same types to GET, logs of a container, have an end of their own.
+    # Container logs have the same media types but normal framing, and do not hijack the connection.
     return Response(head, status, length, length == CLOSE and status == 200 and kind in STREAMS)
 
 
@@ -237,14 +237,14 @@ def _length(head: Head) -> int:
 
 
 class Body:
-    """The end of one message's body, as far as it has been seen."""
+    """Tracks the framing of one message body as it streams through, to find where it ends."""
 
     def __init__(self, length: int) -> None:
-        """Take the length that the head has told: bytes, CHUNKED or CLOSE."""
+        """`length` comes from the head: a number of bytes, CHUNKED or CLOSE."""
         self._is_chunked = length == CHUNKED
         self._until_close = length == CLOSE
         self._left = 0 if length in (CHUNKED, CLOSE) else length
-        """Bytes that are still to pass before anything must be looked at."""
+        """Bytes to pass through before the next chunk-size line or the end of the body."""
         self._line = b""
         self._is_in_trailer = False
         self._trailer_lines = 0
@@ -252,7 +252,7 @@ class Body:
 
     @property
     def ends_with_connection(self) -> bool:
-        """Only the end of the connection ends it."""
+        """Whether the body is delimited by closing the connection."""
         return self._until_close
 
     def take(self, data: bytes) -> int:
@@ -296,12 +296,12 @@ class Body:
             raise HeadError("the size of a chunk is malformed")
         size = int(digits, 16)
         self._is_in_trailer = size == 0
-        # The new line behind its data passes with them; who gets it wrong is told by the daemon.
+        # The CRLF after the chunk data passes through unchecked; the daemon rejects a malformed one.
         self._left = size + 2 if size else 0
 
 
 def decoded(raw: bytes) -> bytes:
-    """Return what a complete chunked body says. Raises: HeadError."""
+    """Decode a complete chunked body. Raises: HeadError."""
     parts: list[bytes] = []
     at = 0
     while True:

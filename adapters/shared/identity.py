@@ -1,13 +1,14 @@
-"""Stores the peer name of this host, which stays the same until `weave reset`.
+"""Derives and stores this host's peer name, which stays the same until `weave reset`.
 
-The addresses of containers belong to the peer name: under another name, a host would assign other addresses. So the
-name is derived from the identity of the machine only once. Then it is stored beside the journal, with a hash of that
-identity. The journal contains the name, too, and is read first, because journals of earlier versions have no such file.
+Container addresses belong to the peer name: under another name, a host would allocate different addresses. The name is
+therefore derived from the machine identity (machine ID and hardware UUID) only once, and stored next to the journal
+with a hash of that identity. The journal also contains the name and is read first, because earlier versions did not
+write the file.
 
-If the identity of the machine differs from the stored hash, either the disk is a copy, or `/etc/machine-id` was
-recreated. The two cases cannot be distinguished, so the host keeps its name. If that is wrong, the original host
-notices the duplicate on the network, and both report it (`core/mesh/duplicate_peers.py`). If the host changed its name
-and that was wrong, running containers would lose their addresses without a message.
+If the machine identity differs from the stored hash, either the disk was cloned or `/etc/machine-id` was regenerated.
+The two cases are indistinguishable, so the host keeps its name. If that is wrong, the original host detects the
+duplicate on the network, and both report it (`core/mesh/duplicate_peers.py`). A wrong rename would be worse: running
+containers would silently lose their addresses.
 
 Source: Weave Net stores its name in its database.
 """
@@ -35,7 +36,7 @@ TEXT_SIZE_MAX = 256
 PRODUCT_FILES = ("/sys/class/dmi/id/product_uuid", "/sys/hypervisor/uuid")
 MACHINE_ID_FILES = ("etc/machine-id", "var/lib/dbus/machine-id")
 NODE_ETC = "host/etc"
-"""Where the agent's pod has the `/etc` of its node."""
+"""Where the node's `/etc` is mounted in the agent's pod."""
 
 
 def kept_name(data: Path) -> str:
@@ -152,7 +153,7 @@ def _read(path: Path) -> str:
 
 
 def _write(path: Path, text: str) -> None:
-    """Replace a file in one step. Raises: OSError."""
+    """Replace a file atomically. Raises: OSError."""
     new = path.with_name(f"{path.name}.new")
     with new.open("w", encoding="utf-8") as file:
         file.write(f"{text}\n")

@@ -1,9 +1,11 @@
-"""The log of an agent: lines on its standard error, which is a file in `/run` unless systemd or Docker reads them.
+"""The agent's log: level filtering, suppression of repeated lines, and rotation.
 
-That file is in memory, and all processes that the agent starts write to it, too. So the agent rotates it itself: it
-copies the end of a file that is too long to `FILE.1`, replaces the earlier copy, and empties the file. A line that is
-repeated within `REPEAT_S` is not written again, only counted; one line tells the count later. `--log-level` applies to
-the agent and to every process that it starts.
+Lines go to standard error, which is a file in `/run` unless systemd or Docker collects them. That file is on a tmpfs
+and is shared with the agent's child processes, so the agent rotates it itself, like logrotate's `copytruncate`: it
+copies the tail of an oversized file to `FILE.1`, replacing the previous copy, and truncates the file.
+
+A line that is repeated within `REPEAT_S` is only counted, and the count is logged later. `--log-level` applies to the
+agent and all its child processes.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ LEVELS = ("debug", "info", "warning", "error")
 TAGS = ("DEBU", "INFO", "WARN", "ERRO")
 """The prefix of a line of each of these levels, as in Weave Net."""
 SIZE_MAX = 4 * 1024 * 1024
-"""Bytes of the file, and of its older copy."""
+"""The maximum size of the file and of its rotated copy, in bytes."""
 MAINTENANCE_S = 5.0
 """How often `maintain` should be called."""
 REPEAT_S = 10.0
@@ -36,7 +38,7 @@ LINES_MAX = 256
 
 @dataclass(slots=True)
 class _Line:
-    """A line that was written lately."""
+    """A recently written line."""
 
     level: str
     until_s: float
@@ -46,7 +48,7 @@ class _Line:
 
 
 def level_asked(option: str | None, env: Mapping[str, str]) -> str:
-    """Return the level that `--log-level` and the environment ask for."""
+    """Return the level that `--log-level` or `WEAVE_DEBUG` selects."""
     return option or ("debug" if env.get("WEAVE_DEBUG") else "info")
 
 
@@ -56,7 +58,7 @@ class Log:
     def __init__(
         self, path: Path | None, out: TextIO, clock_s: Callable[[], float] = time.monotonic, *, level: str = "debug"
     ) -> None:
-        """Write lines of `level` and above to `out`. `path` is the file that is rotated, if `out` leads there.
+        """Write lines of `level` and above to `out`. `path` is the file to rotate, provided that `out` refers to it.
 
         Without a path this object never rotates: another process does.
         """
@@ -110,15 +112,15 @@ class Log:
         except OSError:
             # There may be no space for the copy. New lines are worth more than old ones, so the file is emptied anyway.
             older.unlink(missing_ok=True)
-        # All processes have opened the file for appending, so they go on at its new end.
+        # All processes have opened the file with O_APPEND, so they continue at its new end.
         os.ftruncate(fd, 0)
 
     def _print(self, level: str, text: str) -> None:
         if not text.isprintable():
-            # Names come from other hosts. With a line break, one could pass for a line of ours.
+            # Names come from other hosts; an embedded newline could forge a log line.
             text = "".join(sign if sign.isprintable() else ascii(sign)[1:-1] for sign in text)
         with contextlib.suppress(OSError):
-            # The disk is full, or the reader of a pipe has gone. That must not end the agent, and cannot be reported.
+            # The disk is full or the pipe is broken. That must not stop the agent, and cannot be reported.
             print(f"{level}: {datetime.now(UTC):%Y/%m/%d %H:%M:%S.%f} {text}", file=self._out, flush=True)
 
 

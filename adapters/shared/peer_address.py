@@ -1,4 +1,4 @@
-"""Addresses of peers as people type them, `host[:port]`: parses them, and looks up their names."""
+"""Parses peer addresses of the form `host[:port]`, and checks that their host names resolve."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from core.types import host_port_of
 PORT = 6783
 """Weave Net uses the same port."""
 PATIENCE_S = 2.0
-"""How long to wait for all lookups; resolvers that are silent take much longer."""
+"""The total timeout for all lookups. An unresponsive resolver would take much longer to fail."""
 
 
 def parse_target(target: str, port_unless_given: int = PORT) -> tuple[str, int]:
@@ -22,7 +22,7 @@ def parse_target(target: str, port_unless_given: int = PORT) -> tuple[str, int]:
 
 
 def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
-    """Begin to look up peers. Returns a function that waits, and returns those that were not found, with the reason."""
+    """Start resolving peers in parallel. Return a function that waits and returns the failures, with their reasons."""
     answers = dict.fromkeys(targets, "no answer from the resolver")
 
     def look_up(target: str) -> None:
@@ -35,7 +35,7 @@ def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
         except (OSError, ValueError) as error:
             answers[target] = getattr(error, "strerror", None) or str(error)
 
-    # A thread that still waits for an answer does not keep the process from ending.
+    # Daemon threads, so that a pending lookup does not keep the process from exiting.
     threads = [threading.Thread(target=look_up, args=(target,), daemon=True) for target in answers]
     for thread in threads:
         thread.start()
