@@ -1,1 +1,1 @@
-"""How the agent finds and commands the processes that keep running while it restarts."""
+"""The control protocol between the agent and the helper processes that outlive an agent restart."""

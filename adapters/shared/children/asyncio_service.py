@@ -1,7 +1,7 @@
-"""The `ControlSocket` for processes that use asyncio: the Docker proxy and the plugin.
+"""Runs a `ControlSocket` on an asyncio event loop, for the Docker proxy and the Docker plugin.
 
-Such a process creates a `LastingService` at its start, calls `begin` when it serves clients, and ends when `leaving` is
-set.
+The process creates a `LastingService` at startup, calls `begin` once it is serving clients, and shuts down when
+`leaving` is set.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from adapters.shared.children.control_socket import (
 
 
 class LastingService:
-    """The connection to the present agent, and what agents have told this process to do."""
+    """The connection to the current agent, and the shutdown state that agents have requested."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class LastingService:
         self._agent_came = agent_came
         self._agent: socket.socket | None = None
         self.leaving = asyncio.Event()
-        """Set when this process must accept no more clients, finish its work and end."""
+        """Set when this process must stop accepting clients, drain its requests and exit."""
         self.ending = asyncio.Event()
         """Set when the host leaves the network. Then `leaving` is set, too."""
         self.is_abandoned = False
@@ -59,12 +59,12 @@ class LastingService:
         return not self.ending.is_set() and not self.is_abandoned
 
     def begin(self) -> None:
-        """Report that this process serves clients. The agent then tells the earlier process to leave."""
+        """Report readiness to the agent, which then tells the previous process to drain and exit."""
         self._control.state = SERVING
         self._report_ready()
 
     def close(self) -> None:
-        """Remove the control socket: no agent finds this process any more."""
+        """Remove the control socket, so that agents no longer discover this process."""
         self._loop.remove_reader(self._control.fileno())
         self._control.close()
 
@@ -110,7 +110,7 @@ class LastingService:
         self.leaving.set()
 
     def _check_abandoned(self) -> None:
-        """Called when an agent has come, and again and again while there is none."""
+        """Shut down if the process is abandoned. Called when an agent connects, and periodically while none is."""
         if self._next_check is not None:
             self._next_check.cancel()
         if self.leaving.is_set():
@@ -123,7 +123,7 @@ class LastingService:
 
 
 async def first_of(*works: Coroutine[Any, Any, object]) -> None:
-    """Run coroutines until the first one ends, then cancel the others. Raises: what the first one raises."""
+    """Run coroutines until the first one finishes, then cancel the others. Propagates the first one's exception."""
     # Any: these are the types that a coroutine exchanges with asyncio. They do not matter here.
     tasks = [asyncio.ensure_future(work) for work in works]
     try:

@@ -1,17 +1,17 @@
-"""The control socket of a process that keeps running while the agent restarts. Agents find and command it there.
+"""The control socket through which agents discover and control a helper process that outlives agent restarts.
 
-The name server, the Docker proxy and the plugin are such processes; `adapters/agent/children/handover.py` is the
-agent's side. Each process listens on a Unix socket in the runtime directory, `KIND-PID.sock`, which only root can open.
-It greets each caller with one line of JSON and, as SCM_RIGHTS, the sockets on which clients connect. The caller may
-answer with one command and an end of line:
+The DNS server, the Docker proxy and the Docker plugin each listen on a root-only Unix socket, `KIND-PID.sock`, in the
+runtime directory. `adapters/agent/children/handover.py` is the agent's side. On each new connection the process sends a
+greeting: one line of JSON, with its listening sockets attached as SCM_RIGHTS. The client may reply with one
+newline-terminated command:
 
-    serve   The caller is the agent from now on. The rest of this connection has a protocol of its own.
-    leave   Another process has replaced this one: accept no more clients, finish the work, then end.
-    end     The host leaves the network: end now. The connection closes when the process has ended.
+    serve   The client is now the agent. The rest of the connection uses the process's own protocol.
+    leave   Another process has replaced this one: stop accepting clients, drain, then exit.
+    end     The host is leaving the network: exit now. The connection closes when the process has exited.
 
-Greeting and commands are the same in all versions, so each version can take over the processes of every other. A
-process ends by itself when no agent has connected for `Setup.alone_s`, or when its socket file is gone, because then no
-agent can find it.
+The greeting and the commands are the same in all versions, so any version can adopt the processes of any other. A
+process exits by itself when no agent has connected for `Setup.alone_s`, or when its socket file is deleted, because no
+agent can find it then.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ from pathlib import Path
 SERVE, LEAVE, END = "serve", "leave", "end"
 COMMANDS = (SERVE, LEAVE, END)
 STARTING, SERVING, LEAVING = "starting", "serving", "leaving"
-"""States of a process: it does not serve clients yet; it does; it accepts no more."""
+"""Process states: not yet serving clients; serving; draining."""
 READY = b"ready\n"
-"""Sent to the agent when the process begins to serve clients. The name server sends a message of its own instead."""
+"""Sent to the agent when the process starts serving clients. The DNS server sends its own message instead."""
 SOCKETS_MAX = 250
-"""Sockets in one greeting; the kernel passes at most 253. If there are more, the next process opens the rest itself."""
+"""Maximum sockets in a greeting; the kernel passes at most 253. The successor opens any others itself."""
 CALLERS_MAX = 16
-"""Connections at a time. There are usually one or two."""
+"""Maximum concurrent connections. There are usually one or two."""
 COMMAND_SIZE_MAX = 16
 BACKLOG = 16
 CHECK_S = 2.0
@@ -44,19 +44,19 @@ CHECK_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What the agent tells such a process at its start, as one argument on the command line."""
+    """The startup parameters that the agent passes to a helper process, as one command-line argument."""
 
     path: str
     """Path of its control socket, without `-PID.sock`."""
     identity: str
-    """A digest of code and options. An agent takes the process over only if it would start one with the same digest."""
+    """A digest of code and options. An agent adopts the process only if it would start one with the same digest."""
     alone_s: float
     """How long the process keeps running without an agent."""
     sockets: dict[str, int] = field(default_factory=dict)
-    """Inherited descriptors of the sockets on which clients connect, by name."""
+    """The inherited file descriptors of the listening sockets, by name."""
 
     def to_text(self) -> str:
-        """Return the setup as a text, which `setup_of` reads."""
+        """Serialise the setup for `setup_of`."""
         return json.dumps(asdict(self))
 
     def inherited(self) -> dict[str, socket.socket]:
@@ -65,7 +65,7 @@ class Setup:
 
 
 def setup_of(text: str) -> Setup:
-    """Read a setup that `to_text` has written."""
+    """Parse the output of `to_text`."""
     return Setup(**json.loads(text))
 
 
@@ -83,7 +83,7 @@ class ControlSocket:
     """Listens for agents. It works with any event loop: call `handle` whenever `fileno` is readable."""
 
     def __init__(self, setup: Setup, sockets: Callable[[], Mapping[str, socket.socket]]) -> None:
-        """Listen. `sockets` returns the sockets on which clients connect, by name. Raises: OSError."""
+        """Start listening. `sockets` returns the process's listening sockets, by name. Raises: OSError."""
         self._setup = setup
         self._sockets = sockets
         self._path = Path(f"{setup.path}-{os.getpid()}.sock")
@@ -96,7 +96,7 @@ class ControlSocket:
             os.umask(before)
         self._listener.listen(BACKLOG)
         self._file = os.open(self._path, os.O_PATH)
-        """A process that gives up its rights can no longer look into the directory."""
+        """An O_PATH descriptor of the socket file: after dropping privileges, the process cannot look up the path."""
         self._poll = select.epoll()
         self._poll.register(self._listener, select.EPOLLIN)
         self._callers: dict[int, socket.socket] = {}
@@ -110,10 +110,11 @@ class ControlSocket:
         return self._poll.fileno()
 
     def handle(self) -> Iterator[tuple[str, socket.socket]]:
-        """Greet new callers; yield each command that has arrived, with its connection.
+        """Greet new clients; yield each command that has arrived, with its connection.
 
-        After `serve`, the connection belongs to whoever called this method. After `end`, it stays open until the
-        process has ended. After `leave`, it is closed here."""
+        After `serve`, the caller of this method owns the connection. After `end`, it stays open until the process
+        exits. After `leave`, it is closed here.
+        """
         for fd, _ in self._poll.poll(0):
             if fd == self._listener.fileno():
                 self._greet()
@@ -129,7 +130,7 @@ class ControlSocket:
                 caller.close()
 
     def is_abandoned(self, *, has_agent: bool) -> bool:
-        """Return whether the process should end because no agent uses it. Call this regularly."""
+        """Return whether the process should exit because no agent uses it. Call this periodically."""
         now_s = time.monotonic()
         if has_agent:
             self._alone_since_s = None
@@ -147,13 +148,13 @@ class ControlSocket:
         return not os.fstat(self._file).st_nlink
 
     def close(self) -> None:
-        """Remove the socket file: no agent finds this process any more. Without the right, an agent does it."""
+        """Unlink the socket file. If this process has dropped the privileges for that, an agent does it later."""
         with contextlib.suppress(PermissionError):
             self._path.unlink(missing_ok=True)
 
     def _greet(self) -> None:
         with contextlib.suppress(OSError):
-            # A caller that has gone, or does not read, gets no greeting.
+            # A client that has disconnected, or does not read, gets no greeting.
             caller, _ = self._listener.accept()
             caller.setblocking(False)
             if len(self._callers) >= CALLERS_MAX:
@@ -168,7 +169,7 @@ class ControlSocket:
 
 
 def _read_command(caller: socket.socket) -> str:
-    """Read one command, which arrives in one piece; empty when the caller has gone or sends something else."""
+    """Read one command, which arrives in one piece; empty if the client has disconnected or sent something else."""
     try:
         # Only the command is read: the bytes after it belong to the next protocol.
         end = caller.recv(COMMAND_SIZE_MAX, socket.MSG_PEEK).find(b"\n")
