@@ -1,1 +1,1 @@
-"""Docker, as the command, the proxy and the plugin see it."""
+"""Docker support shared by the CLI, the Docker proxy and the Docker plugin."""

@@ -1,7 +1,8 @@
-"""The client of the Docker daemon, for the proxy and the plugin. Commands use `adapters/command/docker_queries.py`.
+"""An asynchronous Docker Engine API client for the proxy and the plugin.
 
-Request paths contain no version, so the daemon answers in its newest one. Only members that exist in all versions are
-read. Standard library only, because commands load this module, too.
+The CLI uses `adapters/command/docker_queries.py` instead. Request paths are unversioned, so the daemon uses its newest
+API version, and only fields that exist in all versions are read. This module uses only the standard library, because
+the CLI also imports it.
 """
 
 from __future__ import annotations
@@ -19,16 +20,16 @@ if TYPE_CHECKING:
     import ssl
 
 NOT_MODIFIED = 304
-"""The answer to a start of a container that runs, or to a stop of one that does not."""
+"""The status for starting a running container, or for stopping a stopped one."""
 JSON = "application/json"
 TIMEOUT_S = 60.0
-"""For an answer; a daemon under load takes seconds."""
+"""The response timeout; a daemon under load takes seconds."""
 INSPECTIONS_MAX = 32
-"""Containers that are inspected at a time: the daemon has others to serve when all of them are looked at."""
+"""Maximum concurrent inspect requests, so that a full resync does not starve the daemon's other clients."""
 
 
 class DockerError(RequestError):
-    """The daemon refused a request, or did not answer."""
+    """The daemon rejected a request, or did not respond."""
 
 
 class Missing(DockerError):
@@ -36,16 +37,16 @@ class Missing(DockerError):
 
 
 class DaemonStopped(DockerError):
-    """The daemon does not run, and a connection would start it."""
+    """The daemon is stopped, and a connection would start it through socket activation."""
 
 
 class DockerEvent(NamedTuple):
-    """Something that may have changed a container or a network."""
+    """A Docker event: a hint that a container or a network may have changed."""
 
     kind: str
     """`container` or `network`."""
     action: str
-    """The daemon's word."""
+    """The event's `Action`, such as `start` or `die`."""
     identity: str
     """The id of that container or network."""
     attributes: Mapping[str, str]
@@ -53,7 +54,7 @@ class DockerEvent(NamedTuple):
 
 
 def checked(path: str, answer: Answer) -> bytes:
-    """Return the body of a good answer. Raises: Missing, DockerError with the daemon's words."""
+    """Return the body of a successful response. Raises: Missing, or DockerError with the daemon's message."""
     status, body = answer
     if status < BAD or status == NOT_MODIFIED:
         return body
@@ -77,13 +78,13 @@ class Docker:
     ) -> None:
         """`address` is `unix://PATH` or `tcp://HOST:PORT`, the latter with TLS if there is a `context`.
 
-        `only_if_running`: never start a stopped daemon. This is for requests that no user has made. A daemon on TCP is
-        always asked, because nothing tells who has a port on another host.
+        With `only_if_running`, a request never socket-activates a stopped daemon. This is for background requests that
+        no user has made. It has no effect over TCP, because there is no way to see which process holds a remote port.
         """
         import asyncio
 
         self.address = address
-        """Where clients find the daemon, as given."""
+        """The daemon's address, as given."""
         self._context = context
         self._timeout_s = timeout_s
         self._inspecting = asyncio.Semaphore(INSPECTIONS_MAX)
@@ -95,12 +96,12 @@ class Docker:
     # Containers and images.
 
     async def container(self, name: str) -> Mapping[str, Any]:
-        """Return the daemon's description of a container, by name or id."""
+        """Inspect a container, by name or ID."""
         async with self._inspecting:
             return await self._object(f"/containers/{quote(name, safe='')}/json")
 
     async def running(self) -> tuple[str, ...]:
-        """Return the ids of all containers that run."""
+        """Return the IDs of all running containers."""
         return _identities(await self._ask("GET", "/containers/json"))
 
     async def existing(self) -> tuple[str, ...]:
@@ -108,7 +109,7 @@ class Docker:
         return await self._containers({})
 
     async def exited(self) -> tuple[str, ...]:
-        """Return the ids of the containers that have run, and have ended."""
+        """Return the IDs of all exited containers."""
         return await self._containers({"status": ["exited"]})
 
     async def identity(self, name: str) -> str:
@@ -120,16 +121,16 @@ class Docker:
         return await self._containers({"network": [network], "status": ["created", "exited"]})
 
     async def create(self, body: Mapping[str, Any], platform: str) -> str:
-        """Create a container that does not run; return its id."""
+        """Create a container without starting it; return its ID."""
         path = f"/containers/create?platform={quote(platform)}" if platform else "/containers/create"
         return str((await self._ask("POST", path, body))["Id"])
 
     async def remove(self, container: str) -> None:
-        """Remove a container and the volumes that are its own."""
+        """Force-remove a container and its anonymous volumes."""
         await self._ask("DELETE", f"/containers/{container}?force=1&v=1")
 
     async def start(self, container: str) -> None:
-        """Start a container, unless it runs."""
+        """Start a container, unless it is already running."""
         await self._ask("POST", f"/containers/{container}/start")
 
     async def kill(self, container: str) -> None:
@@ -137,7 +138,7 @@ class Docker:
         await self._ask("POST", f"/containers/{quote(container, safe='')}/kill")
 
     async def image(self, name: str, platform: Mapping[str, str] | None = None) -> Mapping[str, Any]:
-        """Return the daemon's description of an image, for a platform if it has several."""
+        """Inspect an image; `platform` selects one variant of a multi-platform image."""
         query = f"?platform={quote(json.dumps(platform))}" if platform else ""
         return await self._object(f"/images/{quote(name, safe='/:@')}/json{query}")
 
@@ -157,7 +158,7 @@ class Docker:
             return None
 
     async def create_network(self, name: str, driver: str, subnet: str, options: Mapping[str, str]) -> None:
-        """Create a network that gets its addresses from the same driver."""
+        """Create a network that uses `driver` as both its network driver and its IPAM driver."""
         body = {
             "Name": name,
             "Driver": driver,
@@ -172,7 +173,7 @@ class Docker:
         await self._ask("DELETE", f"/networks/{quote(name, safe='')}")
 
     async def reconnect(self, container: str, network: str, settings: Mapping[str, Any]) -> None:
-        """Move a stopped container from a removed network to the present one of the same name."""
+        """Reconnect a stopped container from a deleted network to the current one of the same name."""
         path = f"/networks/{quote(network, safe='')}"
         await self._ask("POST", f"{path}/disconnect", {"Container": container, "Force": True})
         await self._ask("POST", f"{path}/connect", {"Container": container, "EndpointConfig": dict(settings)})
@@ -180,7 +181,7 @@ class Docker:
     # The daemon itself.
 
     async def info(self) -> Mapping[str, Any]:
-        """Return the daemon's description of itself; this may take a while."""
+        """Return the daemon's system information (`docker info`); this may be slow."""
         return await self._object("/info")
 
     async def directory(self) -> str:
@@ -218,12 +219,12 @@ class Docker:
     async def _object(self, path: str) -> Mapping[str, Any]:
         found = await self._ask("GET", path)
         if not isinstance(found, dict):
-            # A name with dots and slashes may lead elsewhere.
+            # A name that contains dots and slashes may resolve to another API route.
             raise Missing(NOT_FOUND, f"there is no {path}")
         return found
 
-    async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # JSON of any kind
-        """Return the daemon's answer; None if it is empty."""
+    async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
+        """Send a request and return the parsed response; None if it is empty."""
         data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
         await self._check_running()
         try:
@@ -239,7 +240,7 @@ class Docker:
             raise DockerError(0, f"the daemon answers {path} with no JSON: {error}") from error
 
     async def _check_running(self) -> None:
-        """Raise DaemonStopped if a request would start the daemon and must not."""
+        """Raise DaemonStopped if `only_if_running` is set and a request would socket-activate the daemon."""
         import asyncio
 
         holders = self._holders
@@ -254,7 +255,7 @@ class Docker:
         return DockerError(0, f"{self.address} does not answer: {str(error) or 'timeout'}")
 
 
-def _identities(found: Any) -> tuple[str, ...]:  # JSON of any kind
+def _identities(found: Any) -> tuple[str, ...]:  # arbitrary JSON
     try:
         return tuple(str(item["Id"]) for item in found)
     except (KeyError, TypeError) as error:

@@ -1,8 +1,8 @@
-"""Waits for a Docker daemon that does not run, and so costs an idle host nothing.
+"""Waits for a stopped Docker daemon to start, using almost no CPU on an idle host.
 
-At its start the daemon creates its socket, or, where systemd holds that, its pid file beside it. So the folder of the
-socket tells when to try again: inotify(7) reports new files there. Where it cannot, as for a daemon on TCP, or in a
-container that sees only the socket itself, attempts at growing intervals find the daemon.
+At startup the daemon creates its socket or, if systemd holds the socket, a PID file in the same directory. An
+inotify(7) watch on that directory therefore triggers the next connection attempt. Polling with exponential backoff
+covers the cases in which inotify cannot help, such as a daemon on TCP, or a container that mounts only the socket.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ import ctypes
 import os
 
 FIRST_S, FACTOR, MAX_S = 1.0, 2.0, 10.0
-"""Pauses between attempts while nothing appears in the folder."""
+"""The backoff between attempts while no file appears in the directory."""
 SETTLE_S = 0.1
-"""From a new file to the next attempt: a socket exists before it accepts connections, and files may come in swarms."""
+"""The delay after a new file: a socket exists before it accepts connections, and files may appear in bursts."""
 _CREATED, _MOVED_HERE = 0x100, 0x80
 _FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
 
 
 class DaemonWait:
-    """The pauses between attempts to reach one daemon."""
+    """Schedules the attempts to connect to one daemon."""
 
     def __init__(self, address: str) -> None:
         """`address` is `unix://PATH` or `tcp://HOST:PORT`."""
@@ -32,7 +32,7 @@ class DaemonWait:
     async def next_attempt(self) -> None:
         """Wait until it is time for another attempt."""
         if self._watch < 0:
-            # A file that came before this moment is found after the first pause, which is short.
+            # A file created before the watch was added is found after the first delay, which is short.
             self._watch = _watch(self._folder)
         try:
             async with asyncio.timeout(self._pause_s):
@@ -44,14 +44,14 @@ class DaemonWait:
         await asyncio.sleep(SETTLE_S)
 
     def close(self) -> None:
-        """End the wait, because the daemon was reached or is not wanted any more. The next wait begins anew."""
+        """Remove the watch and reset the backoff, because the daemon was reached or is no longer needed."""
         if self._watch >= 0:
             os.close(self._watch)
         self._watch, self._pause_s = -1, FIRST_S
 
 
 async def _readable(fd: int) -> None:
-    """Wait until a descriptor is readable; for ever if there is none."""
+    """Wait until a descriptor is readable; forever if `fd` is negative."""
     loop, found = asyncio.get_running_loop(), asyncio.Event()
     if fd >= 0:
         loop.add_reader(fd, found.set)
@@ -63,7 +63,7 @@ async def _readable(fd: int) -> None:
 
 
 def _watch(folder: str) -> int:
-    """Return a descriptor that is readable when a file has come to a folder; -1 if nothing can tell that."""
+    """Return an inotify descriptor that reports new files in a directory; -1 if it cannot be watched."""
     library = ctypes.CDLL(None)
     fd = int(library.inotify_init1(_FLAGS)) if folder else -1
     if fd >= 0 and library.inotify_add_watch(fd, os.fsencode(folder), _CREATED | _MOVED_HERE) < 0:

@@ -1,10 +1,10 @@
-"""Follows Docker's events, and does work for containers in the background, for the proxy and the plugin.
+"""Watches Docker's event stream and reconciles containers in the background, for the proxy and the plugin.
 
-An event only says that something may have changed. What is done depends on the present state, not on the event.
-Whenever the stream of events begins anew, `look` checks everything, which makes up for missed events.
+Reconciliation is level-triggered: an event is only a hint, and the action depends on the current state. Each time the
+event stream is opened, `look` performs a full resync, which makes up for missed events.
 
-Work for one container runs once at a time, and at most once more afterwards. So a storm of events piles up no work.
-Work that fails because Docker or the agent does not answer is tried again.
+Jobs are coalesced per container: one runs at a time and at most one more is pending, so an event storm builds no
+backlog. A job that fails because Docker or the agent does not respond is retried.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from adapters.shared.docker.daemon_wait import DaemonWait
 from adapters.shared.http_client import NOT_FOUND, RequestError
 
 RECONNECT_S = 1.0
-"""Pause between attempts while the agent is away; it is usually back in a moment."""
+"""The delay between attempts while the agent is down; it usually restarts within moments."""
 RETRY_FIRST_S, RETRY_FACTOR, RETRY_MAX_S = 2.0, 1.5, 60.0
-"""Pauses between attempts, without end. Source: Weave Net."""
+"""The exponential backoff for failed jobs, which are retried indefinitely. Source: Weave Net."""
 
 Note = Callable[[str, str], None]
-"""Takes level and text of a line for the log."""
+"""Logs a message, given its level and text."""
 Work = Callable[[str], Awaitable[None]]
-"""Brings something up to date: a container by its id, or all if that is empty. Raises: RequestError."""
+"""Reconciles one container by its ID, or all containers if the ID is empty. Raises: RequestError."""
 
 
 class EventWatcher:
-    """Watches one Docker daemon. Subclasses say what is done at the beginning, and after each event."""
+    """Watches one Docker daemon. Subclasses implement the full resync and the handling of each event."""
 
     KINDS: tuple[str, ...] = ("container",)
-    """Kinds of the events, as in `docker events --filter type=…`."""
+    """The event types to watch, as in `docker events --filter type=…`."""
     ACTIONS: tuple[str, ...] = ()
 
     def __init__(self, docker: Docker, note: Note) -> None:
@@ -41,22 +41,22 @@ class EventWatcher:
         self._is_away = False
         self._note = note
         self._wanted: dict[tuple[Work, str], asyncio.Event] = {}
-        """Work that runs or waits for another attempt. Its event is set if it must be done again."""
+        """The jobs that are running or awaiting a retry. A job's event is set if it must run again."""
         self._tasks: dict[asyncio.Task[None], None] = {}
 
     async def look(self) -> None:
-        """Begin to bring everything up to date. Raises: RequestError."""
+        """Start a full resync. Raises: RequestError."""
         raise NotImplementedError
 
     def on_event(self, event: DockerEvent) -> None:
-        """Begin the work that an event may require."""
+        """Schedule the jobs that an event may require."""
         raise NotImplementedError
 
     def on_docker_away(self) -> None:
-        """Begin the work that Docker's absence requires, if there is any."""
+        """Schedule the jobs, if any, that are needed while Docker is unreachable."""
 
     async def run(self) -> None:
-        """Watch until cancelled. If Docker does not run, wait for it."""
+        """Watch until cancelled. If Docker is not running, wait for it."""
         with contextlib.closing(DaemonWait(self._docker.address)) as daemon:
             while True:
                 why = await self._follow(daemon)
@@ -70,9 +70,9 @@ class EventWatcher:
                 await (asyncio.sleep(RECONNECT_S) if is_agent else daemon.next_attempt())
 
     async def _follow(self, daemon: DaemonWait) -> RequestError | StopAsyncIteration:
-        """Bring everything up to date and follow the events; return why that has ended."""
+        """Resync, then handle events until the stream closes or a request fails; return the cause."""
         events = self._docker.events(self.KINDS, self.ACTIONS)
-        # The stream of events is opened before the first look, so that no change in between is missed.
+        # The event stream is opened before the resync, so that no change in between is missed.
         reading = asyncio.ensure_future(anext(events))
         try:
             await self.look()
@@ -89,7 +89,7 @@ class EventWatcher:
             await events.aclose()  # type: ignore[attr-defined]  # it is a generator
 
     def begin(self, work: Work, container: str = "") -> None:
-        """Do some work in the background. If it is being done, do it once more afterwards."""
+        """Run a job in the background. If it is already running, run it once more afterwards."""
         wanted = self._wanted.get((work, container))
         if wanted is not None:
             wanted.set()
@@ -101,12 +101,12 @@ class EventWatcher:
         task.add_done_callback(lambda done: self._tasks.pop(done, None))
 
     async def settle(self) -> None:
-        """Wait until all work is done."""
+        """Wait until all jobs have finished."""
         while self._tasks:
             await asyncio.wait(tuple(self._tasks))
 
     async def close(self) -> None:
-        """Cancel all work."""
+        """Cancel all jobs."""
         for task in self._tasks:
             task.cancel()
         await self.settle()
@@ -120,12 +120,12 @@ class EventWatcher:
                     await work(container)
                 except RequestError as error:
                     if error.status == NOT_FOUND:
-                        # The container is gone again, and there is an event for that.
+                        # The container has been removed, which produces an event of its own.
                         continue
                     self._note("DEBU", f"{container[:12] or 'all containers'}: tried again soon, because {error}")
                     with contextlib.suppress(TimeoutError):
-                        # Another event, or another agent, ends the pause. `asyncio.wait_for` would lose a cancellation
-                        # that comes with it, up to Python 3.11, and `close` would wait for ever.
+                        # A new event or a new agent cuts the backoff short. Up to Python 3.11, `asyncio.wait_for` would
+                        # swallow a simultaneous cancellation, and `close` would hang.
                         async with asyncio.timeout(pause_s):
                             await wanted.wait()
                     wanted.set()

@@ -1,8 +1,8 @@
-"""Opens the sockets on which Docker connects to the plugin.
+"""Opens the Unix sockets on which the Docker plugin accepts connections from Docker.
 
-The agent calls this before it starts the process of the plugin, so that Docker can connect before the process is ready.
-Docker holds locks while it waits for an answer; if nobody listens, it tries again for 15 seconds. This module imports
-nothing that loads slowly.
+The agent opens them before it starts the plugin process, so that Docker can connect before the process is ready. Docker
+holds locks while it waits for a response, and retries for 15 seconds if nothing is listening. This module avoids slow
+imports.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class ListenError(Exception):
 
 
 def open_listener(path: Path) -> socket.socket:
-    """Return a socket that listens at `path`. It replaces an earlier socket in one step. Raises: ListenError."""
+    """Return a socket that listens at `path`, atomically replacing any existing one. Raises: ListenError."""
     beside = path.with_name(f"{path.name}.{os.getpid()}")
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:

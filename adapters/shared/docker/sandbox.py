@@ -1,8 +1,8 @@
-"""Finds the network namespace of a Docker container as a path that never comes to mean another one.
+"""Finds a path to a Docker container's network namespace that is safe against PID reuse.
 
-`/proc/PID/ns/net` always exists, but it belongs to a stranger as soon as the process id is used again. Docker's own
-path has a random name and disappears with the container's network, so it is preferred where it can be seen. Standard
-library only.
+`/proc/PID/ns/net` always exists, but refers to another process's namespace once the PID is reused. Docker's bind mount
+(`SandboxKey`) has a random name and is removed with the container's network, so it is preferred where it is visible.
+This module uses only the standard library.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from typing import Any
 
 OWN = "/proc/self/ns/net"
 PATH_SIZE_MAX = 120
-"""Bytes that the agent takes for a namespace."""
+"""The longest namespace path that the agent accepts, in bytes."""
 
 
 def namespace_of(found: Mapping[str, Any]) -> str:
-    """Return the path of a running container's namespace; `found` is the daemon's description."""
+    """Return the path of a running container's network namespace; `found` is the result of inspecting it."""
     path = f"/proc/{found['State']['Pid']}/ns/net"
     key = str((found.get("NetworkSettings") or {}).get("SandboxKey") or "")
     try:
-        # The daemon's path may be hidden here, or lead to a mount of another place.
+        # In this mount namespace, the daemon's path may be missing or refer to something else.
         is_same = bool(key) and len(key.encode()) <= PATH_SIZE_MAX and os.path.samefile(key, path)
     except OSError:
         is_same = False
@@ -30,7 +30,7 @@ def namespace_of(found: Mapping[str, Any]) -> str:
 
 
 def is_namespace(path: str) -> bool:
-    """Say whether a path leads to a namespace: Docker leaves a plain file for a while where one was."""
+    """Return whether a path refers to a namespace. Docker briefly leaves a regular file after unmounting one."""
     try:
         return os.stat(path).st_dev == os.stat(OWN).st_dev
     except OSError:
@@ -38,12 +38,12 @@ def is_namespace(path: str) -> bool:
 
 
 def control_groups() -> list[str]:
-    """Return the control groups of all processes, as texts that hold the identities of containers."""
+    """Return the contents of `/proc/PID/cgroup` for all processes; the cgroup paths contain container IDs."""
     found = []
     for path in Path("/proc").glob("[0-9]*/cgroup"):
         try:
             found.append(path.read_text("utf-8", "replace"))
         except OSError:
-            # The process has ended meanwhile.
+            # The process has exited.
             continue
     return found

@@ -1,12 +1,12 @@
-"""Tells whether the Docker daemon behind a socket is stopped, without starting it.
+"""Detects whether a socket-activated Docker daemon is stopped, without activating it.
 
-On most hosts systemd holds Docker's socket (`docker.socket`) and starts the daemon when anybody connects. Whoever
-connects again and again only to watch would so undo `systemctl stop docker`. No question to systemd covers every
-version, unit and container, but /proc tells who could accept a connection: besides systemd, a daemon has the socket
-open from its birth until it begins to shut down. Where systemd does not hold the socket (Docker from snap, rootless, a
-daemon started by hand), a connection starts nothing, and no daemon counts as stopped.
+On most hosts systemd holds Docker's socket (`docker.socket`) and starts the daemon on the first connection, so a
+watcher that keeps reconnecting would undo `systemctl stop docker`. No systemd query works for every version, unit name
+and container, but /proc shows which processes hold the listening socket: besides systemd, the daemon holds it from
+startup until it begins to shut down. Where systemd does not hold the socket (snap, rootless Docker, a daemon started
+manually), connecting starts nothing, and the daemon is never reported as stopped.
 
-Commands use this, too: it imports nothing that takes time. Source: systemd.socket(5), sd_listen_fds(3), proc(5).
+The CLI also uses this module, so it avoids slow imports. Source: systemd.socket(5), sd_listen_fds(3), proc(5).
 """
 
 from __future__ import annotations
@@ -15,33 +15,33 @@ import os
 from pathlib import Path
 
 LISTENING = "00010000"
-"""The flags of a socket that accepts connections, in /proc/net/unix."""
+"""The flags of a listening socket in /proc/net/unix."""
 MANAGER = "systemd"
-"""Begins the names of the programs that hold sockets for others, or are about to become such a program."""
+"""The prefix of systemd's executable names. It also matches a child that has not yet executed the daemon."""
 
 
 class SocketHolders:
-    """The processes that could accept a connection to one unix socket."""
+    """The processes that hold one listening Unix socket."""
 
     def __init__(self, path: str, proc: Path = Path("/proc")) -> None:
-        """Take where clients find the socket."""
+        """`path` is the path to which clients connect."""
         self._path = os.path.realpath(path)
         self._proc = proc
         self._file = ""
-        """The descriptor by which the daemon has the socket, as a path in /proc."""
+        """The daemon's descriptor for the socket, as `/proc/PID/fd/N`."""
         self._held = ""
-        """What that descriptor was."""
+        """The target of that link when the daemon was found."""
         self._sockets: frozenset[str] = frozenset()
-        """Those that accept connections at our path, as descriptors show them. An abandoned one may be among them."""
+        """The sockets that listen at the path, as `socket:[INODE]`. They may include an unlinked one."""
         self._others: frozenset[str] = frozenset()
-        """Processes that have none of them: they never get one, for it is inherited at birth."""
+        """PIDs that hold none of these sockets. They need no rescan, because the socket is inherited at fork."""
 
     def is_as_before(self) -> bool:
-        """Say whether the daemon that was found last still accepts connections. Takes microseconds."""
+        """Return whether the daemon that was last found still holds the socket. Takes microseconds."""
         return bool(self._file) and _target(self._file) == self._held
 
     def is_daemon_stopped(self) -> bool:
-        """Say whether systemd alone has the socket. Looks at all processes at first, later at new ones only."""
+        """Return whether only systemd holds the socket. Scans all processes at first, and later only new ones."""
         sockets = self._listeners()
         if sockets != self._sockets:
             self._sockets, self._others = sockets, frozenset()
@@ -74,11 +74,11 @@ class SocketHolders:
         )
 
     def _is_ours(self, bound: str) -> bool:
-        """Say whether a path to which a socket was bound is ours. A container sees it below a mount."""
+        """Return whether a socket's bound path is the watched one, which a container sees under a mount point."""
         return bound.startswith("/") and self._path.endswith(bound.removeprefix("/var"))
 
     def _descriptor(self, pid: str) -> str:
-        """Return by which descriptor a process has one of the sockets; empty if it has none, or we may not know."""
+        """Return the /proc path of a process's descriptor for the socket; empty if it has none or access is denied."""
         folder = f"{self._proc}/{pid}/fd"
         try:
             numbers = os.listdir(folder)
@@ -88,7 +88,7 @@ class SocketHolders:
 
 
 def _target(link: str) -> str:
-    """Return where a link leads; empty if it is gone."""
+    """Return the target of a symbolic link; empty if it cannot be read."""
     try:
         return os.readlink(link)
     except OSError:

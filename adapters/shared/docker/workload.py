@@ -1,7 +1,7 @@
-"""What network policy has to know of a Docker container: its name, its labels, and the namespace that it belongs to.
+"""Extracts a Docker container's identity for network policy: its name, labels and policy namespace.
 
-The proxy and `weave attach` send it with every request to attach a container, and the agent publishes it
-(`core/workloads.py`) before the container is on the network.
+The proxy and `weave attach` send it with every attach request, and the agent publishes it (`core/workloads.py`) before
+the container is connected.
 """
 
 from __future__ import annotations
@@ -10,23 +10,25 @@ from collections.abc import Mapping
 from typing import Any
 
 NAMESPACE = "weave.namespace"
-"""Label with the namespace of a container."""
+"""The label that sets a container's policy namespace."""
 COMPOSE_PROJECT = "com.docker.compose.project"
-"""Label with the Compose project; the namespace of containers that name none."""
+"""The label with the Compose project, which is the namespace of containers that do not set one."""
 CHANGES = "works.weave.changes"
-"""Label with what the proxy has changed in a container's settings. It is not the user's, so it is not published."""
+"""The label in which the proxy records its changes to a container's settings. It is internal, so it is not published.
+"""
 DEFAULT = "default"
 KEY_MAX, VALUE_MAX = 317, 63
-"""Characters of a label in Kubernetes. No policy can ask for longer ones."""
+"""The maximum lengths of a Kubernetes label's key and value. No policy can select longer ones."""
 LABELS_MAX, SIZE_MAX = 96, 3_072
-"""Labels of a container, and bytes of all: less than `core.workloads` takes, and more than people write. Images bring
-descriptions and licences as labels."""
+"""Limits on a container's label count and total bytes: below those of `core.workloads`, and above normal use. Images
+add labels with long descriptions and licences.
+"""
 
 
 def workload_form(found: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return the fields for `/attach`; `found` is the daemon's description of a container.
+    """Return the form fields for `/attach`; `found` is the result of inspecting the container.
 
-    Labels that no policy can ask for are left out. If there are too many, the longest are left out, too.
+    Labels that no policy can select are omitted. If the limits are exceeded, the longest labels are omitted too.
     """
     labels = (found.get("Config") or {}).get("Labels") or {}
     known = [f"{key}={value}" for key, value in labels.items() if _is_askable(str(key), str(value))]
