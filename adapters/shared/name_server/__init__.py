@@ -1,1 +1,1 @@
-"""What the agent and the name server have to know of each other."""
+"""Code shared by the agent and the DNS server process: the control protocol, sockets and `resolv.conf` parsing."""

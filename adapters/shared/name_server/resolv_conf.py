@@ -1,7 +1,7 @@
-"""Reads the upstream name servers of this host from `resolv.conf`, and follows changes of that file.
+"""Reads this host's upstream DNS servers from `resolv.conf`, and reloads the file when it changes.
 
-The options in the file are ignored, because they are for resolvers. The order and timeouts of queries are decided in
-`adapters/name_server/upstream.py`.
+The options in the file are ignored, because they apply to stub resolvers. `adapters/name_server/upstream.py` decides
+the order and timeouts of queries.
 
 Source: resolv.conf(5), glibc's resolv/res_init.c, and OpenBSD's resolv.conf(5) for `[address]:port`.
 """
@@ -40,11 +40,10 @@ class ResolvConf:
         self._servers: tuple[tuple[str, int], ...] = ()
 
     def servers(self, now_ms: int, own: Collection[tuple[str, int]]) -> tuple[tuple[str, int], ...]:
-        """Return addresses and ports of the servers, in order, without `own`, the addresses on which we listen. Never
-        raises.
+        """Return the servers' addresses and ports in order, excluding `own`, our listening addresses. Never raises.
 
-        Anything but a regular file, for example /dev/null, lists no server. If the file was deleted, its last content
-        counts.
+        Anything but a regular file, such as /dev/null, lists no servers. If the file was deleted, its last content
+        still applies.
         """
         if now_ms - self._checked_ms >= CHECK_MS:
             self._checked_ms = now_ms

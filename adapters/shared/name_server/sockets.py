@@ -1,6 +1,7 @@
-"""The sockets of the name server: one for UDP and one for TCP at each address. The agent opens them, the worker reads.
+"""Opens and names the DNS server's sockets: one UDP and one TCP socket per address.
 
-Each socket has a name, such as `udp 172.17.0.1:53`. It is the same in all versions, which hand sockets to each other.
+The agent opens them and passes them to the DNS server process. Each has a name, such as `udp 172.17.0.1:53`. The format
+is the same in all versions, because sockets are handed over during an upgrade.
 """
 
 from __future__ import annotations
@@ -12,16 +13,16 @@ import socket
 
 BACKLOG = 256
 RECEIVE_BUFFER = 1024 * 1024
-"""Bytes of queries that may wait in a socket while the worker is busy. The kernel may allow fewer."""
+"""SO_RCVBUF, in bytes: it queues queries while the server is busy. The kernel may cap it."""
 IP_FREEBIND = 15
-"""Option for sockets of both families: the address need not exist yet. Source: ip(7)."""
+"""Allows binding to an address that is not assigned yet; it applies to both address families. Source: ip(7)."""
 
 SocketAddress = tuple[str, int]
 """Address and port."""
 
 
 def host_port_text(address: SocketAddress) -> str:
-    """Write an address and a port as usual, with brackets for IPv6."""
+    """Format an address as `host:port`, with brackets for IPv6."""
     host, port = address
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -34,7 +35,7 @@ def socket_names(address: SocketAddress) -> tuple[str, str]:
 def open_sockets(address: SocketAddress, *, may_be_missing: bool = False) -> tuple[socket.socket, socket.socket]:
     """Return a UDP and a TCP socket that listen on an address and port.
 
-    With `may_be_missing`, no interface needs to have the address yet. Raises: OSError.
+    With `may_be_missing`, the address need not be assigned to an interface yet (IP_FREEBIND). Raises: OSError.
     """
     family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
     with contextlib.ExitStack() as on_error:
@@ -53,8 +54,10 @@ def open_sockets(address: SocketAddress, *, may_be_missing: bool = False) -> tup
 
 
 def socket_address(address: tuple[str, int]) -> tuple[str, int] | tuple[str, int, int, int]:
-    """Return address and port in the form that sockets need. For `fe80::1%eth0` it contains the index of the interface,
-    which may change. Raises: OSError when there is no such interface."""
+    """Return the address tuple for `bind` or `connect`.
+
+    For `fe80::1%eth0` it includes the interface index, which may change. Raises: OSError if there is no such interface.
+    """
     host, _, zone = address[0].partition("%")
     if not zone:
         return address
