@@ -1,1 +1,1 @@
-"""What the agent and `weave import` both know of Weave Net: its report, its HTTP API, and the files of a migration."""
+"""Migration code shared by the agent and `weave import`: Weave Net's report and HTTP API, and the migration's files."""

@@ -1,4 +1,4 @@
-"""Where `weave import` and the agent meet."""
+"""The paths of the migration files that `weave import` and the agent share."""
 
 from __future__ import annotations
 
