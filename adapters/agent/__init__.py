@@ -1,1 +1,1 @@
-"""The process `weave agent`: the replica, and all that connects it with this host and others."""
+"""The agent process (`weave agent`): runs the replica and connects it to the kernel, the disk, peers and clients."""

@@ -1,7 +1,7 @@
-"""The agent's program: `python -P -m adapters.agent VERB WORD...`.
+"""The agent's entry point: `python -P -m adapters.agent SUBCOMMAND ARG...`.
 
-The command `weave` goes on as this program for the verbs below. It has checked their words, done what does not need the
-agent's code, and taken the password out of the words.
+The `weave` CLI executes this program for the subcommands below. By then it has validated the arguments, done the work
+that does not need the agent's code, and removed the password from the command line.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ VERBS: dict[str, Callable[[list[str]], int]] = {
 
 
 def main(words: list[str]) -> int:
-    """Run a verb; return the exit status."""
+    """Run a subcommand; return the exit status."""
     try:
         return VERBS[words[0]](words[1:])
     except Failure as error:

@@ -1,7 +1,7 @@
-"""Asks the network whether somebody already uses an address before the replica assigns it.
+"""Duplicate address detection: probes an address with ARP or neighbour solicitation before the replica assigns it.
 
-Carries out `ProbeAddresses` and reports `AddressesProbed`. An address counts as free if nobody answers within `WAIT_S`.
-An answer that comes later, up to `LATE_S`, is also reported: by then the address is assigned, so there is a conflict.
+Handles `ProbeAddresses` and reports `AddressesProbed`. An address is considered free if no reply arrives within
+`WAIT_S`. A later reply, up to `LATE_S`, is also reported; the address is assigned by then, so it indicates a conflict.
 """
 
 from __future__ import annotations
@@ -19,27 +19,27 @@ from core.events import AddressesProbed
 from core.types import Address, address_of, address_text
 
 WAIT_S = 0.010
-"""Answers on a bridge take up to one millisecond, across a data centre up to two. Each attach waits for this time."""
+"""A reply takes up to 1 ms on a bridge, and up to 2 ms across a data centre. Every attach waits this long."""
 LATE_S = 1.0
-"""Longer than any path around the world takes, and short enough that the address is hardly in use yet."""
+"""Longer than any round trip around the world, and short enough that the address has hardly been used yet."""
 NO_BRIDGE = (errno.ENETDOWN, errno.ENODEV, errno.ENXIO, None)
-"""A new host may give its first address before its bridge is up. `if_nametoindex` fails without a number."""
+"""A new host may allocate its first address before its bridge is up. `if_nametoindex` fails without an errno."""
 
 
 Ip = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 class Prober(Protocol):
-    """Sends ARP requests (for IPv6, neighbour solicitations) and reads the answers."""
+    """Sends ARP requests (for IPv6, neighbour solicitations) and reads the replies."""
 
     def fileno(self) -> int:
-        """Return the descriptor to wait on for answers."""
+        """Return the descriptor to poll for replies."""
 
     def ask(self, addresses: Iterable[Ip]) -> None:
         """Send a request for each address. Raises: OSError."""
 
     def read(self) -> Iterable[tuple[Ip, str]]:
-        """Return the answers that have arrived: each address with the MAC address of its user."""
+        """Return the replies that have arrived, as pairs of IP address and MAC address."""
 
     def close(self) -> None:
         """Close the sockets."""
@@ -53,7 +53,7 @@ class _Probe:
 
 
 class AddressProber(AgentPart):
-    """Keeps track of open probes. Used on the asyncio thread."""
+    """Tracks outstanding probes. Used on the asyncio thread."""
 
     def __init__(
         self, prober: Prober, report: Callable[[AddressesProbed], None], note: Callable[[str, str], None]
@@ -67,18 +67,18 @@ class AddressProber(AgentPart):
         self._asyncio.add_reader(prober.fileno(), self._read)
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
-        """Carry out probes."""
+        """Handle `ProbeAddresses`."""
         return {ProbeAddresses: self.ask}
 
     async def close(self, *, is_over: bool = False) -> None:
-        """Stop reading answers, and close the sockets."""
+        """Stop reading replies, and close the sockets."""
         self._asyncio.remove_reader(self._prober.fileno())
         self._prober.close()
 
     def ask(self, effect: ProbeAddresses) -> None:
-        """Send requests for addresses and report the result.
+        """Probe addresses and report the result.
 
-        If requests cannot be sent, the addresses count as free, and the log says so once.
+        If the requests cannot be sent, the addresses are considered free, and the error is logged once.
         """
         try:
             self._prober.ask(ipaddress.ip_address(address_text(address)) for address in effect.addresses)

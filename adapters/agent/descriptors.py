@@ -1,4 +1,4 @@
-"""Raises the limit of open file descriptors for the agent and the processes that it starts."""
+"""Raises the open file limit (RLIMIT_NOFILE) for the agent and its child processes."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ descriptor when they start."""
 
 
 def raise_limit() -> int:
-    """Raise the limit to `WANTED`, or as far as the host allows; return the new limit.
+    """Raise the soft limit to `WANTED`, or to the hard limit if that is lower; return the new limit.
 
-    Shells and service managers start programs with a limit of 1,024, and expect them to raise it themselves.
+    Shells and service managers start programs with a soft limit of 1,024, and expect them to raise it themselves.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = WANTED if hard == resource.RLIM_INFINITY else min(WANTED, hard)

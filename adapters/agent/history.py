@@ -1,17 +1,16 @@
-"""Writes the history: a file with all commits of the journal and their times, for `weave why` and `weave at`.
+"""Writes the history: a SQLite log of all journal commits with timestamps, for `weave why` and `weave at`.
 
-The thread of the journal passes each commit to `History.append` after writing it. The journal contains the present
-state, the history how it came about. `history_reader.py` reads the file. Only one thread may use a `History` at a time.
+The journal holds the current state, and the history holds the changes that produced it. The journal's thread passes
+each commit to `History.append` after writing it; `history_reader.py` reads the file. A `History` is not thread-safe.
 
-The file consists of segments. Each begins with a copy of everything in the journal and continues with the commits after
-that. So the oldest segments can be deleted, and the rest stays readable. Entries are ordered by number, not by time,
-because the wall clock may have been set back.
+The log is divided into segments. Each starts with a full snapshot of the journal, followed by later commits, so the
+oldest segments can be deleted independently. Entries are ordered by sequence number rather than by time, because the
+wall clock may step backwards.
 
-Invariant: replaying the newest segment gives the content of the journal; otherwise the next entry begins a new segment.
-
-Nothing depends on this file, so it never causes a sync. It has a gap after an error of the disk, after a kill between
-the two writes, and after the journal was restored from a backup; readers are shown the gap. A damaged file is replaced
-by a new one.
+Invariant: replaying the newest segment yields the content of the journal; otherwise the next entry starts a new
+segment. Nothing depends on this file, so commits to it are not fsynced. It has a gap after a disk error, after a crash
+between the journal write and the history write, and after the journal is restored from a backup; readers are told about
+the gap. A corrupt file is replaced by an empty one.
 """
 
 from __future__ import annotations
@@ -27,17 +26,17 @@ from core.effects import Persist
 from crdt.fact import Delta, Origin
 
 APPLICATION_ID = 0x57454148
-"""`WEAH`: by this number weavenet recognises a history among other databases."""
+"""`WEAH` in ASCII: the SQLite `application_id` that identifies a history file."""
 SCHEMA_VERSION = 1
 AGE_MAX_MS = 7 * 86_400_000
-"""Older entries are deleted. After a week of holidays, people can still look at what has happened."""
+"""The retention period: long enough to investigate what happened during a week's absence."""
 SEGMENTS = 16
-"""A segment ends when it has this part of the maximum size, or of the maximum age. Whole segments are deleted."""
+"""A segment is closed at this fraction of the maximum size or age. Only whole segments are deleted."""
 FINGERPRINT_SIZE = 16
 WAL_KEPT_SIZE = 1024 * 1024
-"""Bytes that the write-ahead log may keep."""
+"""The size to which the write-ahead log is truncated, in bytes."""
 ENTRY_OVERHEAD = 32
-"""Bytes by which an entry counts as larger than its content."""
+"""The estimated storage overhead per entry, in bytes."""
 
 _SCHEMA = (
     "CREATE TABLE entries (number INTEGER PRIMARY KEY, at_ms INTEGER NOT NULL, body BLOB NOT NULL)",
@@ -48,7 +47,7 @@ _SCHEMA = (
 )
 
 Heads = dict[Origin, tuple[int, int]]
-"""The newest number and the fingerprint of each stream."""
+"""The latest sequence number and the fingerprint of each fact stream."""
 News = tuple[int, list[Delta], tuple[Origin, ...]]
 """A commit: its time on the wall clock, the deltas, and the streams that were deleted."""
 
@@ -56,7 +55,7 @@ News = tuple[int, list[Delta], tuple[Origin, ...]]
 class History:
     """The history file, open for writing.
 
-    Errors of the disk are never raised: `trouble` contains them, and the next commit tries again.
+    Disk errors are never raised: they are stored in `trouble`, and the next commit retries.
     """
 
     def __init__(self, path: Path, streams: Callable[[], Iterable[Delta]], *, size_max: int) -> None:
@@ -163,7 +162,7 @@ class History:
         self._heads.update(touched)
 
     def _begin_segment(self, at_ms: int) -> None:
-        """Begin a segment with everything in the journal, and delete segments beyond the maximum size or age."""
+        """Start a segment with a snapshot of the journal, and delete segments beyond the maximum size or age."""
         database = self._database
         assert database is not None, "opened before"
         number, first, size = self._number, self._number + 1, 0
@@ -215,7 +214,7 @@ class History:
         )
 
     def _with_disk_errors_noted(self, work: Callable[[], None]) -> None:
-        """Call `work`. If the disk reports an error, undo its transaction and set `trouble`."""
+        """Call `work`. On a disk error, roll back its transaction and set `trouble`."""
         if self.trouble:
             return
         try:
@@ -229,7 +228,7 @@ class History:
         self.trouble = str(error)
         self._gap = f"it could not be written: {error}"
         if isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError):
-            # The file is damaged. The old entries are lost, but a new file can take the next ones.
+            # The file is corrupt. The old entries are lost, but new ones can go to a new file.
             self._drop_file()
             self._gap = f"the history before was damaged: {error}"
 
@@ -276,7 +275,7 @@ class History:
 
 
 class _TooLarge(Exception):
-    """The facts take more than half of the maximum size, so there would be hardly any space for changes."""
+    """A snapshot takes more than half of the maximum size, which leaves too little room for changes."""
 
 
 def encode_entry(deltas: Iterable[Delta], dropped: Iterable[Origin]) -> bytes:

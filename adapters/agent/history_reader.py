@@ -1,10 +1,10 @@
-"""Reads the history of a host: its facts at any time, and all facts that it ever had under some keys.
+"""Queries a host's history file: the facts at a past time, and every version of the facts with certain keys.
 
-`past` serves `weave at`, `learnt` serves `weave why`, and `timeline` the page in the browser. They need only the file,
-work on any thread, and do not disturb the agent that writes it.
+`past` serves `weave at`, `learnt` serves `weave why`, and `timeline` serves the web UI. They open the file read-only,
+can run on any thread, and do not block the agent's writes.
 
-The entries are applied in the same way as in the journal. Every stream is verified by its fingerprint, so a damaged
-entry is always detected.
+Entries are replayed in the same way as in the journal. Each replayed fact stream is verified against its fingerprint,
+so a corrupt entry is detected.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from crdt.fact import STREAM_FACTS_MAX, Delta, Fact, Origin, StreamHead
 from crdt.store import Joined, Store
 
 LEARNT_MAX = 100_000
-"""Facts that one call may return: more than anybody reads."""
+"""The maximum number of facts that one query returns: more than anyone would read."""
 
 
 class HistoryError(Exception):
-    """The history cannot answer; the text says why."""
+    """A history query failed; the message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,30 +44,30 @@ class Past:
     number: int
     """The number of that entry."""
     streams: tuple[Delta, ...]
-    """Whole streams, verified."""
+    """Complete fact streams, verified against their fingerprints."""
     is_stepped: bool
-    """The clock was set back: entries before that one have later times."""
+    """The wall clock was stepped backwards: some earlier entries have later timestamps."""
     gap: str
     """Why the changes just after the entry are unknown; empty if there is no gap."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timeline:
-    """How many changes there were at which time."""
+    """A histogram of changes over time."""
 
     begin_ms: int
     """The earliest time in the history, on the wall clock of the host."""
     end_ms: int
     """The latest time: now, or later if the clock was set back since."""
     counts: tuple[int, ...]
-    """The number of entries in each column, where all columns are equally long."""
+    """The number of entries in each column; all columns span the same duration."""
     gaps: tuple[tuple[int, str], ...]
     """The end of each gap, and its reason."""
 
 
 @dataclass(slots=True)
 class _Stream:
-    """A stream while entries are applied to it."""
+    """A fact stream during replay."""
 
     head: StreamHead
     facts: dict[str, Fact] = field(default_factory=dict)
@@ -110,7 +110,7 @@ def timeline(path: Path, now_ms: int, columns: int) -> Timeline:
         begin_ms = min(segment[2] for segment in segments)
         latest_ms = database.execute("SELECT max(at_ms) FROM entries").fetchone()[0]
         end_ms = max(now_ms, latest_ms, begin_ms + 1)
-        # A segment begins with a copy of older facts, in one or more entries. They are not changes.
+        # A segment starts with a snapshot, in one or more entries, which do not count as changes.
         rows = database.execute(
             "SELECT (at_ms - ?) * ? / ?, count(*) FROM entries "
             "WHERE at_ms NOT IN (SELECT at_ms FROM segments) GROUP BY 1",
@@ -122,7 +122,7 @@ def timeline(path: Path, now_ms: int, columns: int) -> Timeline:
 
 
 def learnt(path: Path, key_parts: Sequence[str], *, until: int | None = None) -> tuple[HistoryFact, ...]:
-    """Return all facts whose keys contain one of the texts `key_parts`, each once, in the order in which they came.
+    """Return each fact whose key contains one of `key_parts`, without duplicates, in order of arrival.
 
     Entries after the number `until` are ignored. O(size of the file). Raises: HistoryError.
     """
@@ -146,7 +146,7 @@ def learnt(path: Path, key_parts: Sequence[str], *, until: int | None = None) ->
 
 
 def _segments(database: sqlite3.Connection) -> list[tuple[int, int, int, str]]:
-    """Return for each segment: number of its first entry, begin, earliest time, and gap. Raises: sqlite3.Error."""
+    """Return each segment's first entry number, start time, earliest time and gap. Raises: sqlite3.Error."""
     rows = database.execute("SELECT first, at_ms, least_ms, gap FROM segments ORDER BY first").fetchall()
     return [typed(row, int, int, int, str) for row in rows]
 
@@ -165,7 +165,7 @@ def _facts_about(number: int, body: bytes, key_parts: Sequence[str]) -> Iterator
 
 
 def _apply_entries(bodies: Sequence[bytes]) -> tuple[Delta, ...]:
-    """Apply entries as the journal did; return the resulting streams. Raises: HistoryError."""
+    """Replay entries as the journal applied them; return the resulting fact streams. Raises: HistoryError."""
     streams: dict[Origin, _Stream] = {}
     for body in bodies:
         deltas, dropped = _deltas(0, body)
@@ -177,7 +177,7 @@ def _apply_entries(bodies: Sequence[bytes]) -> tuple[Delta, ...]:
                 held = streams[delta.origin] = _Stream(delta.head)
             held.head = delta.head
             for fact in delta.facts:
-                # The new fact must come last, not in the place of the old one: facts are ordered by number.
+                # Move the key to the end, because facts are ordered by sequence number.
                 held.facts.pop(fact.key, None)
                 held.facts[fact.key] = fact
         for origin in dropped:

@@ -1,6 +1,6 @@
-"""Looks after what surrounds the network on this host: its links, and settings that need a look now and then.
+"""Polls the host's underlay (its addresses and the MTU towards neighbours), and runs periodic host maintenance jobs.
 
-Reading interfaces may wait for seconds on a busy host, so all of it is done on other threads.
+Reading interfaces can block for seconds on a busy host, so all of it runs on worker threads.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from core.replica import Replica
 from core.underlay import ADDRESSES_MAX
 
 STEP_S = 0.5
-"""How soon the link to a new neighbour is read."""
+"""The interval at which the set of neighbours is checked; a change triggers a new read of the underlay."""
 STEPS_MAX = 10
-"""After so many steps the links are read anyway: routes and addresses change."""
+"""After this many intervals the underlay is read regardless, because routes and addresses can change."""
 
 ReadUnderlay = Callable[[Iterable[str], str], tuple[tuple[str, ...], int]]
 """See `read_underlay` in `datapath/routes.py`."""
 
 
 class UnderlayWatch(AgentPart):
-    """Tells the replica this host's own addresses, and what the links to its neighbours carry."""
+    """Reports this host's addresses, and the overlay MTU that the underlay allows, to the replica."""
 
     def __init__(self, replica: Replica, read: ReadUnderlay, report: Callable[[Event], None]) -> None:
         self._replica = replica
@@ -49,7 +49,7 @@ class UnderlayWatch(AgentPart):
 
 
 class Upkeep(AgentPart):
-    """Repeats a job that returns what is wrong, or an empty text. That is logged, and shown as an alarm."""
+    """Runs a periodic job that returns a problem or an empty string. A problem is logged and raised as an alarm."""
 
     def __init__(self, job: Callable[[], str], pause_s: float, note: Callable[[str, str], None]) -> None:
         self._job = job
@@ -58,11 +58,11 @@ class Upkeep(AgentPart):
         self._trouble = ""
 
     def alarm(self) -> str:
-        """Return what the job said last."""
+        """Return the job's latest result."""
         return self._trouble
 
     async def run(self) -> None:
-        """Do the job now, and after each pause."""
+        """Run the job now, and then at each interval."""
         while True:
             before, self._trouble = self._trouble, await asyncio.to_thread(self._job)
             if self._trouble != before:

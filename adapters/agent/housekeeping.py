@@ -1,4 +1,4 @@
-"""What the agent looks after now and then: its log, and containers that have ended without a word."""
+"""Periodic maintenance: rotates the log, and reports containers whose network namespace has disappeared unannounced."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from core.replica import Replica
 
 
 class Housekeeping(AgentPart):
-    """Does it at the start and every `MAINTENANCE_S`."""
+    """Runs the maintenance every `MAINTENANCE_S`; containers are also checked at startup."""
 
     def __init__(self, replica: Replica, log: Log, report: Callable[[Event], None]) -> None:
         self._replica = replica
@@ -21,7 +21,7 @@ class Housekeeping(AgentPart):
         self._report = report
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run until cancelled."""
         while True:
             for container, netns in tuple(self._replica.attachments.namespaces()):
                 if not is_namespace(netns):

@@ -1,4 +1,4 @@
-"""What the other parts of the agent want of the kernel. All of it is done on the kernel thread."""
+"""Gives the agent's components asynchronous access to the datapath driver. Every call runs on the kernel thread."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from core.types import ShortId
 
 T = TypeVar("T")
 TIMEOUT_S = 2.0
-"""Reading usually takes 10 ms, but it waits while hundreds of containers are being attached."""
+"""A read usually takes 10 ms, but is queued behind other work while hundreds of containers are being attached."""
 
 
 class Driver(Protocol):
-    """The data path: `datapath/driver.py`."""
+    """The datapath driver: `datapath/driver.py`."""
 
     def counters(self) -> Counters:
         """Return how many frames were dropped, by reason."""
@@ -31,11 +31,11 @@ class Driver(Protocol):
         """Return the bytes sent to and received from peers."""
 
     def try_join(self, other: str) -> str:
-        """Join our bridge with another one; return why that cannot be done, empty if it is."""
+        """Connect the weave bridge to another bridge; return the error, or an empty string on success."""
 
 
 class KernelAccess:
-    """Asks one driver. Callers that wait at the same time share a reading of the counters."""
+    """Wraps one driver. Concurrent requests for the counters share a single read."""
 
     def __init__(self, loop: Loop, driver: Driver) -> None:
         self._loop = loop
@@ -43,19 +43,19 @@ class KernelAccess:
         self._counters = Shared(self._read_counters)
 
     async def counters(self) -> Counters:
-        """Return how many frames the data path has dropped, by reason."""
+        """Return how many frames the datapath has dropped, by reason."""
         return await self._counters.get()
 
     async def traffic(self, peers: Sequence[ShortId]) -> Mapping[ShortId, tuple[int, int]]:
-        """Return the bytes sent to and received from peers; nothing if the kernel is busy."""
+        """Return the bytes sent to and received from peers; empty if the kernel thread is busy for too long."""
         return await self._in_time(lambda: self._driver.traffic(peers), {})
 
     async def observe(self, part: Part) -> tuple[KernelObject, ...]:
-        """Return what the kernel has in a part. Raises: OSError."""
+        """Return the kernel objects of one part. Raises: OSError."""
         return await self._loop.run_on_kernel_thread(lambda: self._driver.observe_part(part))
 
     async def join(self, bridge: str) -> str:
-        """Join our bridge with another one; return why that cannot be done, empty if it is."""
+        """Connect the weave bridge to another bridge; return the error, or an empty string on success."""
         return await self._loop.run_on_kernel_thread(lambda: self._driver.try_join(bridge))
 
     async def _read_counters(self) -> Counters:

@@ -1,10 +1,10 @@
-"""The thread that changes and reads the kernel's network configuration, so that the asyncio thread never waits for it.
+"""The worker thread that reads and changes the kernel's network configuration, so that the event loop never blocks.
 
-The loop passes operations and requests to observe the kernel; the thread works on them one at a time, in their order.
-The results come back on the asyncio thread as events: `OpsDone` and `KernelDumped`.
+The agent's loop queues operations and state dumps, and the thread executes them one at a time, in order. The results
+are delivered on the asyncio thread as the events `OpsDone` and `KernelDumped`.
 
-An error of the kernel or of a tool fails only one operation, or an observation, which is then repeated and noted in the
-log. Only a bug ends the agent.
+An error from the kernel or from an external tool fails only that operation. A failed dump is logged and retried. Only a
+bug terminates the agent.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from core.kernel.plan import held_back
 
 T = TypeVar("T")
 RETRY_MIN_S, RETRY_MAX_S = 0.5, 10.0
-"""Delay before a failed observation is repeated. It doubles with each failure."""
+"""The exponential backoff for retrying a failed dump."""
 
 
 class Driver(Protocol):
@@ -34,10 +34,10 @@ class Driver(Protocol):
         """Return the kernel objects of one part. Raises: OSError."""
 
     def execute(self, op: Op) -> OpResult:
-        """Carry out one operation."""
+        """Execute one operation."""
 
     def catch_up(self) -> None:
-        """Do what no operation has to wait for."""
+        """Do deferred work that no operation has to wait for."""
 
     def announce(self, mac: str, addresses: tuple[str, ...]) -> None:
         """Send gratuitous ARP (for IPv6, neighbour advertisements) for addresses of a MAC address on this host."""
@@ -57,9 +57,9 @@ class KernelThread:
         fail: Callable[[BaseException, str], None],
         note: Callable[[str, str], None],
     ) -> None:
-        """Create the thread. Must be called on the asyncio thread, on which all three functions are called later.
+        """Create the thread. Must be called on the asyncio thread, where all three callbacks will run.
 
-        `report` gets events, `fail` gets the exception of a bug, `note` gets level and text of a line for the log.
+        `report` receives events, `fail` receives unexpected exceptions, and `note` receives log messages.
         """
         self._asyncio = asyncio.get_running_loop()
         self._driver = driver
@@ -72,7 +72,7 @@ class KernelThread:
         self._is_closed = False
 
     def execute(self, ops: tuple[Op, ...]) -> None:
-        """Carry out operations in order, then report `OpsDone`."""
+        """Execute operations in order, then report `OpsDone`."""
 
         def work() -> None:
             results: list[tuple[Op, OpResult]] = []
@@ -84,7 +84,7 @@ class KernelThread:
         self._submit(work)
 
     def observe(self, part: Part = EVERYTHING) -> None:
-        """Observe the kernel, or a part of it, then report `KernelDumped`."""
+        """Dump the kernel's state, or a part of it, then report `KernelDumped`."""
 
         def work() -> None:
             try:
@@ -102,7 +102,7 @@ class KernelThread:
         self._submit(lambda: self._driver.announce(mac, addresses))
 
     async def run(self, work: Callable[[], T]) -> T:
-        """Run `work` on the thread, after the work that is already queued. Raises: what `work` raises."""
+        """Run `work` on the thread, after the work that is already queued. Propagates its exceptions."""
         return await self._asyncio.run_in_executor(self._thread, work)
 
     def close(self) -> None:
@@ -118,8 +118,7 @@ class KernelThread:
         self._report(KernelDumped(objects, None if part.is_everything else part))
 
     def _observe_later(self, part: Part, trouble: str) -> None:
-        """Repeat a failed observation later. Until then the replica does not know the kernel's state and changes
-        nothing."""
+        """Retry a failed dump later. Until then the replica does not know the kernel's state and changes nothing."""
         if self._is_closed:
             return
         text = f"the kernel cannot be looked at, so containers' interfaces wait: {trouble}; trying again"

@@ -1,4 +1,7 @@
-"""Reports what others have changed in the kernel, so that the replica repairs what is ours."""
+"""Detects changes that other programs make to the kernel's network configuration, so that the replica can repair it.
+
+Most changes arrive as netlink notifications; iptables-legacy rules have to be polled.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,13 @@ from core.events import Event, KernelChanged
 from core.kernel.part import THE_HOST, Part
 
 FOREIGN_RULES_CHECK_S = 0.5
-"""How often the rules of iptables' legacy backend are checked, which sends no notification of changes. So the rules of
-an exposed host are repaired within a second."""
+"""The polling interval for iptables-legacy, which sends no change notifications. It is short enough that an exposed
+host's rules are repaired within a second.
+"""
 
 
 class Monitor(Protocol):
-    """Hears from the kernel about changes: `datapath/kernel_events.py`."""
+    """Receives the kernel's change notifications: `datapath/kernel_events.py`."""
 
     def fileno(self) -> int:
         """Return the descriptor that is readable after a change."""
@@ -29,14 +33,14 @@ class Monitor(Protocol):
 
 
 class KernelWatch(AgentPart):
-    """Passes the kernel's notifications on."""
+    """Forwards the kernel's notifications to the replica as `KernelChanged` events."""
 
     def __init__(self, monitor: Monitor, report: Callable[[Event], None]) -> None:
         self._monitor = monitor
         self._report = report
 
     async def start(self) -> None:
-        """Begin to read."""
+        """Start reading notifications."""
         asyncio.get_running_loop().add_reader(self._monitor.fileno(), self._read)
 
     async def close(self, *, is_over: bool = False) -> None:
@@ -57,16 +61,16 @@ class Exposed(Protocol):
 
 
 class ForeignRulesWatch(AgentPart):
-    """Notices changes of the legacy iptables rules, on which an exposed host depends."""
+    """Polls for changes to the iptables-legacy rules, on which an exposed host depends."""
 
     def __init__(self, host: Exposed, fingerprint: Callable[[], object], report: Callable[[Event], None]) -> None:
-        """`fingerprint` returns something that changes with these rules."""
+        """`fingerprint` returns a value that changes whenever these rules do."""
         self._host = host
         self._fingerprint = fingerprint
         self._report = report
 
     async def run(self) -> None:
-        """Compare the rules now and then while the host is exposed, and have them looked at when it becomes so."""
+        """Poll while the host is exposed. Trigger reconciliation on the first poll and after each change."""
         before = None
         while True:
             await asyncio.sleep(FOREIGN_RULES_CHECK_S)

@@ -1,6 +1,7 @@
-"""Finds out which hosts answer a ping, for `weave doctor`. Source: RFC 792.
+"""Pings hosts with ICMP echo requests, for `weave doctor`. Source: RFC 792.
 
-IPv4 only: with IPv6 the kernel itself tells a firewall ("permission denied") from a host that is down.
+IPv4 only: with IPv6, the kernel's error already distinguishes a firewall ("permission denied") from a host that is
+down.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ HOSTS_MAX = 16
 
 
 def answering(hosts: Sequence[str]) -> list[str]:
-    """Return those of the first `HOSTS_MAX` hosts that answer."""
+    """Return those of the first `HOSTS_MAX` hosts that reply."""
     asked = hosts[:HOSTS_MAX]
     with ThreadPoolExecutor(HOSTS_MAX) as threads:
         return [host for host, answers in zip(asked, threads.map(_answers, asked), strict=True) if answers]

@@ -1,11 +1,10 @@
-"""Records all events and effects of the replica into a file, which the simulator can replay (`weave launch --record`).
+"""Records the replica's events and effects to a file that the simulator can replay (`weave launch --record`).
 
-Recording never disturbs the agent. If the file cannot be written, the recording ends, the log says why once, and the
-agent goes on. A separate thread writes, so a disk that hangs does not block the loop. The queue for that thread is
-bounded, and so is the file. An earlier recording is renamed to `FILE.1`, so a restarted agent keeps the recording of
-its previous run.
+Recording is best-effort. If the file cannot be written, recording stops, the reason is logged once, and the agent keeps
+running. Writes happen on a separate thread, so a hung disk does not block the event loop. Both the write queue and the
+file are bounded. An existing recording is renamed to `FILE.1`, so a restarted agent keeps that of its previous run.
 
-The file is never synced: a recording survives the end of the agent, but perhaps not a power failure.
+The file is never fsynced: a recording survives an agent crash, but not necessarily a power failure.
 """
 
 from __future__ import annotations
@@ -42,16 +41,16 @@ from core.recording import (
 from core.types import Instant
 
 QUEUE_SIZE_MAX = 16 * 1024 * 1024
-"""Bytes that may wait in memory for the disk."""
+"""The maximum size of the write queue, in bytes."""
 END_SIZE = 1024
 """Bytes of the file that are reserved for the last record."""
 REASON_SIZE_MAX = 200
-"""Characters of the reason why a recording ends. At four bytes each, it fits into `END_SIZE`."""
+"""The maximum length of the reason for stopping, in characters. At four bytes each, it fits into `END_SIZE`."""
 CLOSE_WAIT_S = 5.0
-"""How long the end of the agent waits for a disk that hangs."""
+"""How long shutdown waits for a hung disk."""
 
 Note = Callable[[str, str], None]
-"""Takes level and text of a line for the log."""
+"""Logs a message, given its level and text."""
 
 
 class Recorder:
@@ -73,7 +72,7 @@ class Recorder:
         self._is_end_noted = False
 
     def begin(self, config: Config, recovered: Recovered, entropy: int) -> None:
-        """Create the file and write everything that a replica is created from. Blocks for as long as the disk takes."""
+        """Create the file and write the replica's initial state. Blocks on disk I/O."""
         begun = Begun(config, recovered.origin, len(recovered.streams), entropy, platform.python_version())
         try:
             fd = self._create(self._path)
@@ -184,19 +183,19 @@ class RecordedReplica:
 
 
 class Recording(AgentPart):
-    """Records while the agent runs."""
+    """Starts and stops the recorder together with the agent."""
 
     def __init__(self, recorder: Recorder, config: Config, recovered: Recovered, entropy: int) -> None:
-        """The last three are what the replica was made of."""
+        """`config`, `recovered` and `entropy` are the inputs from which the replica was created."""
         self._recorder = recorder
         self._made_of = config, recovered, entropy
 
     async def start(self) -> None:
-        """Begin. A start that fails must not replace the recording of an earlier one, so `main` begins this last."""
+        """Start recording. `main` starts this last, so that a failed startup does not replace the last recording."""
         self._recorder.begin(*self._made_of)
 
     async def close(self, *, is_over: bool = False) -> None:
-        """End the recording and write the rest."""
+        """End the recording and flush it."""
         self._recorder.end("the agent was stopped")
         self._recorder.close()
 
@@ -214,7 +213,7 @@ class _Writer:
         self._thread.start()
 
     def state(self) -> tuple[int, str]:
-        """Return how many bytes wait, and the error that ended writing; empty if there was none."""
+        """Return the number of queued bytes, and the write error; empty if there was none."""
         with self._lock:
             return self._waiting_size, self._trouble
 
@@ -225,7 +224,7 @@ class _Writer:
         self._queue.put(data)
 
     def close(self) -> str:
-        """Write the queue, close the file, and return the error that ended writing, or an empty text."""
+        """Flush the queue, close the file, and return the write error, or an empty string."""
         self.put(None)
         self._thread.join(CLOSE_WAIT_S)
         return self.state()[1]

@@ -1,4 +1,4 @@
-"""Asks the replica for the parts of the agent, and passes them its answers."""
+"""Sends requests from the agent's components to the replica, and matches its replies to the waiting callers."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from core.events import Command, Commanded, Event, RequestCancelled
 from core.types import RequestId
 
 WAITING_MAX = 2_048
-"""Requests that may wait at once."""
+"""The maximum number of pending requests."""
 
 
 class Requests(AgentPart):
-    """All requests that wait for an answer."""
+    """The table of pending requests."""
 
     def __init__(self, report: Callable[[Event], None]) -> None:
         """`report` passes an event to the replica."""
@@ -25,11 +25,11 @@ class Requests(AgentPart):
         self._last = 0
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
-        """Carry out answers."""
+        """Handle `Answer`."""
         return {Answer: self.answer}
 
     async def ask(self, make: Callable[[RequestId], Event]) -> Ok | Refusal:
-        """Report the event that is made for a new request, and return the answer. Cancelled, it cancels the request."""
+        """Send the event that `make` builds for a new request ID, and await the reply. Cancellation is propagated."""
         if len(self._waiting) >= WAITING_MAX:
             return Refusal(f"{WAITING_MAX} requests wait already; see 'weave status ipam' for what they wait for")
         self._last += 1
@@ -45,11 +45,11 @@ class Requests(AgentPart):
             raise
 
     async def command(self, command: Command) -> Ok | Refusal:
-        """Have a command carried out; return the answer."""
+        """Send a command to the replica and return its reply."""
         return await self.ask(lambda number: Commanded(number, command))
 
     def answer(self, effect: Answer) -> None:
-        """Pass an answer to who waits for it."""
+        """Deliver a reply to the caller that awaits it."""
         future = self._waiting.pop(effect.request, None)
         if future is not None and not future.done():
             future.set_result(effect.reply)

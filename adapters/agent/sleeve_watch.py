@@ -1,4 +1,4 @@
-"""Passes on what the sleeve's process says: paths that are up or down, and its own end."""
+"""Forwards the sleeve process's events (paths going up or down) to the replica, and logs when the process dies."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ class Sleeve(Protocol):
     """The agent's side of that process: `datapath/sleeve/process.py`."""
 
     is_over: bool
-    """End the process with the agent."""
+    """Whether to stop the process when the agent exits."""
     deaths: int
     """How often it has died."""
     trouble: str
-    """Why it has died last; empty if that is not known."""
+    """The cause of its last death; empty if unknown."""
 
     def fileno(self) -> int:
-        """Return the descriptor that is readable when the process has said something."""
+        """Return the descriptor that is readable when the process has sent a message."""
 
     def read(self) -> Iterable[Event]:
-        """Return what it has said."""
+        """Return the events that it has sent."""
 
 
 class SleeveWatch(AgentPart):
-    """Reads the messages of the sleeve's process."""
+    """Reads the messages of the sleeve process."""
 
     def __init__(self, sleeve: Sleeve, report: Callable[[Event], None], note: Callable[[str, str], None]) -> None:
         self._sleeve = sleeve
@@ -37,11 +37,11 @@ class SleeveWatch(AgentPart):
         self._note = note
 
     async def start(self) -> None:
-        """Begin to read."""
+        """Start reading messages."""
         asyncio.get_running_loop().add_reader(self._sleeve.fileno(), self._read)
 
     async def close(self, *, is_over: bool = False) -> None:
-        """Stop reading. The kernel's driver, which is closed later, disconnects from the process."""
+        """Stop reading. The datapath driver, which is closed later, disconnects from the process."""
         asyncio.get_running_loop().remove_reader(self._sleeve.fileno())
         self._sleeve.is_over = is_over
 

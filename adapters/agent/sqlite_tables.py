@@ -1,8 +1,7 @@
-"""Helpers for the SQLite files of journal and history: tables that SQLite 3.31 and later can read, and typed rows.
+"""SQLite helpers for the journal and the history: compatibility with SQLite 3.31 and later, and row type checks.
 
-Since version 3.37, SQLite has `STRICT` tables, which reject values of other types. Version 0.1.0 of weavenet created
-its tables in this way. Their rows are stored as in any other table. So an older SQLite can read them if it does not see
-the word `STRICT`, which it does not know.
+weavenet 0.1.0 created `STRICT` tables, which enforce column types and require SQLite 3.37. Their rows are stored as in
+any other table, so an older SQLite can read them once the `STRICT` keyword is removed from the schema.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ STRICT_SINCE = (3, 37)
 
 
 def with_strict(statement: str) -> str:
-    """Add `STRICT` to a statement that creates a table, as in version 0.1.0, if this SQLite knows the word."""
+    """Add `STRICT` to a CREATE TABLE statement, as version 0.1.0 did, if this SQLite supports it."""
     if sqlite3.sqlite_version_info < STRICT_SINCE or not statement.startswith("CREATE TABLE"):
         return statement
     head, mark, options = statement.rpartition(")")
@@ -32,7 +31,7 @@ def without_strict(statement: str) -> str:
 
 
 def overlook_strict(path: Path, application_id: int) -> None:
-    """Remove `STRICT` from the tables of a file, if this SQLite does not know the word. Call this before opening it.
+    """Remove `STRICT` from a file's schema if this SQLite does not support it. Call this before opening the file.
 
     Raises: sqlite3.Error.
     """

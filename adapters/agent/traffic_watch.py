@@ -1,4 +1,4 @@
-"""Tells the replica of a large network to which hosts frames go, so that it opens direct paths."""
+"""In a large network, reports the peers that this host sends traffic to, so that the replica opens direct paths."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ INTERVAL_S = 1.0
 
 
 class TrafficWatch(AgentPart):
-    """Asks the data path once a second."""
+    """Polls the datapath once a second."""
 
     def __init__(self, replica: Replica, take: Callable[[], tuple[int, ...]], report: Callable[[Event], None]) -> None:
-        """`take` returns the short ids to which frames have gone since it was last called."""
+        """`take` returns the short IDs to which frames were sent since its last call."""
         self._replica = replica
         self._take = take
         self._report = report
 
     async def run(self) -> None:
-        """Work until cancelled. Raises: OSError."""
+        """Run until cancelled. Raises: OSError."""
         while True:
             await asyncio.sleep(INTERVAL_S)
             if self._replica.mesh.sessions.own_links.is_sparse and (short_ids := self._take()):
