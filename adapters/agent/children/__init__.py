@@ -1,1 +1,1 @@
-"""Processes that keep running while the agent restarts: the name server, and the proxy and the plugin for Docker."""
+"""Manages the helper processes that outlive an agent restart: the DNS server, the Docker proxy and the plugin."""

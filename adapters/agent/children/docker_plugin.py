@@ -1,4 +1,4 @@
-"""The agent's part for the plugin that makes Docker's own networks of ours: opens its sockets and runs it."""
+"""Opens the sockets of the Docker network plugin (`docker run --net=weave`), and supervises its process."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from adapters.shared.options.settings import Settings
 
 
 def docker_plugin(settings: Settings, note: Note) -> AgentPart:
-    """Return the agent's part for the plugin."""
+    """Return the component that runs the plugin or, if it is disabled, stops a leftover one."""
     options = settings.of(PluginOptions)
     return NoProcess(PLUGIN, settings.runtime) if options is None else DockerPlugin(options, settings.runtime, note)
 
 
 class DockerPlugin(DockerProcess):
-    """The process that makes Docker's own networks of ours."""
+    """The Docker network plugin's process."""
 
     def __init__(self, options: PluginOptions, runtime: Path, note: Note) -> None:
         command = command_of("adapters.docker_plugin", options.to_text())
@@ -28,7 +28,7 @@ class DockerPlugin(DockerProcess):
         self._drivers = options.drivers
 
     def entry(self) -> Entry | None:
-        """Return what Docker calls the drivers."""
+        """Return the status entry with the driver names that Docker uses."""
         first, last = self._drivers[0].name, self._drivers[-1].name
         section = {"Config": {"EnableV2": False}, "DriverName": first, "MeshDriverName": last}
         return Entry((("Service", "plugin (legacy)"), ("DriverName", first)), "Plugin", section)

@@ -1,13 +1,12 @@
-"""The two processes that serve Docker: the proxy and the plugin. The agent itself works without them.
+"""The common lifecycle of the Docker proxy and Docker plugin processes. The agent itself works without them.
 
-They are separate processes, so that gigabytes of traffic between Docker and its clients do not slow down the agent.
-They keep running when the agent restarts, and the next agent takes them over (`adapters/agent/children/handover.py`).
-If a plugin does not respond, Docker waits for long, and blocks much else. So without an agent, the plugin answers every
-request at once with an error.
+They are separate processes so that gigabytes of Docker API traffic do not slow down the agent. They keep running when
+the agent restarts, and the next agent adopts them (`adapters/agent/children/handover.py`). An unresponsive plugin makes
+Docker block for a long time, so while the agent is down, the plugin fails every request immediately.
 
-The agent does not wait until they are ready: on a host that has just booted with many containers, that takes a while.
-Meanwhile no request is refused, because the agent opens the sockets on which Docker and its clients connect, and keeps
-them open.
+The agent does not wait for them to become ready, which takes a while on a freshly booted host with many containers. No
+connection is refused in the meantime, because the agent opens the listening sockets and holds them open, as in socket
+activation.
 """
 
 from __future__ import annotations
@@ -25,16 +24,16 @@ from adapters.shared.docker.plugin_listener import ListenError
 from adapters.shared.docker.proxy import ProxyError
 
 ALONE_S = 600.0
-"""How long they keep running without an agent: longer than an upgrade takes, or than a busy host takes to start one."""
+"""How long they keep running without an agent: longer than an upgrade, or an agent's startup on a busy host."""
 
 Note = Callable[[str, str], None]
-"""Takes level and text of a line for the log."""
+"""Logs a message, given its level and text."""
 Sockets = Mapping[str, socket.socket]
-"""Sockets on which clients connect, by address."""
+"""Listening sockets, by address."""
 
 
 class DockerProcess(AgentPart):
-    """One of the two processes."""
+    """The base class for the proxy and plugin processes."""
 
     def __init__(self, process: LastingProcess, name: str, note: Note) -> None:
         self.name = name
@@ -46,11 +45,11 @@ class DockerProcess(AgentPart):
         )
 
     def open_sockets(self, there: Sockets) -> Sockets:
-        """Return the sockets on which clients connect; `there` are those of an earlier process. May block."""
+        """Return the listening sockets; `there` holds those of a previous process. May block."""
         raise NotImplementedError
 
     async def start(self) -> None:
-        """Open the sockets on which clients connect, and start the process. Raises: StartError."""
+        """Open the listening sockets, and start the process. Raises: StartError."""
         try:
             self._sockets = await asyncio.to_thread(lambda: self.open_sockets(self._process.find_existing()))
         except (ProxyError, ListenError, TakeoverError) as error:
@@ -62,9 +61,10 @@ class DockerProcess(AgentPart):
         await self._is_ready.wait()
 
     async def close(self, *, is_over: bool = False) -> None:
-        """Disconnect from the process. `is_over`: end it as well.
+        """Disconnect from the process and, if `is_over`, stop it.
 
-        The plugin then has Docker remove the network, and calls the agent for that. So the agent must still answer.
+        A stopping plugin removes its Docker network, which calls back into the agent, so the agent's API must still be
+        up.
         """
         await self._supervisor.close(is_over=is_over)
         for one in self._sockets.values():
@@ -82,12 +82,12 @@ class DockerProcess(AgentPart):
 
 
 class NoProcess(AgentPart):
-    """In place of a process that the settings do not want: an earlier agent with other settings may have started it."""
+    """Stands in for a disabled process, which a previous agent with other settings may have left running."""
 
     def __init__(self, kind: str, runtime: Path) -> None:
         self._kind = kind
         self._runtime = runtime
 
     async def start(self) -> None:
-        """End it."""
+        """Stop any leftover process."""
         await asyncio.to_thread(end_processes, self._runtime, (self._kind,))

@@ -1,13 +1,12 @@
-"""Processes of the agent that may outlive it: starts and ends them, and finds those of an earlier agent.
+"""Starts, adopts, replaces and stops the helper processes that can outlive the agent.
 
-The name server, Docker's proxy and the plugin serve clients without a gap, each as a `LastingProcess`. If the version
-or the options have changed, the agent starts a new process, which inherits the sockets on which clients connect. The
-former process is told to leave only when the new one serves clients. If the agent ends in the middle of this, the next
-agent finds both processes and completes the replacement. The side of the process is `control_socket.py` in
-`adapters/shared/children/`.
+The DNS server, the Docker proxy and the Docker plugin are each a `LastingProcess`, and are replaced without downtime.
+If the version or the options have changed, the agent starts a new process that inherits the listening sockets, and
+tells the old one to drain only once the new one is serving. If the agent dies midway, the next agent finds both
+processes and completes the replacement. `adapters/shared/children/control_socket.py` is the process's side.
 
-The sleeve's process, a `ChildProcess`, is started and ended here as well. But its successor takes over from it without
-the agent (`datapath/sleeve/handover.py`), because it carries frames until the moment when the other one can.
+The sleeve process, a `ChildProcess`, is also started and stopped here. However, its successor takes over from it
+directly (`datapath/sleeve/handover.py`), because it must forward frames until the moment the successor can.
 """
 
 from __future__ import annotations
@@ -38,24 +37,24 @@ ROOT = Path(__file__).parents[3]
 """The directory that contains the packages."""
 NAMES, PROXY, PLUGIN, SLEEVE = "names", "proxy", "plugin", "sleeve"
 KINDS = (NAMES, PROXY, PLUGIN, SLEEVE)
-"""All kinds of such processes: name server, Docker proxy, plugin, sleeve."""
+"""The kinds of helper process: DNS server, Docker proxy, Docker plugin, sleeve."""
 GREETING_S = 10.0
-"""How long to wait for the greeting of a process. One that takes longer hangs, and is killed…"""
+"""The timeout for a process's greeting. A process that exceeds it is considered hung, and is killed."""
 HELD_UP_S = 30
-"""…but it gets up to this much more time while it waits for a processor or inside the kernel."""
+"""Extra seconds allowed while the process is waiting for a CPU or in uninterruptible sleep (states R and D)."""
 GREETING_SIZE_MAX = 256 * 1024
 PLUGIN_PID = "plugin.pid"
-"""File with the pid of the plugin of version 0.1.0, which has no control socket."""
+"""The PID file of version 0.1.0's plugin, which has no control socket."""
 END_S = 20.0
-"""How long to wait for processes to end. The plugin first has Docker remove a network."""
+"""How long to wait for processes to exit. The plugin first has Docker remove a network."""
 
 
 OWN_TROUBLES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
-"""Errors that say nothing of the process that was called: the caller has no room for a connection or its sockets."""
+"""Errors that mean resource exhaustion in this process, and do not indicate a fault of the helper process."""
 
 
 class TakeoverError(OSError):
-    """A process may be healthy, but this one cannot take it over now; the text says why and what to do."""
+    """A process may be healthy, but cannot be adopted now; the message gives the reason and the remedy."""
 
     def __str__(self) -> str:
         return str(self.strerror)
@@ -63,7 +62,7 @@ class TakeoverError(OSError):
 
 @dataclass(slots=True)
 class ExistingProcess:
-    """A process that an earlier agent has started, as its greeting describes it."""
+    """A process started by a previous agent, as its greeting describes it."""
 
     path: Path
     connection: socket.socket
@@ -73,7 +72,7 @@ class ExistingProcess:
     sockets: dict[str, socket.socket]
 
     def send(self, command: str) -> None:
-        """Send one of the commands of `control_socket.py`. Does nothing if the process has ended."""
+        """Send one of the commands of `control_socket.py`. Does nothing if the process has exited."""
         with contextlib.suppress(OSError):
             self.connection.sendall(f"{command}\n".encode())
 
@@ -85,7 +84,7 @@ class ExistingProcess:
 
 
 class ChildProcess:
-    """A process that this agent starts, and ends if it hangs."""
+    """A process that this agent starts, and kills if it hangs."""
 
     def __init__(self, command: tuple[str, ...]) -> None:
         """`command` runs a module with its options."""
@@ -95,9 +94,9 @@ class ChildProcess:
         """Process id of the process that this agent is connected to."""
 
     def spawn(self, *options: str, kind: int = socket.SOCK_STREAM, inherited: Collection[int] = ()) -> socket.socket:
-        """Start the process with more options; return the connection to it, which is its standard input.
+        """Start the process with extra options; return our end of the socket pair that is its standard input.
 
-        `kind` is that of the connection; `inherited` are descriptors that it gets as well. Raises: OSError.
+        `kind` is the socket type, and `inherited` are further descriptors to pass. Raises: OSError.
         """
         ours, theirs = socket.socketpair(socket.AF_UNIX, kind)
         path = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
@@ -108,7 +107,7 @@ class ChildProcess:
                 stdout=subprocess.DEVNULL,
                 pass_fds=inherited,
                 env={**os.environ, "PYTHONPATH": path},
-                # In a session of its own it does not get the signals that a terminal sends to the agent.
+                # A separate session shields it from the signals that a terminal sends to the agent.
                 start_new_session=True,
             )
         except OSError:
@@ -124,10 +123,11 @@ class ChildProcess:
         _kill(self.pid or 0)
 
     def reap(self, within_s: float = GREETING_S) -> int | None:
-        """Wait for the process to end, after its connection was closed, and kill it if it hangs.
+        """Wait for the process to exit after its connection has closed, and kill it if it hangs.
 
-        Returns its exit status; None for a process that an earlier agent has started, because only its parent gets the
-        status, and for one that even the kernel cannot end."""
+        Returns the exit status. That is None for an adopted process, because only the parent can collect it, and for a
+        process that survives SIGKILL.
+        """
         self.pid = None
         child, self._child = self._child, None
         if child is None:
@@ -140,16 +140,15 @@ class ChildProcess:
 
 
 class LastingProcess(ChildProcess):
-    """The process of one kind. Methods may block while they wait for it: call them on a thread, not in asyncio."""
+    """The helper process of one kind. Its methods may block, so call them on a worker thread."""
 
     def __init__(
         self, kind: str, command: tuple[str, ...], runtime: Path, *, alone_s: float, files: Iterable[str] = ()
     ) -> None:
-        """`command` runs a module with its options. The process gets a `Setup` as its last argument, and the connection
-        to the agent as its standard input.
+        """`command` runs a module, which gets a `Setup` as its last argument and the agent's connection as stdin.
 
-        `alone_s` is how long it keeps running without an agent. `files` are files that it reads only at its start: when
-        one has changed, the process is replaced.
+        `alone_s` is how long it keeps running without an agent. `files` are files that it reads only at startup; if one
+        has changed, the process is replaced.
         """
         assert kind in KINDS, "end_processes ends all kinds, so it must know them"
         super().__init__(command)
@@ -157,12 +156,12 @@ class LastingProcess(ChildProcess):
         self._alone_s = alone_s
         self._identity = _identity(command, files)
         self._lock = threading.Lock()
-        """Held while a process is started or ended, because two threads may do these at the same time."""
+        """Serialises starting and stopping, which two threads may attempt concurrently."""
         self._is_ended = False
         self._predecessors: list[ExistingProcess] = []
 
     def find_existing(self) -> dict[str, socket.socket]:
-        """Find the processes of earlier agents; return the sockets on which clients connect, by name.
+        """Discover the processes of previous agents; return their listening sockets, by name.
 
         The caller must close the sockets. Raises: TakeoverError.
         """
@@ -174,7 +173,7 @@ class LastingProcess(ChildProcess):
             if found.state == LEAVING:
                 found.close()
             elif found.state == STARTING and found.identity != self._identity:
-                # Its agent ended before this process served clients, and it does not fit this agent.
+                # Its agent exited before it became ready, and its version or options differ from ours.
                 found.send(END)
                 found.close()
             else:
@@ -187,9 +186,9 @@ class LastingProcess(ChildProcess):
         return sockets
 
     def connect(self, sockets: Mapping[str, socket.socket]) -> socket.socket:
-        """Take over a process that was found, if it fits; otherwise start one that inherits `sockets`.
+        """Adopt a discovered process with the same identity, or else start one that inherits `sockets`.
 
-        Returns the connection to it. Raises: OSError when no process can be started.
+        Returns the connection to it. Raises: OSError if no process can be started.
         """
         same = [found for found in self._predecessors if found.identity == self._identity]
         if not same:
@@ -202,7 +201,7 @@ class LastingProcess(ChildProcess):
         return taken.connection
 
     def retire_predecessors(self) -> None:
-        """Tell the former processes to leave. Call this when the process of this agent serves clients."""
+        """Tell the previous processes to drain and exit. Call this once this agent's process is serving clients."""
         for found in self._predecessors:
             found.send(LEAVE if found.state == SERVING else END)
             found.close()
@@ -211,7 +210,7 @@ class LastingProcess(ChildProcess):
             _end_plugin_of_0_1_0(self._path.parent)
 
     def end(self) -> None:
-        """End all processes of this kind, because the host leaves the network. Blocks until they have ended."""
+        """Stop all processes of this kind, because the host is leaving the network. Blocks until they have exited."""
         with self._lock:
             self._is_ended = True
             end_processes(self._path.parent, (self._path.name,))
@@ -236,7 +235,7 @@ def command_of(module: str, *options: str) -> tuple[str, ...]:
 def find_processes(
     runtime: Path, kinds: Collection[str] = KINDS, *, with_sockets: bool = True
 ) -> list[ExistingProcess]:
-    """Return the processes that earlier agents have started, the oldest first. Kill those that do not respond.
+    """Return the processes started by previous agents, oldest first. Kill those that do not respond.
 
     Without `with_sockets`, some of their sockets may be missing. Raises: TakeoverError.
     """
@@ -257,7 +256,7 @@ def find_processes(
 
 
 def end_processes(runtime: Path, kinds: Collection[str] = KINDS) -> None:
-    """End the processes that earlier agents have started. Blocks until they have ended, for at most `END_S`."""
+    """Stop the processes started by previous agents. Blocks until they have exited, for at most `END_S`."""
     ending = find_processes(runtime, kinds, with_sockets=False)
     for found in ending:
         found.send(END)
@@ -270,21 +269,21 @@ def end_processes(runtime: Path, kinds: Collection[str] = KINDS) -> None:
         except TimeoutError:
             _kill(found.pid)
         except OSError:
-            # The process ended before it had read everything, which resets the connection.
+            # The process exited with unread data, which resets the connection.
             pass
         found.close()
         _await_end(found.pid, deadline)
         found.path.unlink(missing_ok=True)
     if PLUGIN in kinds:
         _end_plugin_of_0_1_0(runtime)
-    # The sleeve's process has no work to finish. If another one is taking over from it, that is found next.
+    # The sleeve process has nothing to drain. If a successor is taking over from it, the next iteration finds that.
     while SLEEVE in kinds and (pid := _sleeve_pid(runtime)) and time.monotonic() < deadline:
         _kill(pid)
         _await_end(pid, deadline)
 
 
 def _await_end(pid: int, deadline: float) -> None:
-    """Wait for a process that has closed its connection: Python takes some more milliseconds to end."""
+    """Wait for a process that has closed its connection: Python takes a few more milliseconds to exit."""
     # There is no such process any more, or it is in a PID namespace that is not visible here.
     with contextlib.suppress(OSError), open(os.pidfd_open(pid), "rb", buffering=0) as process:
         ended = select.poll()
@@ -312,7 +311,8 @@ def _end_plugin_of_0_1_0(runtime: Path) -> None:
 def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
     """Connect to the process that listens at `path` and read its greeting; None if there is no such process.
 
-    Raises: OSError when the reason is not the process but us."""
+    Raises: OSError if this process has run out of descriptors or memory.
+    """
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     connection.settimeout(GREETING_S)
     pid, sockets = 0, []
@@ -325,7 +325,7 @@ def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
             part, numbers, flags, _ = socket.recv_fds(connection, GREETING_SIZE_MAX, SOCKETS_MAX)
             sockets += [socket.socket(fileno=number) for number in numbers]
             if flags & socket.MSG_CTRUNC and with_sockets:
-                # The kernel leaves out the sockets for which we have no descriptors.
+                # The kernel drops the passed descriptors that exceed our open file limit.
                 raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
             if not part:
                 raise ConnectionResetError("it ends this moment")
@@ -340,17 +340,17 @@ def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
         if error.errno in OWN_TROUBLES:
             _close(connection, *sockets)
             raise
-        # The process has ended, perhaps without removing its socket.
+        # The process has exited, possibly without unlinking its socket.
     path.unlink(missing_ok=True)
     _close(connection, *sockets)
     return None
 
 
 def _wait_while_held_up(connection: socket.socket, pid: int) -> None:
-    """Wait until a process has sent something, or waits for neither processor nor kernel. Source: proc_pid_stat(5)."""
+    """Wait until a process has sent data or is in neither state R nor state D. Source: proc_pid_stat(5)."""
     readable = select.poll()
     readable.register(connection, select.POLLIN)
-    # The process may have ended, or be in a PID namespace that is not visible here.
+    # The process may have exited, or be in a PID namespace that is not visible here.
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
         for _ in range(HELD_UP_S):
             if readable.poll(1000) or Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][0] not in b"DR":

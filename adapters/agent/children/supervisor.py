@@ -1,8 +1,8 @@
-"""Supervises a process that keeps running while the agent restarts: starts one, and another one when it has ended.
+"""Supervises a helper process: starts or adopts it, and restarts it whenever it exits.
 
-The agent has three: the name server (`adapters/agent/name_server/process.py`), the Docker proxy and the plugin
-(`docker_process.py`). Each of them connects to its process through `handover.py`, which takes over the
-process of an earlier agent if there is one.
+It is used for the DNS server (`adapters/agent/name_server/process.py`), the Docker proxy and the Docker plugin
+(`docker_process.py`). Each connects to its process through `handover.py`, which adopts the process of a previous agent
+if there is one.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from collections.abc import Awaitable, Callable
 from adapters.agent.children.handover import LastingProcess
 
 RESTART_S = 1.0
-"""Delay before the next process starts, if the last one ran for less than this time. So a process that cannot run does
-not keep the host busy."""
+"""The restart delay for a process that ran for less than this time, so that a crash loop does not keep the host busy.
+"""
 
 Connect = Callable[[], socket.socket]
 """Returns the connection to the process of an earlier agent, or to a new one. It may block. Raises: OSError."""
 Follow = Callable[[socket.socket], Awaitable[str]]
-"""Talks with a process until it has ended, and returns what happened."""
+"""Communicates with a process until it exits, and returns a description of what happened."""
 
 
 class Supervisor:
@@ -30,7 +30,7 @@ class Supervisor:
     def __init__(
         self, process: LastingProcess, name: str, note: Callable[[str, str], None], *, connect: Connect, follow: Follow
     ) -> None:
-        """`name` appears in messages; `note` gets level and text of each line for the log."""
+        """`name` appears in log messages; `note` logs a message, given its level and text."""
         self._process = process
         self._name = name
         self._note = note
@@ -39,11 +39,11 @@ class Supervisor:
         self._running: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Take over the process of an earlier agent, or start one. Returns at once."""
+        """Adopt the process of a previous agent, or start one. Returns immediately."""
         self._running = asyncio.get_running_loop().create_task(self._run())
 
     async def close(self, *, is_over: bool) -> None:
-        """Disconnect from the process. `is_over`: end it as well, because the host leaves the network for good."""
+        """Disconnect from the process. If `is_over`, the host is leaving the network, so also stop the process."""
         if self._running is not None:
             self._running.cancel()
             await asyncio.wait([self._running])
@@ -58,7 +58,7 @@ class Supervisor:
                     why = await self._follow(connection)
                 status = await asyncio.to_thread(self._process.reap)
             except (OSError, RuntimeError) as error:
-                # At its limit of processes, the host gives us no thread either: that is a RuntimeError.
+                # At the host's process limit, creating a thread also fails, with a RuntimeError.
                 reason = error.strerror if isinstance(error, OSError) else error
                 self._note("ERRO", f"{self._name}: its process cannot be started: {reason}")
             else:
