@@ -1,1 +1,1 @@
-"""Health checks: whether the endpoints of services answer, and which ports programs of this host use."""
+"""Health checks of service endpoints, and detection of the ports that local programs listen on."""

@@ -1,11 +1,11 @@
-"""Runs the health checks of all service endpoints, about once a second each.
+"""Schedules the health checks of all service endpoints, about once a second each.
 
-Carries out the effect `CheckEndpoints` and reports changes as `EndpointsChecked`, together with the ports that programs
-of this host use.
+Handles the effect `CheckEndpoints` and reports changes as `EndpointsChecked`, together with the ports that local
+programs listen on.
 
-A single failure may be accidental. So a failed check is repeated soon, and only the second failure in a row counts: a
-dead endpoint is out of service within 2.8 s. To return, an endpoint must answer twice in a row, a second apart. The
-checks are spread evenly over the second; each step of `STEP_S` runs those that are due.
+A single failure may be transient, so a failed check is retried quickly and an endpoint is marked down only after two
+consecutive failures, which takes at most 2.8 s. It is marked up again after two consecutive successes, a second apart.
+The checks are spread evenly over the second; a timer runs those that are due every `STEP_S`.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ T = TypeVar("T")
 
 STEP_S = 0.025
 RESOLVE_S = 5.0
-"""How often the name of an endpoint is looked up."""
+"""How often an endpoint's host name is resolved."""
 THREADS_MAX = 16
-"""Threads for programs and name lookups, which block. Further checks wait."""
+"""The maximum number of threads for check programs and DNS lookups, which block. Further checks wait."""
 IN_A_ROW = 2
-"""Checks in a row that must agree before the state changes."""
+"""The number of consecutive results needed to change the state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,11 +47,11 @@ class Pace:
     interval_s: float = 1.0
     """Time between two checks of an endpoint."""
     again_s: float = 0.25
-    """The same after a failure that was not expected."""
+    """The interval after an unexpected failure."""
     timeout_s: float = 0.7
-    """A TCP check without an answer fails after this time."""
+    """The connect timeout of a TCP check."""
     free_s: float = 30.0
-    """Time until a port counts as free after a program has stopped listening. The program may only be restarting."""
+    """How long a port stays reserved after a program stops listening, since the program may only be restarting."""
 
 
 @dataclass(slots=True)
@@ -61,7 +61,7 @@ class _EndpointState:
     check: Check
     due_s: float
     addresses: dict[str, HealthState] = field(default_factory=dict)
-    """The state of each address to which the name of the endpoint leads."""
+    """The state of each address to which the endpoint's host name resolves."""
     resolve_s: float = 0.0
     """When the name is looked up next."""
     why: str = ""
@@ -70,7 +70,7 @@ class _EndpointState:
     """The result that was reported last."""
 
     def result(self) -> CheckResult | None:
-        """Return the present result; None while some address has not been checked enough."""
+        """Return the current result; None while the initial state of some address is still unknown."""
         if not self.addresses:
             return CheckResult(self.check, (), self.why) if self.why else None
         if self.reported is None and any(state.is_healthy is None for state in self.addresses.values()):
@@ -112,7 +112,7 @@ class Checker(AgentPart):
         self._step: asyncio.TimerHandle | None = None
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
-        """Carry out health checks."""
+        """Handle `CheckEndpoints`."""
         return {CheckEndpoints: self.check}
 
     def check(self, effect: CheckEndpoints) -> None:
@@ -231,10 +231,10 @@ class Checker(AgentPart):
         return tuple(port for port in self._ports if now_s - self._listened_s.get(port, -math.inf) <= self._pace.free_s)
 
     def _in_thread(self, work: Callable[[], T], done: Callable[[T], None]) -> bool:
-        """Run `work` on a thread, then `done` on the asyncio thread; return False if too many threads run already.
+        """Run `work` on a thread, then `done` on the asyncio thread; return False if the thread limit is reached.
 
-        A thread may hang, for example in a name lookup. These are daemon threads, because the threads of a pool would
-        then keep the agent from ending.
+        A thread may hang, for example in a DNS lookup. These are daemon threads, because a hung thread of a pool would
+        keep the agent from exiting.
         """
         if self._threads >= THREADS_MAX:
             return False
@@ -249,7 +249,7 @@ class Checker(AgentPart):
             try:
                 future.set_result(work())
             except Exception as error:
-                # This is a bug. `end` raises it on the asyncio thread, where it ends the agent.
+                # This is a bug. `end` re-raises it on the asyncio thread, where it terminates the agent.
                 future.set_exception(error)
             if not self._asyncio.is_closed():
                 self._asyncio.call_soon_threadsafe(end)
@@ -265,14 +265,14 @@ class HealthState:
     is_healthy: bool | None = None
     """Whether the address is healthy; None until that is known."""
     contradictions: int = 0
-    """The last checks in a row that contradict `is_healthy`."""
+    """The number of consecutive results that contradict `is_healthy`."""
     why: str = ""
     """The reason of the last failure."""
     is_busy: bool = False
     """A check is running."""
 
     def note_result(self, why: str) -> None:
-        """Note the result of a check: why it failed, or an empty text if it succeeded."""
+        """Record the result of a check: the reason for failure, or an empty string for success."""
         answers = not why
         self.contradictions = 0 if answers == self.is_healthy else self.contradictions + 1
         if self.contradictions >= IN_A_ROW or (answers and self.is_healthy is None):

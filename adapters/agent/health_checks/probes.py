@@ -1,13 +1,13 @@
-"""The two kinds of health checks: of a TCP port, and by a program. `Checker` calls both.
+"""The two kinds of health check that `Checker` runs: a half-open TCP connect, and an external program.
 
-A TCP check does not disturb the program that listens. The SYN-ACK of the remote kernel is enough: the connection is
-reset before the final ACK is sent, so it never reaches the program. That logs nothing, and no state remains at either
-end. The health checks of HAProxy work in the same way. A check costs some 20 µs. With a future and a timer of asyncio
-for each, it would cost ten times as much.
+A TCP check is invisible to the listening application. The SYN-ACK is enough: the connection is reset before the final
+ACK is sent, so it is never accepted, nothing is logged, and no state remains at either end. HAProxy's health checks
+work the same way. A check costs about 20 µs using epoll directly; an asyncio future and timer for each would cost ten
+times as much.
 
-The administrator of this host puts programs that check into one folder, `FOLDER`. `Checker` runs them on threads. Facts
-decide which program runs, and every peer can write facts. So a fact contains only the name of a program, never a path,
-and a program runs only if nobody but root can change it.
+The host's administrator installs check programs in one directory, `FOLDER`, and `Checker` runs them on threads. The
+program is selected by a fact, which any peer can write. A fact therefore contains only a program name, never a path,
+and a program runs only if root alone can modify it.
 """
 
 from __future__ import annotations
@@ -29,14 +29,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 OPEN_MAX = 512
-"""Checks at a time. There are as many only if hundreds of endpoints do not answer at all. An agent may have no more
-than 1,024 open files."""
+"""The maximum number of concurrent checks, which is reached only if hundreds of endpoints time out. The agent's open
+file limit may be as low as 1,024.
+"""
 RESET = struct.pack("ii", 1, 0)
 """The value of SO_LINGER with which closing a socket resets the connection."""
 NO_ANSWER = "no answer"
 
 OnResult = Callable[[str], None]
-"""Gets the reason why the check failed; empty if it succeeded."""
+"""Receives the reason why the check failed; empty if it succeeded."""
 FOLDER = Path("/etc/weave/checks.d")
 TIMEOUT_S = 1.0
 NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
@@ -51,7 +52,7 @@ class _TcpCheck:
 
 
 class TcpChecks:
-    """The checks that are under way. Used on the asyncio thread."""
+    """The TCP checks in progress. Used on the asyncio thread."""
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
@@ -61,15 +62,14 @@ class TcpChecks:
         self._asyncio.add_reader(self._epoll.fileno(), self._read)
 
     def start(self, address: str, port: int, on_result: OnResult) -> bool:
-        """Start a check and call `on_result` with its result later; return False if this host has too many open
-        sockets."""
+        """Start a check that later calls `on_result`; return False if too many sockets are open."""
         if len(self._open) >= OPEN_MAX:
             return False
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
         try:
             connection = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
         except OSError:
-            # This host has no socket left. That is no failure of the endpoint.
+            # This host is out of sockets, which is not a failure of the endpoint.
             return False
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
@@ -83,14 +83,14 @@ class TcpChecks:
         return True
 
     def expire(self) -> None:
-        """Fail the checks that have not been answered in time."""
+        """Fail the checks that have timed out."""
         now_s = self._asyncio.time()
         # All have the same timeout, so the oldest ones come first.
         while self._open and (first := next(iter(self._open.values()))).deadline_s <= now_s:
             self._end(first, NO_ANSWER)
 
     def close(self) -> None:
-        """End all checks without results."""
+        """Abort all checks without reporting results."""
         self._asyncio.remove_reader(self._epoll.fileno())
         for check in self._open.values():
             check.connection.close()
@@ -105,7 +105,7 @@ class TcpChecks:
 
     def _end(self, check: _TcpCheck, why: str) -> None:
         del self._open[check.connection.fileno()]
-        # Closing it is not enough: a process that is just being forked has the socket, too, and epoll would go on.
+        # Closing is not enough: a child that is being forked also holds the socket, so epoll would keep reporting it.
         self._epoll.unregister(check.connection.fileno())
         check.connection.close()
         check.on_result(why)
@@ -145,7 +145,7 @@ def why_unhealthy(folder: Path, name: str, address: str, port: int) -> str:
 
 
 def _script_fault(path: Path) -> str:
-    """Say what is wrong with the first line of a script; the kernel only says that some file is missing."""
+    """Diagnose a script's shebang line, for which the kernel would only report a missing file."""
     try:
         with path.open("rb") as file:
             line = file.readline(256)

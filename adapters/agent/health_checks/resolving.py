@@ -1,7 +1,6 @@
-"""Looks up the names of service endpoints with the resolver of this host.
+"""Resolves the host names of service endpoints with this host's resolver.
 
-Addresses that only this host itself can reach, such as 127.0.0.1, are left out, because containers could not reach
-them.
+Loopback, unspecified and multicast addresses are omitted, because container traffic cannot be forwarded to them.
 """
 
 from __future__ import annotations
@@ -11,7 +10,7 @@ import socket
 from dataclasses import dataclass
 
 ADDRESSES_MAX = 16
-"""Addresses of one name. A service can have no more."""
+"""The maximum number of addresses per name, which is also the limit of a service."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,11 +22,11 @@ class Resolved:
     why: str = ""
     """Why there are no addresses."""
     is_certain: bool = True
-    """False if the resolver could not answer. Then earlier addresses may still be right."""
+    """False after a temporary resolver failure, in which case the previous addresses may still be valid."""
 
 
 def is_address(host: str) -> bool:
-    """Return whether `host` is an address, and no name."""
+    """Return whether `host` is an IP address rather than a name."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -36,15 +35,14 @@ def is_address(host: str) -> bool:
 
 
 def resolve(host: str) -> Resolved:
-    """Look up a name; an address leads to itself. May block for as long as the resolver needs."""
+    """Resolve a name; an IP address resolves to itself. Blocks for as long as the resolver takes."""
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
         is_certain = not isinstance(error, socket.gaierror) or error.errno not in (socket.EAI_AGAIN, socket.EAI_SYSTEM)
         reason = getattr(error, "strerror", None) or str(error)
         return Resolved((), f"{host} leads to no address: {reason.lower()}", is_certain)
-    # Link-local addresses are left out: they include the name of an interface, which rules of the kernel cannot
-    # contain.
+    # Link-local addresses are omitted: they include an interface name, which the kernel rules cannot express.
     all_of_it = sorted({str(place[0]) for *_, place in found if "%" not in str(place[0])})
     good = tuple(address for address in all_of_it if _is_elsewhere(address))
     if not good:
