@@ -1,1 +1,1 @@
-"""What runs in the agent for people and scripts: HTTP routes, and the texts and JSON that they answer with."""
+"""The agent's HTTP API: the server, its routes, and the formatting of text and JSON responses."""

@@ -1,4 +1,4 @@
-"""The routes that put containers and this host on the network, and take them off."""
+"""The HTTP routes that attach and detach containers, and expose and hide the host."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from core.types import RequestId
 
 
 class AttachRoutes(AgentPart):
-    """The handlers."""
+    """The handlers for attaching, detaching, exposing and hiding."""
 
     def __init__(
         self, settings: Settings, requests: Requests, kernel: KernelAccess, report: Callable[[Event], None]
@@ -33,7 +33,7 @@ class AttachRoutes(AgentPart):
         self._report = report
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
+        """Return the routes, all of which require root."""
         return routes_for(
             Audience.ROOT,
             [
@@ -54,7 +54,7 @@ class AttachRoutes(AgentPart):
         multicast = str(form.get("multicast", "true")) == "true"
         names = tuple(str(name) for name in form.getall("name", []))
         mac = str(form.get("mac", ""))
-        # Without a proxy nothing watches Docker, so the addresses could not be given back after a restart.
+        # Without the proxy nothing watches Docker, so the addresses could not be restored after a container restart.
         is_by_hand = form.get("hand") == "true" and self._settings.proxy is not None
         workload = await workload_in(request, container)
         asked = AttachAsked(

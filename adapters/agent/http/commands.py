@@ -1,4 +1,4 @@
-"""Has commands of the replica carried out, and answers their senders as Weave Net did."""
+"""Sends commands from HTTP handlers to the replica, and converts its replies to Weave Net's HTTP responses."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from core.events import Command
 
 
 class Commands:
-    """Serves the routes that change something."""
+    """Executes commands for the routes that change state."""
 
     def __init__(self, requests: Requests) -> None:
         self._requests = requests
 
     async def carry_out(self, command: Command, *, empty: bool = False) -> web.Response:
-        """Return the answer to a command; with `empty`, a good one has no text."""
+        """Execute a command and return the response; with `empty`, success is 204 No Content."""
         reply = await self._requests.command(command)
         return web.Response(status=204) if empty and isinstance(reply, Ok) else answer(reply)
 
 
 def answer(reply: Ok | Refusal) -> web.Response:
-    """Return a reply of the replica as an answer."""
+    """Convert a reply of the replica to an HTTP response; a refusal is 400 Bad Request."""
     if isinstance(reply, Refusal):
         return web.Response(status=400, text=f"{reply.why}\n")
     return web.Response(text=reply.text)

@@ -1,11 +1,11 @@
-"""The part of Go's text/template that `weave report -f` is used with.
+"""An interpreter for the subset of Go's text/template that `weave report -f` needs.
 
 Actions: field paths, `$` and `$name`, `range`, `if`, `with`, each with `else`, assignments, pipelines, parentheses,
-comments, `{{-` and `-}}`. Functions: json, len, index, print, printf, println, eq, ne, lt, le, gt, ge, and, or, not.
-A field that does not exist is an error, as with Go's structs.
+comments, `{{-` and `-}}`. Functions: json, len, index, print, printf, println, eq, ne, lt, le, gt, ge, and, or, not. A
+field that does not exist is an error, as with Go's structs.
 
-Any local user may send a template. So everything that one can make long is counted where it is done: words that are
-evaluated, values that are gone through, and text that is made. What goes beyond a limit ends with an error.
+Any local user can submit a template, so evaluation is metered: tokens evaluated, items iterated over and text generated
+all count against limits. Exceeding a limit is an error.
 
 Source: https://pkg.go.dev/text/template
 """
@@ -21,20 +21,21 @@ from typing import Any
 TEMPLATE_SIZE_MAX = 64 * 1024
 OUTPUT_SIZE_MAX = 16 * 1024 * 1024
 DEPTH_MAX = 64
-"""Blocks within blocks, and parentheses within parentheses."""
+"""The maximum nesting depth of blocks, and of parentheses."""
 CHAIN_MAX = 256
-"""`else if` after `else if`, in all blocks around."""
+"""The maximum length of `else if` chains, summed over all enclosing blocks."""
 MADE_SIZE_MAX = 2 * OUTPUT_SIZE_MAX
-"""Characters made of values, shown or not: a text that is twice the one before is a gigabyte after 30 steps."""
+"""The maximum number of characters generated, printed or not: a string that doubles reaches a gigabyte in 30 steps."""
 DIGITS_MAX = 40
-"""Of a number; an IPv6 address has 39."""
+"""The maximum length of a numeric literal; an IPv6 address has 39 decimal digits."""
 ITEMS_A_STEP = 16
-"""Items or characters that a function compares or counts in the time of a step."""
+"""The number of items or characters that a function may compare or count for the cost of one step."""
 WIDTH_MAX = 1_000
-"""Characters to which `printf` fills up."""
+"""The maximum field width in `printf`."""
 STEPS_MAX = 500_000
-"""Nodes, words, and items of lists: each takes a microsecond or two, and nested ranges over a large report could go on
-for hours. Listing all connections of 200 hosts takes half of it."""
+"""The evaluation budget, in nodes, tokens and list items. Each takes a microsecond or two, and nested ranges over a
+large report could otherwise run for hours. Listing all connections of 200 hosts takes half of it.
+"""
 
 _TOKEN = re.compile(
     r"""\s*(?:(?P<string>"(?:[^"\\\n]|\\.)*"|`[^`]*`)|(?P<number>-?\d+(?:\.\d+)?)|(?P<assign>:=|=)"""
@@ -43,16 +44,16 @@ _TOKEN = re.compile(
 
 
 Text = Callable[[Any], str]
-"""Makes text of a value, and counts it."""
+"""Formats a value, and charges the result to the limits."""
 
 
 class TemplateError(Exception):
-    """The template is wrong, or does not fit the data; the text says where."""
+    """The template is invalid or does not match the data; the message gives the location."""
 
 
 @dataclass(slots=True)
 class _Node:
-    """Text, an output, or a block with its body and its alternative."""
+    """A syntax tree node: literal text, a pipeline, or a block with its body and its `else` branch."""
 
     kind: str
     pipe: list[str] = field(default_factory=list)
@@ -62,9 +63,9 @@ class _Node:
 
 
 def render(template: str, data: Any, nil: Collection[str] = ()) -> str:
-    """Return the data in the form of a template. Raises: TemplateError.
+    """Render a template with the given data. Raises: TemplateError.
 
-    `nil` names fields of the data that may be missing: they are empty then, so that `{{if .DNS}}` can ask for them.
+    `nil` names optional top-level fields, which evaluate to nil if missing, so that `{{if .DNS}}` can test them.
     """
     if len(template) > TEMPLATE_SIZE_MAX:
         raise TemplateError(f"template of {len(template)} characters; {TEMPLATE_SIZE_MAX} are the limit")
@@ -86,7 +87,7 @@ class _Parser:
         return nodes
 
     def _block(self) -> tuple[list[_Node], str]:
-        """Return nodes up to the `end` or `else` that closes the block, and that."""
+        """Parse up to the `end` or `else` that closes the block; return the nodes and that terminator."""
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise TemplateError(f"blocks nested more than {DEPTH_MAX} deep")
@@ -266,7 +267,7 @@ class _Run:
         return value
 
     def _text(self, value: Any) -> str:
-        """Write a value as Go's fmt does."""
+        """Format a value as Go's fmt does."""
         if isinstance(value, str):
             self._spend(1)
             self._make(len(value))
@@ -296,7 +297,7 @@ class _Run:
 
 
 def _split(template: str) -> Sequence[tuple[bool, str]]:
-    """Cut a template into texts and actions, white space trimmed where asked for."""
+    """Split a template into literal text and actions, applying the `{{-` and `-}}` trim markers."""
     items: list[tuple[bool, str]] = []
     at = 0
     trim = False
@@ -335,7 +336,7 @@ def _tokens(text: str) -> list[str]:
 
 
 def _commands(tokens: Sequence[str]) -> list[list[str]]:
-    """Cut a pipeline at its bars, but not inside parentheses."""
+    """Split a pipeline at each `|` outside parentheses."""
     commands: list[list[str]] = [[]]
     depth = 0
     for token in tokens:
@@ -348,7 +349,7 @@ def _commands(tokens: Sequence[str]) -> list[list[str]]:
 
 
 def _constant(token: str) -> Any:
-    """Return what a word stands for that is the same everywhere."""
+    """Return the value of a literal."""
     if token[0] == '"':
         return _unquoted(token)
     if token[0] == "`":
@@ -376,7 +377,7 @@ def _truth(value: Any) -> bool:
 
 
 def _pieces(value: Any) -> Iterator[str]:
-    """Yield a value piece by piece as Go's fmt writes it."""
+    """Format a value as Go's fmt does, yielding it piece by piece."""
     if value is None:
         yield "<nil>"
     elif isinstance(value, bool):
@@ -401,7 +402,7 @@ def _printf(text: Text, pattern: str, *values: Any) -> str:
     rest = list(values)
 
     def one(found: re.Match[str]) -> str:
-        # Counted as well: the pattern may have been made by the template, and each place may be filled up.
+        # This is charged too: the template may have generated the format string, and each verb may be padded.
         return text(fill(found))
 
     def fill(found: re.Match[str]) -> str:
@@ -437,13 +438,13 @@ def _and(*values: Any) -> Any:
 
 
 _LONG = (str, list, dict)
-"""What takes the longer to compare the more there is of it."""
+"""The types whose comparison cost grows with their length."""
 _WRITERS: dict[str, Callable[..., str]] = {
     "print": lambda text, *values: "".join(text(value) for value in values),
     "println": lambda text, *values: " ".join(text(value) for value in values) + "\n",
     "printf": _printf,
 }
-"""Functions that make text of values, by the function that they get first."""
+"""The functions that format values. Each takes the metered formatter as its first argument."""
 _FUNCTIONS: dict[str, Callable[..., Any]] = {
     "json": lambda value: json.dumps(value, separators=(",", ":")),
     "len": len,

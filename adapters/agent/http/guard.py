@@ -1,8 +1,8 @@
-"""Protects the read-only HTTP server against foreign web pages: `guarded` wraps the handlers.
+"""Protects the read-only HTTP listener against cross-site requests and DNS rebinding; `guarded` wraps the handlers.
 
-A page of another site can make the browser send requests to 127.0.0.1. If its host name leads there (DNS rebinding), it
-can even read the answers. Both show in headers that every browser sets: the host name in `Host`, and the site of the
-page in `Origin` and `Sec-Fetch-Site`. Programs can send any headers, but they belong to local users, who may read.
+A page on another site can make the browser send requests to 127.0.0.1, and can even read the responses if its own host
+name resolves there (DNS rebinding). Both are detectable from headers that browsers set: `Host`, `Origin` and
+`Sec-Fetch-Site`. Other programs can forge these headers, but they belong to local users, who have read access anyway.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ HEADERS = {
     "Referrer-Policy": "no-referrer",
     "X-Content-Type-Options": "nosniff",
 }
-"""Headers of every answer. They forbid foreign and inline content, text that becomes code, and frames."""
+"""Security headers for every response. They forbid cross-origin and inline content, script injection, and framing."""
 HOST = re.compile(r"(\[(?P<ipv6>[0-9a-f:.]+)\]|(?P<name>[^\[\]:@\s]+))(:[0-9]+)?")
 """A Host header, in lower case."""
 OWN_SITES = ("", "none", "same-origin")
-"""The values of `Sec-Fetch-Site` if no foreign page has caused the request. Older browsers do not send it."""
+"""The values of `Sec-Fetch-Site` for a request that is not cross-origin. Older browsers do not send the header."""
 
 
 def guarded(handler: Handler, listens_on: str, names: Collection[str] = ()) -> Handler:
-    """Wrap a handler: refuse requests of foreign pages, and add the security headers.
+    """Wrap a handler so that it rejects cross-origin requests and adds the security headers.
 
-    `listens_on` is the host part of the address at which it is served; `names` are accepted as well.
+    `listens_on` is the host part of the listening address; `names` are further accepted host names.
     """
 
     async def answer(request: web.Request) -> web.StreamResponse:
@@ -56,8 +56,8 @@ def why_refused(headers: Mapping[str, str], listens_on: str, names: Collection[s
     origin = headers.get("Origin", "")
     if origin and origin.partition("://")[2] != host:
         return f"a page of {origin[:100]!r} may not ask here"
-    # Links from foreign pages are allowed: the user sees where the link leads, and the foreign page cannot read the
-    # answer.
+    # Top-level navigation from another site is allowed: the user sees the destination, and that site cannot read the
+    # response.
     is_followed = headers.get("Sec-Fetch-Mode") == "navigate" and headers.get("Sec-Fetch-Dest") == "document"
     if headers.get("Sec-Fetch-Site", "") not in OWN_SITES and not is_followed:
         return "a page of somebody else may not ask here"
@@ -71,9 +71,9 @@ def is_loopback(listens_on: str) -> bool:
 
 
 def is_ours(host: str, listens_on: str, names: Collection[str] = ()) -> bool:
-    """Return whether a Host header is one of ours: `localhost`, one of `names`, or an address.
+    """Return whether a Host header is allowed: `localhost`, one of `names`, or an IP address.
 
-    A server at loopback accepts only loopback addresses. Others accept all, because a NAT may be in front of them.
+    A loopback listener accepts only loopback addresses. Others accept any address, because they may be behind NAT.
     """
     name = _name_of(host)
     if not name:
@@ -86,9 +86,9 @@ def is_ours(host: str, listens_on: str, names: Collection[str] = ()) -> bool:
 
 
 def own_names(hostname: str, etc: Path = Path("/etc")) -> tuple[str, ...]:
-    """Return a host's names: its own, short and in its search domains, and its aliases in /etc/hosts.
+    """Return this host's names: its host name, its short name alone and in each search domain, and /etc/hosts aliases.
 
-    DNS is not asked: the answer may take seconds, and be a stranger's.
+    DNS is not queried, because the response may take seconds and cannot be trusted.
     """
     short = hostname.partition(".")[0]
     names = [hostname, short, f"{short}.local"]

@@ -1,4 +1,4 @@
-"""The routes `/at` and `/why`: they answer on a separate thread, so that other requests do not wait for them."""
+"""The HTTP routes `/at` and `/why`. They query the history on a worker thread, so other requests are not blocked."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from crdt.fact import Delta
 from crdt.store import Store
 
 WAITING_MAX = 16
-"""Looks that may wait: each reads megabytes, one after another."""
+"""The maximum number of queued queries. Each reads megabytes, and they run one at a time."""
 
 
 class HistoryRoutes(AgentPart):
-    """The handlers. Reading happens on one thread."""
+    """The handlers for history queries, which share one worker thread."""
 
     def __init__(self, settings: Settings, replica: Replica) -> None:
         self._settings = settings
@@ -30,11 +30,11 @@ class HistoryRoutes(AgentPart):
         self._aside = BackgroundWork("looking", WAITING_MAX)
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
+        """Return the routes, both of which require root."""
         return routes_for(Audience.ROOT, [("GET", "/at", self._at), ("GET", "/why", self._why)])
 
     async def close(self, *, is_over: bool = False) -> None:
-        """Look no more; one that is under way is left to itself."""
+        """Cancel queued queries, without waiting for a running one."""
         self._aside.close()
 
     async def _at(self, request: web.Request) -> web.Response:
@@ -46,7 +46,7 @@ class HistoryRoutes(AgentPart):
 
     async def _why(self, request: web.Request) -> web.Response:
         what, is_json = request.query.get("what", ""), request.query.get("format") == "json"
-        # Streams never change, so the thread reads what was true at this moment.
+        # Fact streams are immutable, so the copy is a consistent snapshot for the worker thread.
         store, settings, now_ms = self._replica.store.copy(), self._settings, now().wall_ms
         history = settings.data / HISTORY_FILE if settings.history_size_max else None
 
@@ -57,7 +57,7 @@ class HistoryRoutes(AgentPart):
         return await self.answer(look)
 
     async def answer(self, look: Callable[[], str]) -> web.Response:
-        """Answer with what a function says on the thread, or why it raises `LookError`."""
+        """Run a query on the worker thread; respond with its result, or with 400 if it fails or the queue is full."""
         try:
             return web.Response(text=await self._aside.run(look))
         except (LookError, Busy) as error:

@@ -1,7 +1,7 @@
-"""Answers `weave at` and `weave why` as text, from the history file and from facts.
+"""Produces the output of `weave at` and `weave why` from the history file and the facts.
 
-Functions here block while they read the file. The agent calls them on a separate thread; the command calls them
-directly when no agent runs.
+These functions block on file I/O. The agent calls them on a worker thread; the CLI calls them directly when the agent
+is not running.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ UNKNOWN = {
     "ipam": "requests that waited are no facts",
     "services": "why an endpoint did not answer is no fact",
 }
-"""What each part cannot show of the past, because the history does not contain it."""
+"""For each status section, what cannot be shown for a past time because the history does not record it."""
 PARTS: dict[str, Callable[[Status], str]] = {
     "": status_text.status_text,
     "targets": status_text.targets_text,
@@ -50,17 +50,17 @@ PARTS: dict[str, Callable[[Status], str]] = {
 
 
 class LookError(Exception):
-    """There is no answer; the text says why."""
+    """A query failed; the message gives the reason."""
 
 
 class NoSuchPart(LookError):
-    """That is nothing one can ask for."""
+    """The query names an unknown subcommand or status section."""
 
 
 def ps_text(status: Status, names: Mapping[str, str] = MappingProxyType({})) -> str:
-    """Return each interface of a container with its addresses, as `weave ps` has them from the agent.
+    """Return each container interface with its addresses, in the format of `weave ps`.
 
-    `names` are those to show in place of containers.
+    `names` maps container IDs to the names to display instead.
     """
     host, mac = EXPOSED[0], status.config.peer
     exposed = (cidr for item in status.attachments if item.container == host for cidr in item.addresses)
@@ -91,7 +91,7 @@ def at(config: Config, history: Path, now_ms: int, when: str, what: str, argumen
 
 
 def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Delta] | None, what: str) -> Explanation:
-    """Answer `weave why WHAT` from facts as they are, or as the history has them last. Raises: LookError."""
+    """Answer `weave why WHAT` from `streams`, or else from the history's latest state. Raises: LookError."""
     try:
         if streams is None:
             assert history is not None, "one of the two is there"
@@ -103,7 +103,7 @@ def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Del
             if history is not None:
                 told = learnt(history, needles(what, now))
         except HistoryError as error:
-            # The present facts are still known.
+            # The current facts can still be explained.
             trouble = str(error)
         return explain(what, now, told, trouble)
     except HistoryError as error:
@@ -111,7 +111,7 @@ def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Del
 
 
 def why_text(found: Explanation) -> str:
-    """Write a chain for people: what, when by its writer's clock, and by which fact."""
+    """Format an explanation as text: each step, its time by the author's clock, and the fact behind it."""
     lines = [found.headline]
     for step in found.steps:
         when = utc_text(step.at_ms) if step.at_ms else ""
@@ -121,7 +121,7 @@ def why_text(found: Explanation) -> str:
 
 
 def why_json(found: Explanation) -> str:
-    """Write a chain for scripts."""
+    """Format an explanation as JSON."""
     steps = [
         {"text": step.text, "at_ms": step.at_ms or None, "depth": step.depth, "fact": step.fact or None}
         for step in found.steps

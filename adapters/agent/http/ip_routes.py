@@ -1,6 +1,6 @@
-"""The routes for addresses: for scripts as with Weave Net, and for the Docker proxy.
+"""The IPAM HTTP routes: Weave Net's address API for scripts, and additional routes for the Docker proxy.
 
-The proxy uses `/kept` when a container starts again: it returns the addresses that `weave attach` had given it.
+When a container restarts, the proxy uses `/kept` to look up the addresses that `weave attach` had assigned to it.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from core.types import cidr_of
 
 ADDRESSES_ARE_OFF = "IP address allocation is off: no --ipalloc-range\n"
 NOBODY = "_"
-"""Stands for no container: the address itself becomes the holder of the lease."""
+"""The placeholder for "no container": the lease is then identified by the address itself."""
 
 Part = Callable[[str], str]
-"""Returns a part of the path."""
+"""Returns a path parameter by name."""
 
 
 class IpRoutes(AgentPart):
@@ -36,7 +36,7 @@ class IpRoutes(AgentPart):
         self._commands = commands
 
     def routes(self) -> Iterable[Route]:
-        """Return them. They ignore `check-alive`: a container that is gone loses its addresses anyway."""
+        """Return the routes. They ignore `check-alive`, because an exited container's addresses are always released."""
         reading: list[Row] = [
             ("GET", "/ip", self._show),
             ("GET", "/ip/{id}", self._commander(lambda part: Lookup(part("id"), self._default_subnet()))),
@@ -59,7 +59,7 @@ class IpRoutes(AgentPart):
         yield from (*routes_for(Audience.READERS, reading), *routes_for(Audience.ROOT, changing))
 
     def _commander(self, make: Callable[[Part], Command], *, empty: bool = False) -> Handler:
-        """Return a handler that asks for a command made of the parts of the path."""
+        """Return a handler that builds a command from the path parameters and executes it."""
 
         async def handle(request: web.Request) -> web.Response:
             command = make(lambda name: request.match_info[name])
@@ -95,7 +95,7 @@ class IpRoutes(AgentPart):
         return web.Response(text=json.dumps({"owned": owned}, separators=(",", ":")), content_type="application/json")
 
     async def _show_idle(self, _request: web.Request) -> web.Response:
-        """Show the leases without an interface; the caller finds out whether they are still needed."""
+        """List the leases without an interface; the client determines whether they are still needed."""
         return web.Response(text=idle_json((await self._status.snapshot()).status), content_type="application/json")
 
     async def _show_default_subnet(self, _request: web.Request) -> web.Response:
@@ -104,7 +104,7 @@ class IpRoutes(AgentPart):
         return web.Response(text=self._default_subnet())
 
     async def _show_tracker(self, _request: web.Request) -> web.Response:
-        """Answer with an empty line: there is no tracker."""
+        """Respond with an empty line: weavenet has no equivalent of Weave Net's address tracker."""
         return web.Response(status=404, text=ADDRESSES_ARE_OFF) if self._is_off() else web.Response(text="\n")
 
     def _is_off(self) -> bool:
@@ -120,7 +120,7 @@ def _claim(part: Part) -> Claim:
 
 
 def _why_no_host(text: str) -> str:
-    """Say why no interface can have an address, as `weave attach` does; empty for what the claim itself refuses."""
+    """Return why an address is not a valid host address; empty if it is. `Claim` rejects malformed ones."""
     try:
         cidr = cidr_of(text)
     except ValueError:

@@ -1,4 +1,4 @@
-"""Writes what `weave policy` and the report say of policies."""
+"""Formats network policies as the table of `weave policy`, and as JSON for the report."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NO_POLICY = PolicyStatus((), (), 0, 0, "")
 
 
 def policies_text(status: Status) -> str:
-    """Return a line for each policy, and what is wrong with it below; nothing if there is none."""
+    """Return a table row for each policy, followed by any problems; empty if there is nothing to show."""
     found = status.policy or NO_POLICY
     rows = [HEAD, *(_row(policy, found) for policy in found.policies)]
     widths = [max(len(row[column]) for row in rows) for column in range(len(HEAD))]
@@ -38,12 +38,12 @@ def policies_text(status: Status) -> str:
 
 
 def policies_json(status: Status) -> str:
-    """Return the policies as the report has them."""
+    """Return the policies as JSON, in the report's format."""
     return json.dumps(list(policy_entries(status)), indent=4) + "\n"
 
 
 def policy_entries(status: Status) -> Iterator[dict[str, Any]]:
-    """Yield each policy as a part of the report."""
+    """Yield the report entry of each policy."""
     found = status.policy or NO_POLICY
     for policy in found.policies:
         yield {

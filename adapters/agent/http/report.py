@@ -20,7 +20,7 @@ from core.types import EXACT_MAX, address_text
 from core.views.status import Status
 
 OPTIONAL = ("IPAM", "DNS", "Proxy", "Plugin")
-"""Parts that are left out while they are off; a template finds nothing in them then."""
+"""The sections that are omitted while their feature is disabled; in a template they evaluate to nil."""
 
 
 def report(
@@ -30,7 +30,7 @@ def report(
     *,
     is_ready: bool = True,
 ) -> dict[str, Any]:
-    """Return the report. Field names are Weave Net's API. `parts` is what the parts of the agent say of themselves."""
+    """Return the report, with Weave Net's field names. `parts` are the status entries of the agent's components."""
     found: dict[str, Any] = {
         "Ready": is_ready,
         "Version": status.config.version,
@@ -141,7 +141,7 @@ def _dns(status: Status) -> dict[str, Any]:
 
 
 def name_entry(entry: NameStatus) -> dict[str, Any]:
-    """Return one address of a name. There are no tombstones here, and no versions."""
+    """Return the report entry of one DNS record. `Version` and `Tombstone` are always 0."""
     return {
         "Hostname": entry.name,
         "Origin": entry.peer,
@@ -153,7 +153,7 @@ def name_entry(entry: NameStatus) -> dict[str, Any]:
 
 
 def _number(count: int) -> int | str:
-    """Return a count as JSON's readers can take it: beyond 53 bits as text (RFC 7493 §2.2)."""
+    """Return a count that is safe for JSON parsers: as a string if it exceeds 53 bits (RFC 7493 §2.2)."""
     return count if count <= EXACT_MAX else str(count)
 
 
@@ -220,14 +220,14 @@ def _ours(status: Status) -> dict[str, Any]:
 
 
 def idle_json(status: Status) -> str:
-    """Return who on this host holds addresses that no interface has, as JSON."""
+    """Return the local leases that are not assigned to any interface, as JSON."""
     return json.dumps(_idle(status))
 
 
 def holders_text(status: Status) -> str:
-    """Return who on this host has an interface, an address that nobody has left behind, or a name; one a line.
+    """List local containers that have an interface, a DNS name, or a lease not awaiting release, one per line.
 
-    Who gets some of these back at its next start is among them.
+    This includes stopped containers whose addresses or names will be restored at their next start.
     """
     attached = (item.container for item in status.attachments)
     holding = (entry.ident for entry in (() if status.ipam is None else status.ipam.idle) if entry.left != entry.cidrs)

@@ -1,11 +1,11 @@
-"""Keeps requests from holding up the agent, and from disturbing each other.
+"""Keeps expensive HTTP requests from starving the agent's event loop or each other.
 
-`Shared` computes a status once for all requests that wait for one. With 100 hosts and 10,000 containers a status takes
-a tenth of a second. A request gets a status that was computed after it came. While there are many requests, the thread
-pauses between two computations, in proportion to the time of the last.
+`Shared` coalesces concurrent status requests into one computation, which takes 0.1 s with 100 hosts and 10,000
+containers. A request always gets a status that was computed after it arrived. Under load, computations are rate-limited
+by a pause proportional to the duration of the last one.
 
-`BackgroundWork` runs long work on a separate thread, and lets the agent's own thread go first whenever that has
-something to do.
+`BackgroundWork` runs long jobs on a worker thread, and shortens the GIL switch interval meanwhile, so that the event
+loop stays responsive.
 """
 
 from __future__ import annotations
@@ -23,20 +23,21 @@ from core.views.status import Status
 T = TypeVar("T")
 
 REST = 3
-"""The pause after a reading, as a multiple of its duration: readings take a quarter of the time at most."""
+"""The pause after a computation, as a multiple of its duration: computations take at most a quarter of the time."""
 SWITCH_S = 0.000_2
-"""How long the loop waits for Python while something is done aside, each time it has waited for the system. With the
-usual 5 ms a request, which does that some ten times, took a twentieth of a second."""
+"""The GIL switch interval during background work. The event loop waits this long for the GIL after each system call.
+With the default of 5 ms, a request, which makes about ten such calls, took 50 ms.
+"""
 _lock = threading.Lock()
 _usual_s: list[float] = []
 """The switch interval before each piece of work that is running."""
 
 
 class Shared(Generic[T]):
-    """Shares one reading among all callers that wait."""
+    """Coalesces concurrent callers into one computation."""
 
     def __init__(self, make: Callable[[], Awaitable[T]], clock_s: Callable[[], float] = time.monotonic) -> None:
-        """`make` reads; it is never called twice at once."""
+        """`make` computes the value; it never runs concurrently with itself."""
         self._make = make
         self._clock_s = clock_s
         self._coming: asyncio.Task[T] | None = None
@@ -44,16 +45,16 @@ class Shared(Generic[T]):
         self._due_s = 0.0
 
     async def get(self) -> T:
-        """Return what is read after this call. Raises: whatever `make` does."""
+        """Return a value whose computation started after this call. Propagates the exceptions of `make`."""
         if self._coming is None:
             self._coming = asyncio.create_task(self._read())
-        # Others wait for it, too, when this one goes away.
+        # Cancelling this caller must not cancel the computation that others are awaiting.
         return await asyncio.shield(self._coming)
 
     async def _read(self) -> T:
         async with self._turn:
             await asyncio.sleep(max(0.0, self._due_s - self._clock_s()))
-            # Later callers get a new reading, which shows changes during this one.
+            # Later callers get a new computation, which reflects changes made during this one.
             self._coming = None
             begin_s = self._clock_s()
             try:
@@ -64,12 +65,12 @@ class Shared(Generic[T]):
 
 
 class Snapshot:
-    """A status, and the texts that were computed from it."""
+    """A status, with a cache of the output that was rendered from it."""
 
     def __init__(self, status: Status) -> None:
         self.status = status
-        """As it was."""
-        self._made: dict[str, asyncio.Task[Any]] = {}  # whatever their makers return
+        """The status at the time of the snapshot."""
+        self._made: dict[str, asyncio.Task[Any]] = {}  # the result type depends on the name
 
     async def once(self, name: str, make: Callable[[], Awaitable[T]]) -> T:
         """Return the result that is stored under a name; the first caller computes it."""
@@ -80,7 +81,7 @@ class Snapshot:
         return found
 
     async def text(self, name: str, render: Callable[[Status], str]) -> str:
-        """Return the status as text, made once."""
+        """Return the status rendered as text, cached under `name`."""
 
         async def make() -> str:
             return render(self.status)
@@ -93,11 +94,11 @@ async def _awaited(make: Callable[[], Awaitable[T]]) -> T:
 
 
 class Busy(Exception):
-    """Too much waits already; the text says so."""
+    """The work queue is full."""
 
 
 class BackgroundWork:
-    """One thread, with a limit to the work that waits for it."""
+    """One worker thread with a bounded queue."""
 
     def __init__(self, name: str, waiting_max: int) -> None:
         self._thread = ThreadPoolExecutor(1, name)
@@ -105,11 +106,11 @@ class BackgroundWork:
         self._waiting = 0
 
     def close(self) -> None:
-        """Start no more work; running work goes on."""
+        """Cancel queued work; running work continues."""
         self._thread.shutdown(wait=False, cancel_futures=True)
 
     async def run(self, work: Callable[[], T]) -> T:
-        """Return what a function returns on the thread. Raises: Busy, and whatever the function does."""
+        """Run a function on the worker thread and return its result. Raises: Busy, and the function's exceptions."""
         if self._waiting >= self._waiting_max:
             raise Busy(f"{self._waiting_max} such requests wait already; ask again later")
         self._waiting += 1

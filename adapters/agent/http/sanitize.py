@@ -1,6 +1,6 @@
-"""Removes control characters from texts that other hosts may have written, before people read them.
+"""Replaces control characters in text that may come from other hosts, before it is displayed.
 
-Each line stays one line, and a terminal gets only printable characters.
+This prevents injected newlines and terminal escape sequences.
 """
 
 from __future__ import annotations
@@ -9,10 +9,10 @@ from collections.abc import Iterable
 
 
 def lines_of(lines: Iterable[str]) -> str:
-    """Return lines as one text, with `?` for each sign that would do something instead of being seen."""
+    """Join lines into one text, replacing each non-printable character with `?`."""
     return "".join(f"{plain(line)}\n" for line in lines)
 
 
 def plain(text: str) -> str:
-    """Return a text with `?` for each sign that cannot be printed."""
+    """Replace each non-printable character with `?`."""
     return text if text.isprintable() else "".join(sign if sign.isprintable() else "?" for sign in text)

@@ -1,8 +1,8 @@
-"""The agent's HTTP server for people and scripts: read-only on TCP at loopback, changes through a socket for root.
+"""The agent's HTTP server: a read-only API on TCP (loopback by default), and the full API on a root-only Unix socket.
 
-The routes are those of the agent's parts. Paths, parameters and answers are Weave Net's, as far as the functions exist
-here. A request for a change on TCP is refused with the command that works. When a client closes its connection, its
-request is cancelled.
+The agent's components supply the routes. Paths, parameters and responses match Weave Net's wherever the feature exists.
+A mutating request over TCP is rejected with the equivalent `curl` command for the Unix socket. A request is cancelled
+when its client disconnects.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from adapters.shared.options.settings import Settings
 
 MONITORS, WATCHERS, READERS, BROWSERS, ROOT = Audience
 FOR_ANY_NAME = ("/metrics", "/readyz")
-"""Monitors and load balancers on other machines ask for these, under names that this host does not know."""
+"""Exempt from the Host check: remote monitoring and load balancers request these under names unknown to this host."""
 
 
 class HttpServer(AgentPart):
@@ -55,7 +55,7 @@ class HttpServer(AgentPart):
         await self._open_socket(settings.socket, "WEAVE_RUNTIME_DIR", found)
 
     def routes(self) -> Iterable[Route]:
-        """Return the route by which `weave stop` ends the agent."""
+        """Return the route through which `weave stop` stops the agent."""
         return (Route("POST", "/stop", self._end, ROOT),)
 
     async def close(self, *, is_over: bool = False) -> None:
@@ -67,7 +67,7 @@ class HttpServer(AgentPart):
             Path(self._settings.http).unlink(missing_ok=True)
 
     def _guarded(self, address: str, routes: Iterable[Route]) -> list[Row]:
-        """Return the routes for an address, so that they refuse requests from foreign web pages."""
+        """Wrap the routes of a TCP listener so that they reject cross-origin requests."""
         host = address.rpartition(":")[0]
         names = (*own_names(socket.gethostname()), self._settings.config.nickname, *self._settings.http_names)
         unguarded = () if is_loopback(host) else FOR_ANY_NAME

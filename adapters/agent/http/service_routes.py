@@ -15,14 +15,14 @@ from core.services.registry import EXPORT, IMPORT
 
 
 class ServiceRoutes(AgentPart):
-    """The routes under `/services`, which `weave service` uses."""
+    """The handlers that list, create, bind and remove services."""
 
     def __init__(self, status: StatusReader, commands: Commands) -> None:
         self._status = status
         self._commands = commands
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
+        """Return the routes; those that change a service require root."""
         reading: list[Row] = [("GET", "/services", self._show), ("GET", "/services/{name}", self._show)]
         changing: list[Row] = [
             ("POST", "/services/{name}", self._set),
@@ -47,7 +47,7 @@ class ServiceRoutes(AgentPart):
         if kind not in (EXPORT, IMPORT):
             return web.Response(status=400, text=f"{kind[:64]!r} is no kind of service: {EXPORT} or {IMPORT}\n")
         command = ServiceSet(request.match_info["name"], kind, port, hosts, targets, check)
-        # A text is a warning.
+        # A successful reply has a body only if there is a warning.
         reply = await self._commands.carry_out(command)
         return reply if reply.text else web.Response(status=204)
 

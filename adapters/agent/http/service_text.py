@@ -1,4 +1,4 @@
-"""Writes services as a table for people and as JSON for scripts."""
+"""Formats services as the table of `weave service ls`, and as JSON."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ HEAD = ("NAME", "KIND", "PORT", "HOSTS", "LEADS TO")
 
 
 def services_text(status: Status, name: str = "") -> str:
-    """Return a line for each service, or for one, with its endpoints and what is wrong below it; nothing if none is."""
+    """Return a table of all services or the named one, with endpoints and problems; empty if there are none."""
     found = [service for service in status.services if name in ("", service.name)]
     labels = _labels(status)
     rows = [HEAD, *(_row(service, labels) for service in found)]
@@ -30,12 +30,12 @@ def services_text(status: Status, name: str = "") -> str:
 
 
 def services_json(status: Status, name: str = "") -> str:
-    """Return the services, or one, as the report has them."""
+    """Return all services or the named one as JSON, in the report's format."""
     return json.dumps([service_entry(one) for one in status.services if name in ("", one.name)], indent=4) + "\n"
 
 
 def service_entry(service: ServiceStatus) -> dict[str, Any]:
-    """Return a service as a part of the report."""
+    """Return the report entry of a service."""
     return {
         "Name": service.name,
         "Kind": service.kind,
@@ -72,6 +72,6 @@ def _place(endpoint: EndpointStatus) -> str:
 
 
 def _labels(status: Status) -> dict[str, str]:
-    """Return the names of peers for people: the nickname, if only one peer has it."""
+    """Return the display names of the peers whose nickname is unique."""
     nicknames = [peer.nickname for peer in status.mesh.peers]
     return {peer.peer: peer.nickname for peer in status.mesh.peers if nicknames.count(peer.nickname) == 1}

@@ -1,4 +1,4 @@
-"""Reads times as people type them: `2026-11-25T10:15:00Z`, `10:15[:30]` (today), `-5m`, `5m ago`, seconds since 1970.
+"""Parses time arguments: `2026-11-25T10:15:00Z`, `10:15[:30]` (today), `-5m`, `5m ago`, or Unix time in seconds.
 
 A time without a zone is UTC, like all times that weave prints.
 """
@@ -18,9 +18,9 @@ FORMS = "a time is 2026-11-25T10:15:00Z, 10:15 or 10:15:30 (today, UTC), -5m, '5
 
 
 def moment(text: str, now_ms: int) -> int:
-    """Return the wall clock's milliseconds that a text means; of times without milliseconds, the last.
+    """Parse a time into Unix milliseconds. Raises: ValueError with a message for users.
 
-    Who asks for 10:15:30 means all of that second. Raises: ValueError with a text for people.
+    A time without a fraction means the last millisecond of that second, so that 10:15:30 includes the whole second.
     """
     found = _read(text.strip(), now_ms)
     if found is None or not 0 <= found <= WALL_MAX_MS:
@@ -32,7 +32,7 @@ def moment(text: str, now_ms: int) -> int:
 
 def _read(text: str, now_ms: int) -> int | None:
     if not text.isascii():
-        # Other digits are digits to Python.
+        # Python would accept non-ASCII digits.
         return None
     ago = _AGO.fullmatch(text)
     if ago is not None:
