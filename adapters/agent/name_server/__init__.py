@@ -1,1 +1,1 @@
-"""The agent's side of the name server: its process, its sockets and its upstream servers."""
+"""The agent's side of the DNS server: its process, its sockets and its upstream servers."""

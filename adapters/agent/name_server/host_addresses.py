@@ -1,7 +1,7 @@
-"""Finds the addresses of the host at which names are answered, and which of them other name servers have.
+"""Selects the host addresses on which the DNS server listens, and detects other DNS servers on them.
 
 IPv4 addresses are read with SIOCGIFCONF, which includes secondary addresses (netdevice(7)). IPv6 addresses and the
-sockets of other programs are in files of /proc (proc_net(5)).
+sockets of other programs are read from /proc (proc_net(5)).
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pathlib import Path
 from adapters.shared.options.name_server import DNS_PORT, ServerOptions
 
 ADDRESSES_MAX = 64
-"""Addresses of the host on which the name server listens at most. A bridge has one or two."""
+"""The maximum number of host addresses on which the DNS server listens. A bridge has one or two."""
 ADDRESS_GROUPS = 0x10 | 0x100
 """Multicast groups of rtnetlink(7) for changes of IPv4 and IPv6 addresses."""
 _SIOCGIFCONF = 0x8912
@@ -30,7 +30,10 @@ _UDP_SOCKETS = (Path("/proc/self/net/udp"), Path("/proc/self/net/udp6"))
 
 
 def host_addresses(options: ServerOptions) -> tuple[str, ...]:
-    """Return the addresses to listen on: the user's, or that of Docker's bridge, or those of ours. Raises: OSError."""
+    """Return the listening addresses: the configured ones, else the Docker bridge's, else the weave bridge's.
+
+    Raises: OSError.
+    """
     if options.host and options.host not in _WILDCARDS:
         return (options.host,)
     if options.host:
@@ -49,9 +52,9 @@ def docker_address(options: ServerOptions) -> str:
 
 
 def has_other_server(host: str, own_inodes: Collection[int]) -> bool:
-    """Say whether another program receives UDP at port 53 of an address. Raises: OSError.
+    """Return whether another program is bound to UDP port 53 of an address. Raises: OSError.
 
-    A trial socket would tell that, too, but a program that starts in the same moment would fail.
+    A test bind would also show this, but would make a program that starts at the same moment fail.
     """
     wanted = ipaddress.ip_address(host)
     for line in (line for file in _UDP_SOCKETS if file.exists() for line in file.read_text().splitlines()[1:]):
@@ -60,7 +63,7 @@ def has_other_server(host: str, own_inodes: Collection[int]) -> bool:
         if int(port, 16) == DNS_PORT and int(fields[9]) not in own_inodes:
             words = (int(digits[at : at + 8], 16) for at in range(0, len(digits), 8))
             bound = ipaddress.ip_address(array.array("I", words).tobytes())
-            # A socket for all IPv6 addresses usually takes IPv4 as well.
+            # A socket bound to `::` usually accepts IPv4 as well.
             if bound == wanted or (bound.is_unspecified and bound.version >= wanted.version):
                 return True
     return False

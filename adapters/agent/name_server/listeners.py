@@ -1,11 +1,12 @@
-"""Opens the sockets of the name server, which has no right to do so, and keeps them in step with the host's addresses.
+"""Opens the sockets of the unprivileged DNS server, and keeps them in sync with the host's addresses.
 
-Attached containers ask at fixed addresses, which are in a network namespace of their own
-(`datapath/name_server_port.py`). Everybody else asks at an address of the host. Port 53 stays free there for other name
-servers: the sockets have another port, to which the kernel leads queries while no other program wants them
-(`datapath/name_server_redirect.py`). Port 53 itself is used if the user names the address, and without nftables.
+Attached containers send queries to fixed addresses in a dedicated network namespace (`datapath/name_server_port.py`).
+All other clients use a host address. There, port 53 is left free for other DNS servers: the sockets bind to another
+port, and nftables rules redirect queries to it unless another program listens on port 53
+(`datapath/name_server_redirect.py`). Port 53 is bound directly if the user specifies the address, or if nftables is
+unavailable.
 
-The sockets of an earlier name server are used again. Queries that arrive in between wait there, so none is lost.
+The sockets of a previous DNS server process are reused, so queries that arrive during a restart are queued, not lost.
 """
 
 from __future__ import annotations
@@ -42,17 +43,17 @@ class Namespace(Protocol):
 
 
 class Redirect(Protocol):
-    """The rules that lead queries to the sockets on the host: `datapath/name_server_redirect.py`."""
+    """The rules that redirect queries to the sockets on the host: `datapath/name_server_redirect.py`."""
 
     def is_supported(self) -> bool:
-        """Say whether this host can have such rules."""
+        """Return whether this host supports such rules."""
 
     def ensure(self, hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> None:
-        """Have exactly the rules for these addresses. Raises: OSError."""
+        """Install the rules for exactly these addresses. Raises: OSError."""
 
 
 class Listeners:
-    """All sockets of the name server. Methods may block, and one runs at a time."""
+    """All sockets of the DNS server. Methods may block, and must not run concurrently."""
 
     def __init__(
         self, options: ServerOptions, fixed: tuple[str, ...], namespace: Namespace, redirect: Redirect
@@ -64,14 +65,14 @@ class Listeners:
         self._redirect = redirect
         self._inherited_inodes: tuple[int, ...] = ()
         self.sockets: Mapping[str, socket.socket] = {}
-        """By name. A socket that is no longer here closes when nobody refers to it."""
+        """By name. A socket that is removed from here is closed when its last reference is dropped."""
         self.addresses: tuple[SocketAddress, ...] = ()
-        """Where clients ask, the addresses of the host first."""
+        """The addresses that clients query, with host addresses first."""
         self.trouble = ""
         """Why the server does not listen on some address; empty if all is well."""
 
     def inherit(self, sockets: Mapping[str, socket.socket]) -> None:
-        """Take the sockets of an earlier name server, and its namespace. Raises: OSError."""
+        """Adopt the sockets and the network namespace of a previous DNS server process. Raises: OSError."""
         self.sockets = sockets
         self._inherited_inodes = tuple(os.fstat(one.fileno()).st_ino for one in sockets.values())
         for host in self._fixed[:1]:
@@ -79,8 +80,10 @@ class Listeners:
                 self._namespace.adopt(inside)
 
     def update(self, *, is_serving: bool) -> None:
-        """Make the sockets match the addresses. Queries are led to them only if a worker `is_serving`: until then an
-        earlier one may answer at port 53. Raises: OSError."""
+        """Reconcile the sockets with the host's addresses. Raises: OSError.
+
+        Queries are redirected only once the server `is_serving`; until then a previous one may be serving port 53.
+        """
         options, hosts = self._options, host_addresses(self._options)
         is_redirected = bool(hosts) and not options.host and options.port == DNS_PORT and self._redirect.is_supported()
         sockets, addresses, troubles = dict[str, socket.socket](), list[SocketAddress](), list[str]()
