@@ -1,1 +1,1 @@
-"""The server side of the page that draws the network in a browser: its files, the picture, and updates of it."""
+"""The server side of the web UI: its static files, the topology map, and live updates."""

@@ -1,11 +1,11 @@
-"""Sends changes of the picture to all open pages, as server-sent events (the browser's EventSource).
+"""Streams topology map updates to web UI clients as server-sent events (the browser's EventSource).
 
-`PageRoutes` calls `join` for each page and passes the events of its `Client` to the browser. A client first gets the
-whole picture, then only the differences. If it reads too slowly, its queue is dropped, and it gets the whole picture
-again when it reads. So a slow client costs a queue of fixed length, and delays no other client.
+`PageRoutes` calls `join` for each browser tab and forwards the events of its `Client`. A client first receives a full
+snapshot, then only deltas. If it reads too slowly, its queue is dropped and it receives a new snapshot. A slow client
+therefore costs a bounded queue and delays no other client.
 
-Without clients, nothing is drawn. With clients, drawing uses at most `SHARE_MAX` of a processor, however large the
-network is and however fast it changes: the longer a drawing takes, the later the next one begins.
+Without clients, the map is not computed. With clients, computing it uses at most `SHARE_MAX` of one CPU, regardless of
+the network's size and rate of change: the longer an update takes, the later the next one starts.
 """
 
 from __future__ import annotations
@@ -24,29 +24,29 @@ from core.views.picture.news import news
 from core.views.picture.picture import Picture, Section, differences
 
 CLIENTS_MAX = 16
-"""Open pages at a time. A browser has at most six connections to a host, so this is enough for several people."""
+"""The maximum number of clients. A browser opens at most six connections per host, so this serves several users."""
 QUEUE_MAX = 32
-"""Events that may wait for one client: at the highest rate, those of six seconds."""
+"""The maximum queue length per client: six seconds of events at the highest rate."""
 TICK_S = 0.2
 """How often the server checks for changes. People perceive this delay as immediate."""
 REDRAW_S = 5.0
-"""How often the picture is drawn if no fact has changed. Other parts of it may have."""
+"""How often the map is recomputed if no fact has changed, because it also shows other state."""
 RATES_S = 1.0
 """How often the traffic counters of links are read."""
 SHARE_MAX = 0.015
-"""The part of one processor that drawing may use."""
+"""The fraction of one CPU that computing the map may use."""
 NEWS_KEPT = 200
-"""Lines about recent changes that a new client gets."""
+"""The number of recent change messages that a new client receives."""
 
 
 class PictureSource(Protocol):
-    """Where the picture comes from: `LiveSource`, or a fake in tests."""
+    """Provides the topology map: `LiveSource`, or a fake in tests."""
 
     def revision(self) -> object:
-        """Return a value that normally changes when the picture does."""
+        """Return a value that normally changes when the map does."""
 
     def picture(self) -> Mapping[str, Section]:
-        """Draw the picture."""
+        """Compute the topology map."""
 
     async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
         """Return for each link the bytes per second, out and in, since the last call."""
@@ -54,21 +54,21 @@ class PictureSource(Protocol):
 
 @dataclass(eq=False, slots=True)
 class Client:
-    """One open page."""
+    """One connected browser tab."""
 
     whole: Callable[[], bytes]
-    """Returns the event with the whole picture."""
+    """Returns the event with a full snapshot."""
     waiting: deque[bytes] = field(default_factory=deque)
-    """Events that the page has not read yet."""
+    """Events that the client has not read yet."""
     is_behind: bool = True
-    """The page needs the whole picture before it can use differences."""
+    """The client needs a full snapshot before it can apply deltas."""
     resyncs: int = -1
-    """How often the page has fallen behind."""
+    """How often the client has fallen behind."""
     has_news: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when `take` has something to return."""
 
     def tell(self, event: bytes) -> None:
-        """Queue an event. If too many wait, drop them all: the page will get the whole picture."""
+        """Queue an event. If the queue is full, drop it all; the client will receive a full snapshot."""
         if self.is_behind:
             return
         if len(self.waiting) >= QUEUE_MAX:
@@ -91,7 +91,7 @@ class Client:
 
 
 class EventStream:
-    """All open pages of one agent."""
+    """Broadcasts updates to all web UI clients of one agent."""
 
     def __init__(
         self,
@@ -100,7 +100,7 @@ class EventStream:
         clock_s: Callable[[], float] = time.monotonic,
         spent_s: Callable[[], float] = time.thread_time,
     ) -> None:
-        """`clock_s` returns monotonic time, `spent_s` the processor time that this thread has used, in seconds."""
+        """`clock_s` returns monotonic time and `spent_s` this thread's CPU time, both in seconds."""
         self._source = source
         self._clock_s = clock_s
         self._spent_s = spent_s
@@ -135,7 +135,7 @@ class EventStream:
         return client
 
     def now(self) -> bytes:
-        """Return the picture as JSON. It is drawn again if the limit on processor time allows."""
+        """Return the topology map as JSON, recomputing it if the CPU budget allows."""
         self.refresh()
         if self._text[0] != self._seq:
             self._text = (self._seq, json.dumps(self._picture, separators=(",", ":")).encode())
@@ -159,10 +159,10 @@ class EventStream:
             self.refresh()
 
     def refresh(self) -> None:
-        """Draw the picture if it may have changed and the limit on processor time allows; send the differences."""
+        """Recompute the map if it may have changed and the CPU budget allows; send the delta."""
         begin_s, revision = self._clock_s(), self._source.revision()
-        # A change of facts often leads to one that is no fact, for example an interface that comes up. So the picture
-        # is drawn once more after each change.
+        # A change of facts is often followed by a change of other state, such as an interface coming up, so the map is
+        # recomputed once more after each change.
         is_quiet = revision == self._revision and not self._has_just_changed and begin_s - self._drawn_s < REDRAW_S
         if is_quiet or begin_s < self._due_s:
             return
@@ -174,7 +174,7 @@ class EventStream:
             lines: list[dict[str, object]] = []
             at_ms = now().wall_ms
             if self._clients:
-                # Without clients nobody has watched, so the times of the changes are unknown.
+                # Without clients nothing was polling, so the times of the changes are unknown.
                 lines = [{"at_ms": at_ms, **asdict(line)} for line in news(self._picture, picture)]
                 self._news.extend(lines)
             self._picture = picture
@@ -192,7 +192,7 @@ class EventStream:
             await asyncio.sleep(RATES_S)
 
     def _whole_picture(self) -> bytes:
-        """Return the event with the whole picture. It is encoded once for all clients that need it before a change."""
+        """Return the event with a full snapshot. It is encoded once per version and shared by all clients."""
         if self._whole[0] != self._seq:
             about = {"seq": self._seq, "at_ms": now().wall_ms, "picture": self._picture, "news": tuple(self._news)}
             self._whole = (self._seq, event("picture", about))
@@ -206,7 +206,7 @@ class EventStream:
 
 
 def _ended(task: asyncio.Task[None]) -> None:
-    """Pass a bug in a task to the exception handler of the loop. Otherwise the page would silently stop changing."""
+    """Pass a task's exception to the event loop's handler. Otherwise the web UI would silently stop updating."""
     error = None if task.cancelled() else task.exception()
     if error is not None:
         task.get_loop().call_exception_handler({"message": "the page failed", "exception": error, "task": task})

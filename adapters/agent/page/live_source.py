@@ -1,4 +1,4 @@
-"""Draws the picture of the network for the page from the state of the running agent, and reads the traffic of links."""
+"""Computes the web UI's topology map from the running agent's state, and measures the throughput of its links."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Reading:
     at_ms: int
     """On the monotonic clock."""
     traffic: Traffic
-    """Bytes since the data path was created."""
+    """Bytes since the datapath was created."""
 
 
 class LiveSource:
@@ -33,12 +33,12 @@ class LiveSource:
         self._reading = Reading(0, {})
 
     def revision(self) -> object:
-        """Return a value that changes with the facts and the mesh. Other parts of the picture may change without it."""
+        """Return a value that changes with the facts and the mesh. Other parts of the map may change without it."""
         mesh = self._replica.mesh
         return self._replica.facts.revision, mesh.in_sync, mesh.reached, mesh.transport_selection.link_policies
 
     def picture(self) -> dict[str, Section]:
-        """Draw the picture. O(all facts)."""
+        """Compute the topology map. O(all facts)."""
         return draw(self._status.read(), self._replica.facts)
 
     async def rates(self, now_ms: int) -> dict[str, tuple[int, int]]:

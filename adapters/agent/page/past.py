@@ -1,4 +1,4 @@
-"""Draws the picture of the network at an earlier time, from the history, and the number of changes over time."""
+"""Reconstructs past topology maps from the history file for the web UI, and the histogram of changes over time."""
 
 from __future__ import annotations
 
@@ -21,25 +21,25 @@ from core.views.picture.news import News, news
 from core.views.picture.picture import Picture
 
 COLUMNS = 240
-"""Columns of the diagram of changes. It is a few hundred pixels wide."""
+"""The number of histogram columns. The chart is a few hundred pixels wide."""
 
 
 @dataclass(frozen=True, slots=True)
 class PictureHistory:
-    """The history of this host, for the page. Any thread may use it."""
+    """This host's history, as the web UI uses it. Thread-safe."""
 
     config: Config
-    """The present settings."""
+    """The current configuration."""
     path: Path | None
     """The file; None without a history."""
 
     @classmethod
     def of(cls, settings: Settings) -> PictureHistory:
-        """Return that of an agent."""
+        """Return the history for an agent's settings."""
         return cls(settings.config, settings.data / HISTORY_FILE if settings.history_size_max else None)
 
     def then(self, at: str, since: str = "") -> str:
-        """Return the picture at the time `at` as JSON, with the changes since the time `since`, both in ms since 1970.
+        """Return the topology map at time `at` as JSON, with the changes since `since`; both are Unix times in ms.
 
         O(all facts). Raises: LookError.
         """
@@ -68,7 +68,7 @@ class PictureHistory:
         return json.dumps(about, separators=(",", ":"))
 
     def columns(self, now_ms: int) -> str:
-        """Return begin and end of the history and the number of changes in each column, as JSON. Raises: LookError."""
+        """Return the history's time range and the number of changes per column, as JSON. Raises: LookError."""
         try:
             found = timeline(self._file(), now_ms, COLUMNS)
         except HistoryError as error:
@@ -88,7 +88,7 @@ class PictureHistory:
 
 
 def _milliseconds(text: str) -> int:
-    """Read milliseconds since 1970. Raises: LookError."""
+    """Parse a Unix time in milliseconds. Raises: LookError."""
     if not (text.isascii() and text.isdigit()) or len(text) > 15 or int(text) > WALL_MAX_MS:
         raise LookError(f"{text[:30]!r} is no time: milliseconds since 1970")
     return int(text)

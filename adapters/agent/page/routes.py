@@ -1,7 +1,7 @@
-"""The HTTP routes of the page: `/` and its files, and `/picture` with the present, live and past picture.
+"""The web UI's HTTP routes: `/` and its static files, and `/picture` for the current, live and past topology map.
 
-The read-only HTTP server of the agent includes these routes. Every local user may read them: they show the same as
-`/report`, for each time in the history.
+They are served by the agent's read-only HTTP listener. Any local user may read them: they show the same data as
+`/report`, for any time in the history.
 """
 
 from __future__ import annotations
@@ -21,16 +21,16 @@ from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.shared.clock import now
 
 HEARTBEAT_S = 15.0
-"""How often a comment is sent on a live stream without events. So the server notices when the browser has gone."""
+"""The keep-alive interval of an idle event stream, which lets the server detect a disconnected browser."""
 STUCK_S = 30.0
-"""A client that reads nothing for this time is disconnected. Its browser connects again by itself."""
+"""A client that reads nothing for this long is disconnected. Its browser reconnects automatically."""
 LOOKUPS_MAX = 4
-"""Requests about the past that pages may have open at a time. The rest of the capacity is left for `weave at`."""
+"""The maximum number of concurrent history requests from the web UI. The remaining capacity is left for `weave at`."""
 BUFFER_SIZE = 256 * 1024
-"""Bytes of a live stream that are buffered. The picture of a thousand containers is a few times larger."""
+"""The write buffer of an event stream, in bytes. The map of a thousand containers is a few times larger."""
 
 Look = Callable[[Callable[[], str]], Awaitable[web.Response]]
-"""Calls a function on a thread and answers with its result."""
+"""Runs a function on a thread and returns its result as a response."""
 FOLDER = Path(__file__).parent / "static"
 INDEX = "index.html"
 KINDS = {
@@ -43,7 +43,7 @@ KINDS = {
 
 
 class PageRoutes(AgentPart):
-    """The handlers of all routes of the page."""
+    """The handlers of all web UI routes."""
 
     def __init__(self, event_stream: EventStream, history: PictureHistory, look: Look) -> None:
         self._event_stream = event_stream
@@ -54,7 +54,7 @@ class PageRoutes(AgentPart):
         self._streams: dict[asyncio.Task[object], None] = {}
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
+        """Return the web UI's routes."""
         return routes_for(
             Audience.BROWSERS,
             [
@@ -69,11 +69,11 @@ class PageRoutes(AgentPart):
 
     @property
     def looking(self) -> int:
-        """The number of pages with a live picture."""
+        """The number of clients of the event stream."""
         return self._event_stream.looking
 
     async def close(self, *, is_over: bool = False) -> None:
-        """End all live streams. Otherwise the server would wait for them."""
+        """Close all event streams. Otherwise the server's shutdown would wait for them."""
         for task in tuple(self._streams):
             task.cancel()
         self._event_stream.close()
@@ -162,7 +162,7 @@ class File:
 
 
 def files(folder: Path = FOLDER) -> Mapping[str, File]:
-    """Read all files; return them by their paths below the folder. Later, no request can reach any other file."""
+    """Load all static files, keyed by relative path. Requests are served only from this map, never from disk."""
     found = {}
     for path in sorted(folder.rglob("*")):
         if path.suffix in KINDS:
