@@ -1,1 +1,1 @@
-"""The commands of `weave` that need the agent's code, one file for each subject."""
+"""The `weave` subcommands that need the agent's code, with one module per topic."""

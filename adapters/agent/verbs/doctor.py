@@ -1,4 +1,4 @@
-"""The command `weave doctor`: examines this host."""
+"""The `weave doctor` subcommand: runs diagnostics on this host and prints the findings."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from adapters.shared.troubles import finding_text
 from core.diagnostic import LOOK, OK, WRONG, Finding
 
 SAME_CHECK_MAX = 10
-"""Findings of one check that are printed: one firewall may be in the way of two hundred peers."""
+"""The maximum number of findings printed per check: one firewall may block two hundred peers."""
 
 
 def doctor(words: list[str]) -> int:
-    """Print what is not ok, or with `--json` all findings; return 1 if something is wrong."""
+    """Print the problems, or with `--json` all findings; return 1 if a check failed."""
     from adapters.agent.doctor import settings_in_use
 
     found = list(main.examine(settings_in_use(last_settings())))
@@ -26,7 +26,7 @@ def doctor(words: list[str]) -> int:
 
 
 def summary(findings: Sequence[Finding]) -> str:
-    """Return what is wrong, then what is worth a look, then how many checks are ok."""
+    """Return the failures, then the warnings, then the number of checks that passed."""
     text = ""
     for verdict in (WRONG, LOOK):
         for what in dict.fromkeys(finding.what for finding in findings):

@@ -1,4 +1,4 @@
-"""The commands `weave at` and `weave why` while no agent runs: read the history file of the last one."""
+"""Runs `weave at` and `weave why` while the agent is stopped, by reading its history file directly."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from adapters.shared.launch_options import last_settings
 
 
 def at(words: list[str]) -> int:
-    """Print the answer to `at TIME WHAT ARGUMENT`. Raises: Failure."""
+    """Run `at TIME WHAT ARGUMENT`. Raises: Failure."""
     when, what, argument = words
     found = last_settings()
     try:
@@ -22,7 +22,7 @@ def at(words: list[str]) -> int:
 
 
 def why(words: list[str]) -> int:
-    """Print the answer to `why WHAT [json]`. Raises: Failure."""
+    """Run `why WHAT [json]`. Raises: Failure."""
     what, *form = words
     found = last_settings()
     try:

@@ -13,7 +13,7 @@ from adapters.shared.command_line import Failure, show
 
 
 def setup(_words: list[str]) -> int:
-    """See whether this host has what `weave launch` needs; there are no images to fetch. Raises: Failure."""
+    """Check the prerequisites of `weave launch`; there are no images to pull. Raises: Failure."""
     missing = main.lacking()
     if missing:
         raise Failure("\n".join(missing))
@@ -40,8 +40,10 @@ def setup_cni(words: list[str]) -> int:
 
 
 def setup_podman(words: list[str]) -> int:
-    """Install the netavark plugin and Podman's network `weave` and print their paths, or remove both. Raises:
-    Failure."""
+    """Install the netavark plugin and Podman's network `weave` and print their paths, or remove both.
+
+    Raises: Failure.
+    """
     places = Path(netavark.PLUGINS), Path(netavark.NETWORKS)
     try:
         if words:
