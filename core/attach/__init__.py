@@ -1,1 +1,1 @@
-"""Attachments of containers, and of the host itself (`weave expose`): what was asked for, and what each should have."""
+"""Attaching containers, and the host itself (`weave expose`), to the network: requests and desired interface state."""

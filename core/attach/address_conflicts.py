@@ -1,22 +1,22 @@
-"""Decides which container keeps an address that containers on several hosts have.
+"""Resolves conflicts when the same IP address is assigned to containers on several hosts.
 
-That happens when a container is started elsewhere because its host is dead, and that host comes back; or when people
-give an address twice. The container that got it last keeps it.
+This happens when a container is restarted elsewhere after its host failed and that host returns, or when a user assigns
+an address twice.
 
-A host that assigns an address which other hosts have assigned, too, stores a counter with it, the turn (`TurnRecord`).
-If none of these hosts is reachable, it picks a higher turn than theirs: it takes over. Otherwise it picks a lower one:
-they keep the address, because nobody loses one that is in use. The highest turn wins. On a tie, which arises when hosts
-assign an address without knowing of each other, the lowest peer name wins. An address of the allocator's range is an
-exception: on a tie all keep it, and it is shown as a conflict. All hosts compute this from the same facts, so they
-agree, and the address does not go back and forth. The loser keeps the address in its record, and gets it when the
-others have let go.
+A host that assigns an already assigned address stores a counter with it, the turn (`TurnRecord`). If none of the other
+holders is reachable, it picks a higher turn and takes the address over. Otherwise, it picks a lower turn, so that an
+address in use is never taken away. The highest turn wins. A tie occurs when hosts assign an address without knowing of
+each other, and is won by the lowest peer name. The exception is an address in the allocator's range: on a tie, all
+holders keep it and a conflict is reported. All hosts compute the result from the same facts, so the address does not
+flap. The loser keeps the address in its record, and regains it when the others release it.
 
-A host that has just died counts as reachable for some seconds. So the network is also probed for the address
-(`ProbeAddresses`): if nobody answers, nobody is there. That is repeated for as long as the container waits. After a
-restart the agent goes on with it, because a turn below 0 says that a container waits.
+A host that has just failed still appears reachable for a few seconds. The address is therefore also probed
+(`ProbeAddresses`), repeatedly while the container waits, and is taken over if nothing responds. A negative turn marks a
+waiting container, so probing resumes after an agent restart.
 
-No clock is involved. Source: Lamport, "Time, Clocks, and the Ordering of Events" (1978), with one clock for each
-address. Exposed hosts take no part: several may be the same gateway on purpose.
+Exposed hosts are exempt, because several may intentionally share a gateway address.
+
+Source: Lamport, "Time, Clocks, and the Ordering of Events" (1978), with one logical clock per address.
 """
 
 from __future__ import annotations
@@ -35,21 +35,20 @@ from core.types import Address, PeerName, address_text
 
 TIMER = "contests/ask"
 RESUME = "contests/resume"
-"""Recordings hold the names of these timers, so they stay."""
+"""Do not rename these timers, because recordings contain their names."""
 PROBE_INTERVAL_MS = 1000
 """Between two probes."""
 PROBE = 0
-"""Number of all probes of this module; the allocator's begin at 1."""
+"""The probe ID that this module uses. The allocator's IDs start at 1."""
 RESUMED_MS = 30_000
-"""From the start to the first probe for containers that waited before it: by then other hosts are reachable, and can
-answer."""
+"""The delay after startup before probing resumes, so that other hosts are reachable and can respond."""
 PROBED_MAX = 256
-"""Addresses in a probe; of more, the first."""
+"""The maximum number of addresses in one probe."""
 _EXPOSED_KEY = attachment_key(*EXPOSED)
 
 
 class AddressConflicts(Component):
-    """The addresses of all containers, and which of ours have lost theirs. An update costs as much as has changed."""
+    """Tracks the holders of all container addresses, and which local containers have lost theirs. Incremental."""
 
     timers = (TIMER, RESUME)
 
@@ -61,19 +60,19 @@ class AddressConflicts(Component):
         self._holders: dict[Address, dict[PeerName, dict[str, None]]] = {}
         """The peers that have assigned each address, with the keys of their attachments."""
         self._winners: dict[Address, PeerName] = {}
-        """Who has an address instead of our container."""
+        """The peer that holds each address that a local container has lost."""
         self._waiting: dict[Address, None] = {}
         """Addresses that our containers wait for; they are probed."""
         self._waiting_since_restart: dict[Address, None] = {}
-        """Addresses that they waited for before the agent was restarted; probed after `RESUMED_MS`."""
+        """Addresses that were already awaited before the agent restarted. They are probed after `RESUMED_MS`."""
         self._probed: tuple[Address, ...] = ()
-        """The addresses of the present probe."""
+        """The addresses of the current probe."""
         self._taken_over: dict[Address, None] = {}
-        """Addresses taken over since the last probe began; a late answer gives them back."""
+        """Addresses taken over since the last probe started. A late response reverses the takeover."""
 
     def facts_changed(self) -> None:
-        """Read the attachments that have changed. If our containers have other addresses now, the kernel has to
-        follow."""
+        """Process changed attachments, and trigger reconciliation if a local container has lost or regained an
+        address."""
         if not self._changed_keys:
             return
         touched: dict[Address, None] = {}
@@ -90,13 +89,12 @@ class AddressConflicts(Component):
             touched.update((address, None) for address in map(read_turn_key, keys) if address is not None)
         self._changed_keys.clear()
         changes = [address for address in touched if self._has_changed(address)]
-        # Of several containers here with one address, another one may have it now.
+        # If several local containers want one address, its holder may have changed.
         if changes or had_several or any(len(self._ours(address)) > 1 for address in touched):
             self._context.kernel.dirty()
 
     def rival(self, attachment: AttachmentId, address: Address) -> str:
-        """Return who has an address instead of one of our containers: a peer, or a container here; empty if nobody
-        has."""
+        """Return the peer or local container that holds this attachment's address instead, or an empty string."""
         if address in self._winners:
             return self._winners[address]
         keys, key = self._ours(address), attachment_key(*attachment)
@@ -106,11 +104,11 @@ class AddressConflicts(Component):
         return "" if holder == key else read_attachment_key(holder)[0]
 
     def assigned(self, attachment: AttachmentId, address: Address) -> None:
-        """Note that this host assigns an address to a container, and settle who keeps it."""
+        """Record that this host assigns an address to a container, and decide who keeps it."""
         others, ours, key = self._others(address), self._ours(address), attachment_key(*attachment)
         if ours and address not in self._winners:
             if any(other != key for other in ours):
-                # On one host it is certain who got the address last.
+                # Within one host, the most recent assignment is unambiguous.
                 self._write(address, self._turns(address)[self._context.me], key)
         elif others and any(peer in self._context.network.reached for peer in others):
             self._defer(address, key)
@@ -119,7 +117,7 @@ class AddressConflicts(Component):
             self._write(address, _winning_turn(others), key)
 
     def probed(self, event: AddressesProbed) -> None:
-        """Take over the addresses that nobody answered for. Give one back if somebody answers late."""
+        """Take over the addresses for which nothing responded, and give one up again after a late response."""
         if event.probe != PROBE:
             return
         answered = [address for address, _ in event.answers]
@@ -146,7 +144,7 @@ class AddressConflicts(Component):
         self._probe()
 
     def release(self, addresses: Iterable[Address]) -> None:
-        """Note that one of our containers has these addresses no more."""
+        """Record that a local container no longer has these addresses."""
         for address in addresses:
             if len(self._ours(address)) > 1:
                 continue
@@ -166,7 +164,7 @@ class AddressConflicts(Component):
             self._context.timer(TIMER, PROBE_INTERVAL_MS)
 
     def _write(self, address: Address, turn: int, holder: str = "") -> None:
-        """Write our turn for an address, and which of our containers has it; without a holder, the same as before."""
+        """Write our turn for an address and its local holder. An empty `holder` keeps the previous one."""
         before = self._context.facts.get(self._context.me, turn_key(address), TurnRecord)
         holder = holder or ("" if before is None else before.holder)
         self._context.write(put(turn_key(address), TurnRecord(turn, holder)))
@@ -184,8 +182,8 @@ class AddressConflicts(Component):
     def _winner(self, address: Address) -> PeerName:
         turns, me, universe = self._turns(address), self._context.me, self._context.config.universe
         if universe is not None and address in universe and turns[me] == max(turns.values()):
-            # The allocator assigned it twice: there are two rings, or a host counted as dead. That is shown as a
-            # conflict, and nobody loses the address.
+            # The address was allocated twice, because there are two rings or a live host was removed. This is reported
+            # as a conflict, and no container loses the address.
             return me
         return min(turns, key=lambda peer: (-turns[peer], peer))
 
@@ -210,7 +208,7 @@ class AddressConflicts(Component):
             self._addresses_of[peer_and_key] = addresses
 
     def _has_changed(self, address: Address) -> bool:
-        """Decide who has an address that we assigned; say whether we have lost it or got it back."""
+        """Recompute the winner of an address that we assigned, and return whether we have lost or regained it."""
         is_given = self._context.me in self._holders.get(address, ())
         winner = self._winner(address) if is_given else self._context.me
         was_lost = address in self._winners
@@ -223,7 +221,7 @@ class AddressConflicts(Component):
             return was_lost
         self._winners[address] = winner
         if is_waiting and address not in self._waiting and address not in self._waiting_since_restart:
-            # An earlier run of this agent had assigned it, and was still waiting.
+            # A previous run of this agent assigned it and was still waiting for it.
             self._waiting_since_restart[address] = None
             self._context.timer(RESUME, RESUMED_MS)
         if not was_lost:
@@ -234,11 +232,11 @@ class AddressConflicts(Component):
 
 
 def holder_of(context: Context, address: Address, keys: Collection[str]) -> str:
-    """Return which of our attachments has an address, of those that want it."""
+    """Return the key of the local attachment that holds an address, among those that want it."""
     record = context.facts.get(context.me, turn_key(address), TurnRecord)
     return min(keys) if record is None or record.holder not in keys else record.holder
 
 
 def _winning_turn(others: dict[PeerName, int]) -> int:
-    """Return the turn that wins an address from others."""
+    """Return a turn that beats all the others."""
     return max(-1, *others.values()) + 1

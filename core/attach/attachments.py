@@ -1,19 +1,19 @@
-"""Attaches containers to the network and detaches them.
+"""Handles requests to attach containers to the network and to detach them.
 
-The replica calls it for each request, and again whenever disk or kernel have reported something (`settle`). It writes
-an `AttachmentRecord` into our own stream; the reconciler then makes the kernel follow. The order keeps two containers
-from having one address at a time:
+The replica calls this component for each request, and again (`settle`) after each report from the journal or the
+kernel. It writes an `AttachmentRecord` to our stream, and the reconciler then updates the kernel. The order of steps
+prevents two containers from having the same address at once:
 
-- Attach: get the addresses from the allocator, write the fact, change the kernel, answer the request.
-- Detach: change the kernel, delete the fact, give the addresses back. Nobody else can get an address until the kernel
-  is known to have removed it.
+- Attach: allocate the addresses, write the fact, update the kernel, and respond.
+- Detach: update the kernel, delete the fact, and release the addresses. An address cannot be reallocated until the
+  kernel has confirmed its removal.
 
-Both are all or nothing: when a request fails, or its caller goes away, what was there before it stays. Requests under
-way are kept in memory only: after a crash an interface is either attached as asked, or not at all.
+Both operations are atomic: if a request fails or its client disconnects, the previous state is kept. Pending requests
+exist only in memory, so after a crash an interface is either fully attached or not attached at all.
 
-What runs in a container is published when its request arrives: policies go by that, so it has to be known before the
-interface is up, and labels that change while the request waits for an address have to find it. If it is refused, so is
-the request.
+A container's workload metadata is published as soon as the request arrives. Policies need it before the interface comes
+up, and label updates must find it while the request waits for an address. If the metadata is rejected, so is the
+request.
 """
 
 from __future__ import annotations
@@ -64,11 +64,11 @@ from core.types import Address, Cidr, RequestId, cidr_of
 from core.workloads import Workloads
 
 REQUESTS_MAX = 1024
-"""Requests to attach that may be under way at the same time."""
+"""The maximum number of concurrent attach requests."""
 IS_RESET = "this host is being reset"
 TIMER = "attachments/patience"
 PATIENCE_MS = 3_000
-"""After this time a request is refused if the network keeps this host out."""
+"""How long a request waits before it is rejected, if the network does not admit this host."""
 
 
 class Attachments(Component):
@@ -132,7 +132,7 @@ class Attachments(Component):
         pending = PendingAttach(event, subnets, cidrs, self._allocator.held(event.container))
         self._attaching[attachment] = pending
         self._interfaces.begin(event, (*cidrs, *subnets))
-        # Docker's libnetwork brings the addresses of the interfaces that it takes itself, so they are not claimed here.
+        # Docker's libnetwork allocates the addresses of its own interfaces, so they are not claimed here.
         universe = self._context.config.universe if event.netns else None
         inside = () if universe is None else tuple(cidr for cidr in cidrs if cidr.address in universe)
         if inside:
@@ -142,10 +142,10 @@ class Attachments(Component):
         self._set_timer()
 
     def detach(self, event: DetachAsked) -> None:
-        """Take addresses from an interface, and remove the interface with the last one."""
+        """Remove addresses from an interface, and delete the interface together with its last address."""
         attachment = (event.container, event.ifname)
         record = self._interfaces.latest(attachment)
-        # A container that has ended gets its addresses back at its next start, unless they are detached now.
+        # An exited container regains its saved addresses at its next start, unless they are detached now.
         kept = self.kept.interface(attachment) if record is None else None
         problem = (
             busy(event) if self._is_busy(attachment) else "" if kept is not None else detach_problem_of(event, record)
@@ -179,16 +179,15 @@ class Attachments(Component):
         self._set_timer()
 
     def name(self, request: RequestId, command: NamesAre) -> None:
-        """Give all addresses of a container exactly these names."""
+        """Replace the DNS names of all of a container's addresses."""
         self._names.replace_names(request, command, self._interfaces.addresses_of(command.container))
 
     def look_up_kept(self, request: RequestId, command: KeptLookup) -> None:
-        """Answer with what a container that runs again has not got back yet."""
+        """Respond with the saved state that has not yet been restored for a restarted container."""
         self._context.answer(request, self.kept.describe(command.container, command.netns))
 
     def detach_all(self, then: Callable[[], None]) -> None:
-        """Detach everything for a reset. Call `then` when the last interface is gone from the kernel and from the
-        facts."""
+        """Detach everything for a reset. Call `then` once no interface remains in the kernel or in the facts."""
         self._on_all_detached = then
         for attachment, pending in tuple(self._attaching.items()):
             if self._attaching.get(attachment) is pending:
@@ -201,7 +200,7 @@ class Attachments(Component):
         self.settle()
 
     def cancelled(self, event: RequestCancelled) -> None:
-        """Undo a request to attach whose caller went away. A request to detach goes on without its caller."""
+        """Roll back an attach request whose client has disconnected. A detach request continues without its client."""
         request = event.request
         for attachment, pending in tuple(self._attaching.items()):
             if pending.event.request == request and self._attaching.get(attachment) is pending:
@@ -210,8 +209,7 @@ class Attachments(Component):
             removal.requests = tuple(other for other in removal.requests if other != request)
 
     def container_gone(self, event: ContainerGone) -> None:
-        """Forget the interfaces and names of a container that has ended. The allocator decides what happens to its
-        addresses."""
+        """Delete the interfaces and names of an exited container. The allocator handles its addresses."""
         container = event.container
         had = () if event.is_removed else self._interfaces.addresses_of(container)
         for attachment, pending in tuple(self._attaching.items()):
@@ -230,10 +228,10 @@ class Attachments(Component):
         self._names.container_gone(container, had, is_removed=event.is_removed)
 
     def container_removed(self, event: ContainerGone) -> None:
-        """Free the addresses of a removed container as soon as the kernel has none of its interfaces.
+        """Release a removed container's addresses as soon as its interfaces are gone from the kernel.
 
-        Before the first dump of the kernel nothing is done: the delayed release frees the addresses later, as it does
-        for every container that ends.
+        Before the first kernel dump, this does nothing. The delayed release then frees the addresses, as for any exited
+        container.
         """
         container = event.container
         if not event.is_removed:
@@ -250,11 +248,11 @@ class Attachments(Component):
         self.settle()
 
     def find_vanished(self, event: KernelDumped) -> None:
-        """Find the containers whose `HandedPair` is gone: their network namespace has gone, too, so they have ended.
+        """Detect exited containers whose libnetwork veth (`HandedPair`) has disappeared with their network namespace.
 
-        This comes before the reconciler takes in the dump, because it looks at what was there before.
+        This must run before the reconciler processes the dump, because it compares the dump with the previous state.
         """
-        # A new pair would be useless: libnetwork takes an interface only once.
+        # Recreating the veth pair would not help, because libnetwork moves an interface only once.
         there = [attachment_of(item) for item in event.objects if isinstance(item, HandedPair)]
         for container, ifname, record in self._interfaces.every(
             self._reconciler.attachments_in(event.of or EVERYTHING)
@@ -264,7 +262,7 @@ class Attachments(Component):
                 self._context.following.append(ContainerGone(container))
 
     def disk_failed(self, why: str) -> None:
-        """Refuse and undo the requests that wait for the disk."""
+        """Reject and roll back the requests that are waiting for the journal."""
         for attachment, pending in tuple(self._attaching.items()):
             if self._attaching.get(attachment) is not pending:
                 continue
@@ -274,10 +272,10 @@ class Attachments(Component):
                 self._undo(attachment, pending)
 
     def settle(self) -> None:
-        """Answer the requests that are complete. Call this whenever disk or kernel may have changed.
+        """Respond to completed requests. Call this whenever the journal or the kernel state may have changed.
 
-        Undoing one request may call this method again, which may complete others; so each loop skips entries that are
-        gone.
+        Rolling back one request can re-enter this method and complete others, so each loop skips entries that have been
+        removed.
         """
         for attachment, pending in tuple(self._attaching.items()):
             if self._attaching.get(attachment) is not pending:
@@ -303,8 +301,7 @@ class Attachments(Component):
             then()
 
     def adopt(self, key: str, earlier: AttachmentRecord) -> None:
-        """Add the addresses of a previous incarnation to an interface that this one has attached before it heard of
-        them."""
+        """Merge a previous incarnation's addresses into an interface that was attached before they were recovered."""
         attachment = read_attachment_key(key)
         record = self._interfaces.latest(attachment)
         assert record is not None, "others are taken up as they are"
@@ -319,7 +316,7 @@ class Attachments(Component):
         self._reconciler.dirty(attachment)
 
     def persisted(self, _event: Persisted) -> None:
-        """Have the kernel follow the attachments that are on disk now, and answer the requests that waited for it."""
+        """Reconcile the attachments that are now durable, and respond to the requests that were waiting for them."""
         saved = self._context.saved
         facts = () if saved is None else saved.facts
         new = tuple(read_attachment_key(fact.key) for fact in facts if fact.kind == NAMES[AttachmentRecord])
@@ -328,30 +325,30 @@ class Attachments(Component):
         self.settle()
 
     def kernel_dumped(self, _event: KernelDumped) -> None:
-        """Answer the requests that waited for the kernel."""
+        """Respond to the requests that were waiting for the kernel."""
         self.settle()
 
     def ops_done(self, _event: OpsDone) -> None:
-        """Answer the requests that waited for the kernel."""
+        """Respond to the requests that were waiting for the kernel."""
         self.settle()
 
     def timer(self, _name: str) -> None:
-        """Refuse the requests that wait while the network keeps this host out."""
+        """Reject pending requests if the network does not admit this host."""
         self._refuse_while_barred()
 
-    # What others ask.
+    # Queries.
 
     def is_changing(self, attachment: AttachmentId) -> bool:
-        """Say whether a further request for an interface should wait: not if that could take for ever."""
+        """Return whether a new request for an interface should be queued. It is not if it could wait forever."""
         is_kept_out = self._context.barred and not self._context.in_sync
         return self._on_all_detached is None and not is_kept_out and self._is_busy(attachment)
 
     def is_known(self, attachment: AttachmentId) -> bool:
-        """Say whether an interface has a record, or is being detached. Such an interface is no orphan."""
+        """Return whether an interface has a record or is being detached, and is therefore not an orphan."""
         return attachment in self._detaching or self._interfaces.latest(attachment) is not None
 
     def namespaces(self) -> Iterator[tuple[str, str]]:
-        """Yield each container with the path of its namespace, for each interface that is in one. O(interfaces)."""
+        """Yield the container and namespace path of each interface that has a namespace. O(interfaces)."""
         return ((container, record.netns) for container, _, record in self._interfaces.every() if record.netns)
 
     # Internal.
@@ -365,10 +362,10 @@ class Attachments(Component):
             self._context.timer(TIMER, PATIENCE_MS)
 
     def _refuse_while_barred(self) -> None:
-        """Refuse the requests that wait while the network keeps this host out."""
+        """Reject pending requests if the network does not admit this host."""
         barred, self._is_timer_set = self._context.barred, False
         if barred and not self._context.in_sync:
-            # Meanwhile nothing is saved, because neighbours would hear of it.
+            # Nothing is committed in this state, because the facts would be gossiped.
             self.disk_failed(barred)
             for removal in self._detaching.values():
                 for request in removal.requests:
@@ -377,7 +374,7 @@ class Attachments(Component):
         self._set_timer()
 
     def _on_claimed(self, pending: PendingAttach) -> Callback:
-        """Return the callback for claimed addresses: it asks for the others, which may be any in their subnets."""
+        """Return the callback for claimed addresses, which then allocates an address in each requested subnet."""
 
         def on_claimed(result: tuple[Cidr, ...] | str) -> None:
             attachment = (pending.event.container, pending.event.ifname)
@@ -393,7 +390,7 @@ class Attachments(Component):
         return on_claimed
 
     def _on_allocated(self, pending: PendingAttach) -> Callback:
-        """Return the callback for allocated addresses: all are there now, so it writes the fact."""
+        """Return the callback for allocated addresses, which writes the attachment fact."""
 
         def on_allocated(result: tuple[Cidr, ...] | str) -> None:
             event = pending.event
@@ -428,7 +425,7 @@ class Attachments(Component):
             if event.is_by_hand:
                 pending.kept_before = self.kept.interface(attachment)
                 self.kept.keep_addresses(attachment, record, pending.added, event.mac)
-            # Names are in the same commit: after a crash a container either has its names or is not attached.
+            # The names are in the same commit, so a crash cannot leave a container attached without them.
             named = tuple(cidr.address for cidr in pending.got)
             if event.names:
                 pending.names = self._names.attached(event.container, event.names, named)
@@ -437,7 +434,7 @@ class Attachments(Component):
         return on_allocated
 
     def _undo(self, attachment: AttachmentId, pending: PendingAttach) -> None:
-        """Undo a request and restore what was there before it."""
+        """Roll back a request and restore the previous state."""
         del self._attaching[attachment]
         self._interfaces.abandon(attachment)
         event = pending.event
@@ -460,8 +457,7 @@ class Attachments(Component):
             self.settle()
 
     def _take_names(self, container: str) -> None:
-        """Remove the names of leaving addresses. This comes before the interface goes, so that no client is sent to a
-        dead address."""
+        """Remove the DNS names of detaching addresses first, so that clients are not sent to a dead address."""
         leaving, left = dict[Address, None](), dict[Address, None]()
         for name, ifname, record in self._interfaces.every():
             if name == container:
@@ -473,7 +469,7 @@ class Attachments(Component):
         self._names.detached(container, addresses, is_last=not left)
 
     def _finish_detach(self, attachment: AttachmentId, removal: PendingDetach) -> None:
-        """Delete addresses from the facts, since the kernel has none of them any more, and give them back."""
+        """Delete addresses from the facts and release them, now that the kernel has removed them."""
         del self._detaching[attachment]
         record = self._interfaces.latest(attachment)
         if record is not None:
@@ -501,9 +497,9 @@ class Attachments(Component):
             self._context.answer(request, " ".join(removal.addresses))
 
     def _withdraw_workload(self, event: AttachAsked) -> None:
-        """Delete what a failed request has published, unless its container has another interface or is to get one.
+        """Delete a failed request's workload facts, unless the container has another current or pending interface.
 
-        Call this once the interface is gone: without labels a container may do more than policies allow it.
+        Call this only after the interface is gone, because a container without labels could bypass its policies.
         """
         others = (*self._attaching, *self._detaching, *((name, ifname) for name, ifname, _ in self._interfaces.every()))
         if event.workload is not None and all(name != event.container for name, _ in others):

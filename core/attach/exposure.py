@@ -1,9 +1,8 @@
-"""Exposes the host itself (`weave expose`): its addresses in the network, and the rules for traffic with the outside.
+"""Implements `weave expose`: the host's own overlay addresses, and the NAT and forwarding rules for external traffic.
 
-The host is attached like a container, under the identity `EXPOSED`: the allocator gives the addresses, the fact is an
-`AttachmentRecord`, and the request is answered when disk and kernel are done. `Attachments` does all that. This module
-adds what differs: the kernel objects, and how an exposed subnet meets the outside. All rules are one object (`Edge`),
-because they change in one transaction.
+The host is attached like a container, with the ID `EXPOSED`, so `Attachments` handles allocation, the
+`AttachmentRecord` and the response. This module adds the host-specific kernel objects and the per-subnet options, such
+as masquerading. All rules form one object (`Edge`), because they are replaced in one nftables transaction.
 
 Source: `weave expose` and the iptables chains WEAVE and WEAVE-EXPOSE of Weave Net (net/bridge.go).
 """
@@ -36,7 +35,8 @@ class Exposure(Component):
         self._local_seen: tuple[str, ...] = ()
 
     def facts_changed(self) -> None:
-        """Reconcile the kernel when the ranges of this host have changed, if rules depend on them."""
+        """Trigger reconciliation when this host's IP ranges change, if `--no-masq-local` makes the rules depend on
+        them."""
         if self._context.config.no_masq_local and self._local() != self._local_seen:
             self._local_seen = self._local()
             self._context.kernel.dirty(EXPOSED)
@@ -58,9 +58,9 @@ class Exposure(Component):
             yield BridgeAddress(config.bridge, cidr)
 
     def record_options(self, event: AttachAsked, cidrs: tuple[str, ...], before: tuple[str, ...]) -> None:
-        """Record the options of newly exposed subnets; the latest request counts.
+        """Record the options of newly exposed subnets. The most recent request wins.
 
-        `before` are the addresses that the host had. A subnet that is exposed stays so when services ask for an address
+        `before` lists the host's previous addresses. An exposed subnet stays exposed when a service requests an address
         in it.
         """
         at_ms, had = self._context.at.wall_ms, _subnets(before)
@@ -95,5 +95,5 @@ class Exposure(Component):
 
 
 def _subnets(cidrs: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the subnets of addresses, each once, sorted."""
+    """Return the sorted, unique subnets of these addresses."""
     return tuple(sorted({str(cidr_of(text).subnet): None for text in cidrs}))

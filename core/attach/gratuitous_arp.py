@@ -1,26 +1,25 @@
-"""Tells the network where addresses are now, with gratuitous ARP and unsolicited neighbour advertisements.
+"""Announces the location of addresses with gratuitous ARP and unsolicited neighbour advertisements.
 
-A host or container that has talked to an address keeps its MAC address in a neighbour cache, for up to a minute after
-the address has moved to another container. So each address that comes to an interface is announced. The kernel's driver
-does that when it brings an interface up, or gives the bridge an address. This module does it, with the effect
-`Announce`, for
+After an address moves, neighbour caches keep the old MAC address for up to a minute, so every newly assigned address is
+announced. The driver does this itself when it brings an interface up or adds an address to the bridge. This module
+emits `Announce` in the remaining cases:
 
-- an address that comes to an interface which is up already;
-- hosts that were out of reach when an address came: once they are within reach again, twice, because the host that has
-  lost the address may need a moment to take it off its interface;
-- hosts that may have missed the announcement because frames got lost: an address is announced again, twice, whenever
-  the fact of a link between any two hosts is written (it has failed, come back, changed its transport or lost frames),
-  for as long as a neighbour cache may hold the MAC address of another container that had it. A host cannot always know
-  whether there was one. The same happens when a path of this host comes up: without a session, no fact can say so;
-- containers of a host that was without its bridge: once its overlay port is a port of the bridge again, the host
-  repeats its own announcements, and writes the fact of a link, on which the others repeat theirs;
-- everything that an earlier run of this agent had attached: it may have ended before it announced that;
-- every address that has come, once more after some seconds: a path may have failed at that moment, unnoticed.
+- An address is added to an interface that is already up.
+- A host that was unreachable during the announcement returns. It gets two announcements, because the previous holder
+  may need a moment to remove the address.
+- Frames may have been lost. While neighbour caches could still hold a stale entry, a new address is announced twice
+  more whenever any link fact is written (the link failed, recovered, changed transport or lost frames). A host cannot
+  always know whether the address had a previous holder. The same applies when a local path comes up, because no fact
+  can report that without a session.
+- This host's bridge was missing. Once the overlay port is back in the bridge, the host repeats its own announcements,
+  and rewrites a link fact to make the other hosts repeat theirs.
+- The agent has restarted, and the previous run may have exited before it announced its attachments.
+- A few seconds have passed since the first announcement, in case a path had just failed undetected.
 
-Links that change all the time cost little: a round begins at most every `ROUND_MS`, and a host repeats announcements
-for at most `BURST_MAX` interfaces in `BURST_MS`, 256 a second. In a large network some link changes all the time, some
-host is always away, and every announcement costs every host. So repetitions for links are further apart the more hosts
-there are, and a host that is back hears only of addresses that are new or may have come from there.
+Announcements are rate-limited, so flapping links cost little: rounds start at most every `ROUND_MS`, with at most
+`BURST_MAX` interfaces per `BURST_MS` (256 per second). In a large network, some link is always changing and every
+announcement reaches every host. The interval between repetitions therefore grows with the number of hosts, and a
+returning host triggers announcements only for addresses that are new or may have moved from it.
 
 Source: RFC 5227 §3 (ARP), RFC 4861 §7.2.6 (IPv6).
 """
@@ -54,29 +53,27 @@ from core.types import PeerName
 T = TypeVar("T")
 
 TIMER = "heralds/"
-"""Recordings hold the names of these timers, so they stay."""
+"""Do not rename these timers, because recordings contain their names."""
 ROUND, MORE, AGAIN = f"{TIMER}round", f"{TIMER}more", f"{TIMER}again"
 AFTER_MS = 150
-"""From a change of topology to the first round: by then the kernels have the new trees, and facts have been
-exchanged."""
+"""The delay from a topology change to the first round, by which time facts and broadcast trees have converged."""
 ROUND_MS = 550
 """Between the starts of two rounds."""
 ROUNDS = 2
 """Rounds after the last change."""
 HOSTS_PER_ROUND = 32
-"""So many other hosts put `ROUND_MS` between two repetitions for links: with 1,000 hosts, an address gets at most 4."""
+"""Each multiple of this many hosts adds `ROUND_MS` between repetitions. With 1,000 hosts, an address gets at most 4."""
 ATTACHMENTS_MAX = 1024
-"""Attachments that are remembered for repeated announcements; of more, the oldest are forgotten."""
+"""The number of attachments that are tracked for repeated announcements. The oldest are evicted."""
 BURST_MAX = 64
 """Attachments in one burst: each costs the driver a socket, and every host a few frames."""
 BURST_MS = 250
 """Between two bursts."""
 AGAIN_MS = 4_000
-"""From an announcement to its repetition. A path that carries nothing is given up after 2.5 s at most, and another is
-taken."""
+"""The delay before an announcement is repeated. Failover from a dead path takes at most 2.5 s."""
 CACHED_MS = 60_000
-"""A neighbour cache in use holds a MAC address that no longer answers for at most this time: Linux asks after 45 s at
-most, then waits for 5 s, and for 3 s more."""
+"""The longest that an active neighbour cache keeps a stale MAC address. Linux marks it stale after at most 45 s, waits
+5 s, and then probes for 3 s."""
 
 FAILED = (Again, Refused)
 TOLD_BY_DRIVER = (EndpointUp, HandedPair, BridgeAddress)
@@ -98,25 +95,25 @@ class GratuitousArp(Component):
         self._missed_by: dict[AttachmentId, frozenset[PeerName]] = dict.fromkeys(found[-ATTACHMENTS_MAX:], everybody)
         """The peers that have missed each announcement. Our own name stands for the containers of this host."""
         self._rounds_left_of: dict[PeerName, int] = {}
-        """Peers that have come within reach, and how many rounds they still get."""
+        """Peers that have become reachable, with the number of rounds that remain for each."""
         self._new_until_ms: dict[AttachmentId, int] = {}
         """Interfaces with a new address, and until when a neighbour cache may hold an old MAC address for it."""
         self._rounds = 0
-        """Rounds that are still to come since frames may have got lost."""
+        """The remaining rounds after a possible loss of frames."""
         self._next_repetition_ms = 0
-        """Time of the next of these at the earliest."""
+        """The earliest time for the next of these rounds."""
         self._is_round_due = False
         self._due: dict[AttachmentId, None] = {}
         """Attachments to announce as soon as the limit of a burst allows."""
         self._next_burst_ms = 0
-        """Time of the next burst at the earliest."""
+        """The earliest time for the next burst."""
         self._uncertain: dict[EndpointAddress | EndpointUp, None] = {}
         """Objects whose operation has failed, and may have taken effect all the same."""
         self._repeat_at_ms: dict[AttachmentId, int] = {}
         """When to repeat the announcement of a new address."""
 
     def ops_done(self, event: OpsDone) -> None:
-        """Announce the addresses that have come to interfaces which were up already."""
+        """Announce addresses that were added to interfaces that were already up."""
         done = []
         for op, result in event.results:
             if op.verb is not Verb.REMOVE and not isinstance(result, FAILED):
@@ -142,12 +139,12 @@ class GratuitousArp(Component):
             self._begin_anew()
 
     def path_up(self, _event: PathUp) -> None:
-        """Announce again what is new, because frames may have got lost on this path."""
+        """Repeat the announcements of new addresses, because frames may have been lost on this path."""
         self._repeat_new()
         self._plan_round(AFTER_MS)
 
     def settle(self) -> None:
-        """Announce what the kernel turns out to have although the operation seemed to fail."""
+        """Announce addresses that the kernel has, although the operation to add them reported a failure."""
         for item in tuple(self._uncertain):
             attachment = (item.container, item.ifname)
             record = self._interfaces.kernel_state(attachment)
@@ -172,7 +169,7 @@ class GratuitousArp(Component):
             attachments.pop(attachment, None)
 
     def facts_changed(self) -> None:
-        """Note which peers are within reach, and whether links have changed; start rounds for both."""
+        """Schedule announcement rounds for peers that have become reachable, and for link changes."""
         reached = self._context.network.reached
         before, self._reached = self._reached, reached
         if before is not reached and self._missed_by:
@@ -197,7 +194,7 @@ class GratuitousArp(Component):
         self._announce_due()
 
     def _repeat_new(self) -> None:
-        """Let new addresses be announced in the next rounds, because frames may have got lost until now."""
+        """Include new addresses in the next rounds, because frames may have been lost."""
         now_ms = self._context.at.mono_ms
         self._new_until_ms = {
             attachment: until_ms for attachment, until_ms in self._new_until_ms.items() if now_ms < until_ms
@@ -205,13 +202,13 @@ class GratuitousArp(Component):
         self._rounds = ROUNDS if self._new_until_ms else 0
 
     def _plan_round(self, after_ms: int) -> None:
-        """Set the timer for the next round if there is one to come, and it is not set already."""
+        """Set the timer for the next round, if one is needed and the timer is not already set."""
         if not self._is_round_due and (self._rounds_left_of or self._rounds):
             self._is_round_due = True
             self._context.timer(ROUND, after_ms)
 
     def _begin_round(self) -> None:
-        """Begin a round: collect what is due for peers that are back, and because links have changed."""
+        """Start a round by collecting the announcements that are due for returning peers and for link changes."""
         now_ms = self._context.at.mono_ms
         pause_ms = (len(self._context.facts.peers()) - 1) // HOSTS_PER_ROUND * ROUND_MS
         self._due.update(
@@ -232,8 +229,7 @@ class GratuitousArp(Component):
         self._plan_round(ROUND_MS)
 
     def _may_be_mistaken(self, attachment: AttachmentId) -> bool:
-        """Say whether a host that was away may still take an address for another container's: it is new, or was given
-        by hand, or was taken from another host."""
+        """Return whether a returning host may have a stale entry for an address that is new, manual or taken over."""
         context, universe = self._context, self._context.config.universe
         return context.at.mono_ms < self._new_until_ms.get(attachment, 0) or any(
             universe is None
@@ -256,14 +252,13 @@ class GratuitousArp(Component):
             self._context.timer(MORE, self._next_burst_ms - now_ms)
 
     def _arrived(self, attachment: AttachmentId) -> None:
-        """Note that an address has come to an interface. Peers within reach hear of it now; the others are
-        remembered."""
+        """Record a newly assigned address, and remember the unreachable peers that will miss its announcement."""
         now_ms = self._context.at.mono_ms
         if not self._repeat_at_ms:
             self._context.timer(AGAIN, AGAIN_MS)
         self._repeat_at_ms[attachment] = now_ms + AGAIN_MS
         self._missed_by.pop(attachment, None)
-        # Frames may not find the way yet to hosts that have just come back.
+        # Frames may not yet reach hosts that have only just returned.
         away = frozenset(self._context.facts.peers()) - ((self._reached or frozenset()) - self._rounds_left_of.keys())
         away -= {self._context.me}
         if away:
@@ -271,7 +266,7 @@ class GratuitousArp(Component):
         _store_newest(self._new_until_ms, attachment, now_ms + CACHED_MS)
 
     def _begin_anew(self) -> None:
-        """Have all hosts announce again what is new, because the containers here were cut off from all others."""
+        """Make all hosts repeat their recent announcements, because the local containers were isolated."""
         self._repeat_new()
         self._plan_round(AFTER_MS)
         context = self._context

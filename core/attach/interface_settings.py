@@ -1,8 +1,8 @@
-"""Routes, MTU and bandwidth of containers' interfaces, where a request named them: CNI runtimes do.
+"""Stores the routes, MTU and bandwidth limits that a request, typically from CNI, specifies for an interface.
 
-`Attachments` calls `record` when it writes an attachment, `Interfaces` calls `forget` when it deletes one. So
-the fact is always in the same commit. `applied` adds the settings to the kernel objects of interfaces. An interface
-that has to be made anew therefore gets its routes back.
+`Attachments` calls `record` when it writes an attachment, and `Interfaces` calls `forget` when it deletes one, so both
+facts are always in the same commit. `applied` adds the settings to an interface's kernel objects, so a recreated
+interface regains its routes.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from core.kernel.plan import AttachmentId
 from core.types import address_of, address_text, cidr_of, is_v4
 
 ROUTES_MAX = 64
-"""Routes of one interface: their fact has 16 KiB, and a container needs a few."""
+"""The maximum number of routes per interface. The fact is limited to 16 KiB, and containers need only a few."""
 LIMITS, NUMBER_MAX = 4, (1 << 40) - 1
-"""Of bandwidth: their number, and the highest rate and burst in bits, a terabit."""
+"""The number of bandwidth limit values, and their maximum (one terabit)."""
 MTU_MIN = 576
 """Bytes that every IPv4 host accepts; see `--mtu`."""
 
@@ -39,12 +39,12 @@ def route_of(text: str) -> tuple[str, str]:
 
 
 def are_limits(numbers: tuple[int, ...]) -> bool:
-    """Say whether numbers can be the limits of an interface."""
+    """Return whether these numbers are valid bandwidth limits."""
     return not numbers or (len(numbers) == LIMITS and all(0 <= number <= NUMBER_MAX for number in numbers))
 
 
 def settings_problem_of(settings: InterfaceRecord | None) -> str:
-    """Say what is wrong with routes and MTU of a request; empty if nothing is."""
+    """Return a validation error for the requested routes, MTU and limits, or an empty string."""
     if settings is None:
         return ""
     if settings.mtu and settings.mtu < MTU_MIN:
@@ -62,24 +62,24 @@ def settings_problem_of(settings: InterfaceRecord | None) -> str:
 
 
 def shaped(pair: Endpoint, record: InterfaceRecord) -> Endpoint:
-    """Return a pair with the MTU and the limits of its settings."""
+    """Return a veth pair with the configured MTU and bandwidth limits."""
     mtu = min(record.mtu, pair.mtu) if record.mtu >= MTU_MIN else pair.mtu
     return replace(pair, mtu=mtu, limits=record.limits if are_limits(record.limits) else ())
 
 
 class InterfaceSettings:
-    """Reads and writes the facts (`InterfaceRecord`). It has no state, so several parts may have one each."""
+    """Reads and writes `InterfaceRecord` facts. It is stateless, so each component can have its own instance."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
 
     def record(self, event: AttachAsked) -> None:
-        """Write what a request asks for, if it asks for anything."""
+        """Save the request's settings, if it has any."""
         if event.settings is not None and event.settings != self.of((event.container, event.ifname)):
             self._context.write(put(interface_key(event.container, event.ifname), event.settings))
 
     def adopt(self, attachment: AttachmentId, objects: Iterable[KernelObject]) -> None:
-        """Write what the kernel has on an interface of which nothing is known."""
+        """Save the routes and limits that the kernel has for an orphaned interface."""
         routes, limits = list[str](), tuple[int, ...]()
         for item in objects:
             if isinstance(item, EndpointRoute) and item.gateway:
@@ -90,7 +90,7 @@ class InterfaceSettings:
             self._context.write(put(interface_key(*attachment), InterfaceRecord("", tuple(routes), 0, limits)))
 
     def forget(self, attachment: AttachmentId) -> None:
-        """Delete what is known of an interface."""
+        """Delete an interface's settings."""
         if self.of(attachment) is not None:
             self._context.write(gone(interface_key(*attachment), InterfaceRecord))
 
@@ -116,5 +116,5 @@ class InterfaceSettings:
             yield EndpointRoute(item.container, item.ifname, item.netns, destination, gateway)
 
     def of(self, attachment: AttachmentId) -> InterfaceRecord | None:
-        """Return what is known of an interface beside its addresses; None for most."""
+        """Return an interface's settings, or None if it has none, as most do."""
         return self._context.facts.get(self._context.me, interface_key(*attachment), InterfaceRecord)

@@ -1,10 +1,10 @@
-"""Compares the interfaces of this host's containers in three places: the facts, the journal, and the kernel.
+"""Tracks the state of local container interfaces across the facts, the journal and the kernel.
 
-`Attachments` writes the facts and asks here how far they have come. The reconciler gets from here what the kernel
-should hold for each container.
+`Attachments` writes the facts and queries their progress here. The reconciler gets each container's desired kernel
+state from here.
 
-Only addresses that are on disk may be in the kernel. Otherwise a crash could leave one there of which the next run
-knows nothing. A new interface is made earlier (`begin`), but it has no address and is down.
+An address is configured in the kernel only after it is on disk. Otherwise, a crash could leave an address that the next
+run does not know about. A new veth pair is created earlier (`begin`), but stays down and without addresses.
 """
 
 from __future__ import annotations
@@ -53,9 +53,9 @@ class Interfaces:
         self.settings = InterfaceSettings(context)
         self._deleted: dict[AttachmentId, FactPosition] = {}
         self.detaching: dict[AttachmentId, PendingDetach] = {}
-        """Interfaces of which addresses are being taken. `Attachments` adds and removes them."""
+        """Interfaces whose addresses are being removed. `Attachments` maintains this map."""
         self._begun: dict[AttachmentId, Endpoint] = {}
-        """The pairs of new interfaces without a record on disk, as they will be."""
+        """The veth pairs of new interfaces whose records are not on disk yet."""
 
     # The facts, and the journal.
 
@@ -86,7 +86,7 @@ class Interfaces:
         return found[1]
 
     def forget(self, attachment: AttachmentId) -> None:
-        """Delete the record of an interface. The record in the journal counts no more from now on."""
+        """Delete an interface's record. From now on, the copy in the journal is ignored."""
         found = self._find(attachment)
         if found is not None:
             self._deleted[attachment] = found[0]
@@ -101,9 +101,9 @@ class Interfaces:
     # The kernel.
 
     def begin(self, event: AttachAsked, wanted: Iterable[Cidr | Subnet]) -> None:
-        """Have the pair of a new interface made while its addresses are looked for and saved.
+        """Start creating a new interface's veth pair while its addresses are being allocated and saved.
 
-        Until then it has none and is down, so the next run removes it if this one ends now.
+        The pair stays down and without addresses, so the next run removes it if the agent exits now.
         """
         attachment = (event.container, event.ifname)
         if not event.netns or attachment == EXPOSED or self.latest(attachment) is not None:
@@ -117,13 +117,12 @@ class Interfaces:
                 self._reconciler.dirty(attachment, is_awaited=True)
 
     def abandon(self, attachment: AttachmentId) -> None:
-        """Have a pair removed again whose request has failed."""
+        """Remove the veth pair of a failed request."""
         if self._begun.pop(attachment, None) is not None:
             self._reconciler.dirty(attachment)
 
     def records(self, attachments: Iterable[AttachmentId] | None = None) -> Iterator[tuple[str, str, AttachmentRecord]]:
-        """Yield container, interface and record for the kernel, of all attachments or some: what is on disk, less what
-        is leaving."""
+        """Yield container, interface and desired record: the durable state without the addresses being detached."""
         for container, ifname, present in self.every(attachments):
             record = self._wanted((container, ifname), present)
             if record is not None:
@@ -143,11 +142,11 @@ class Interfaces:
         yield from (pair for one, pair in self._begun.items() if attachments is None or one in attachments)
 
     def is_up(self, attachment: AttachmentId, record: AttachmentRecord) -> bool:
-        """Say whether the kernel has everything that belongs to a record."""
+        """Return whether the kernel has everything that belongs to a record."""
         return not self._context.config.datapath or all(map(self._reconciler.has, self._objects(attachment, record)))
 
     def is_complete(self, attachment: AttachmentId, record: AttachmentRecord) -> bool:
-        """Say whether a record is on disk, and the kernel has everything that belongs to it."""
+        """Return whether a record is on disk, and the kernel has everything that belongs to it."""
         return self.durable(attachment) == record and self.is_up(attachment, record)
 
     def kernel_state(self, attachment: AttachmentId) -> AttachmentRecord | None:
@@ -163,7 +162,7 @@ class Interfaces:
         return replace(record, addresses=tuple(text for text in record.addresses if text not in missing))
 
     def has_left_kernel(self, attachment: AttachmentId, removal: PendingDetach) -> bool:
-        """Say whether the kernel has none of the leaving addresses any more."""
+        """Return whether the kernel has removed all the addresses that are being detached."""
         config, record, lacks = self._context.config, self.latest(attachment), self._reconciler.lacks
         if not config.datapath:
             return True
@@ -193,7 +192,7 @@ class Interfaces:
         """Return the MAC address that this host gives an interface."""
         return str(self._context.me) if attachment == EXPOSED else mac_of(self._context.me, *attachment)
 
-    # For people.
+    # Status.
 
     def describe(self) -> tuple[AttachmentStatus, ...]:
         """Return what status and report show."""
@@ -215,7 +214,8 @@ class Interfaces:
         )
 
     def _why_down(self, attachment: AttachmentId, record: AttachmentRecord) -> tuple[str, str]:
-        """Return who has one of its addresses instead, if anybody has, and why the attachment is not up."""
+        """Return the conflicting holder of one of its addresses, if any, and the reason why the attachment is not
+        up."""
         for text in record.addresses if attachment != EXPOSED else ():
             holder = self._conflicts.rival(attachment, cidr_of(text).address)
             if holder:
@@ -231,7 +231,7 @@ class Interfaces:
         removal, record = self.detaching.get(attachment), self.durable(attachment)
         if record is None or (removal is not None and not record.netns):
             return None
-        # Leaving addresses are no longer wanted, even if their deletion is not on disk yet.
+        # Addresses being detached are no longer desired, even before their deletion is on disk.
         leaving = () if removal is None else removal.addresses
         left = tuple(text for text in record.addresses if text in present.addresses and text not in leaving)
         if record.netns and attachment != EXPOSED:

@@ -1,8 +1,8 @@
-"""Knows who has which MAC address: each host its peer name, each container the one that it was attached with.
+"""Tracks the owner of each MAC address, for anti-spoofing. A host owns its peer name, and a container its attached MAC.
 
-The data path drops what a container sends from an address of somebody else (`TakenMacs`). Addresses of nobody pass, so
-bridges, virtual machines and keepalived work inside containers. Two that were attached with one address both keep it,
-and an alarm names them.
+The datapath drops frames that a container sends from another owner's address (`TakenMacs`). Unowned addresses are
+allowed, so bridges, virtual machines and keepalived work inside containers. If two containers are attached with the
+same address, both keep it and an alarm names them.
 """
 
 from __future__ import annotations
@@ -21,17 +21,17 @@ from core.types import PeerName
 
 MAC = re.compile(r"([0-9a-f]{2}:){5}[0-9a-f]{2}")
 SHOWN_MAX = 5
-"""Conflicts with an alarm, and owners in each."""
+"""The maximum number of conflicts that raise an alarm, and of owners listed in each."""
 TIMER = "macs/gather"
 GATHER_FROM_PEERS = 100
-"""Among so many hosts, the kernel learns the addresses of the others after a millisecond for each host. A comparison
-with the kernel costs time for each host, and containers start somewhere all the time."""
+"""From this many hosts, remote changes are batched for one millisecond per host. Reconciliation takes time proportional
+to the number of hosts, and in a large network containers start constantly."""
 Owner = tuple[PeerName, str]
 """Peer and key of the fact."""
 
 
 class MacOwners(Component):
-    """The MAC addresses of all hosts and containers. An update costs as much as has changed."""
+    """The MAC addresses of all hosts and containers, updated incrementally."""
 
     timers = (TIMER,)
 
@@ -40,12 +40,12 @@ class MacOwners(Component):
         self._changed_keys = context.facts.watch_keys((AttachmentRecord, PeerRecord))
         self._mac_of: dict[Owner, str] = {}
         self._groups: dict[str, list[str]] = {}
-        """By last octet; an address is there once for each owner."""
+        """The addresses grouped by last octet, with one entry per owner."""
         self._objects: dict[str, TakenMacs] = {}
         self._is_gathering = False
 
     def facts_changed(self) -> None:
-        """Read the attachments and peers that have changed, and have the kernel follow."""
+        """Process changed attachments and peers, and trigger reconciliation."""
         touched: dict[str, None] = {}
         for owner in ((peer, key) for peer, keys in self._changed_keys.items() for key in keys):
             before, now = self._mac_of.get(owner, ""), self._read(*owner)
@@ -71,7 +71,7 @@ class MacOwners(Component):
             self._context.timer(TIMER, peers)
 
     def timer(self, _name: str) -> None:
-        """Have the kernel follow the changes that were gathered."""
+        """Reconcile the batched changes."""
         self._is_gathering = False
         self._context.kernel.dirty(EXPOSED)
 
@@ -79,7 +79,7 @@ class MacOwners(Component):
         return [item for item in self._objects.values() if item.macs and self._context.config.guards_macs]
 
     def alarms(self) -> Iterator[str]:
-        """Name the addresses that several have on hosts within reach. O(addresses)."""
+        """Yield an alarm for each MAC address with several owners on reachable hosts. O(addresses)."""
         owners: dict[str, list[Owner]] = {}
         shared = {octet: None for octet, macs in self._groups.items() if len(macs) > len(self._objects[octet].macs)}
         for owner, mac in self._mac_of.items() if shared else ():
@@ -90,7 +90,7 @@ class MacOwners(Component):
             yield f"{who} have the same MAC address {mac}, so each loses packets: give each container its own"
 
     def _read(self, peer: PeerName, key: str) -> str:
-        """Return the address that a fact gives to somebody; empty for none."""
+        """Return the MAC address that a fact assigns, or an empty string."""
         facts = self._context.facts
         if facts.get(peer, key, PeerRecord) is not None:
             return peer if MAC.fullmatch(peer) else ""

@@ -1,11 +1,10 @@
-"""Requests to attach and detach: what is wrong with them, and what is known while they are under way.
+"""Validates attach and detach requests, and defines their in-flight state.
 
-`Attachments` checks each request before it changes anything. The functions return what is wrong as a message, or an
-empty text: the limits of the kernel, of interface aliases, and of what the interface already is.
+`Attachments` validates each request before it changes anything. The checks cover kernel limits, the size of interface
+aliases and conflicts with the existing interface, and return an error message or an empty string.
 
-The texts that name addresses (`ip:CIDR`, `net:CIDR`, `net:default` or CIDR) are read here, too, for `weave attach`,
-`detach`, `expose` and `hide`. These functions raise ValueError with a message for people. Source of the syntax: Weave
-Net.
+This module also parses the address arguments of `weave attach`, `detach`, `expose` and `hide`, in Weave Net's syntax:
+`ip:CIDR`, `net:CIDR`, `net:default` or a plain CIDR. The parsers raise ValueError with a message for the user.
 """
 
 from __future__ import annotations
@@ -28,8 +27,8 @@ IFNAME_SIZE_MAX = 15
 NETNS_SIZE_MAX = 120
 """Bytes; the path has to fit into the interface's alias, which has 255."""
 HANDED_ADDRESSES_MAX = 2
-"""Addresses of an interface that libnetwork takes: one of each family. They have to fit into the alias, and Docker has
-no more."""
+"""A libnetwork interface has at most one address per family. Docker supports no more, and they must fit in the
+alias."""
 
 
 @dataclass(slots=True)
@@ -42,22 +41,22 @@ class PendingAttach:
     cidrs: tuple[Cidr, ...]
     """The request wants exactly these addresses."""
     held_before: tuple[Cidr, ...]
-    """Addresses that the container had before. The others are given back if the request fails."""
+    """The container's previous addresses. Any others are released if the request fails."""
     got: tuple[Cidr, ...] = ()
     """Addresses that the request has obtained."""
     record: AttachmentRecord | None = None
-    """The fact, once it is written. From then on only disk and kernel are missing."""
+    """The fact, once it is written. The request then waits only for the journal and the kernel."""
     added: tuple[str, ...] = ()
     """CIDRs that the request adds to the interface."""
     names: tuple[str, ...] = ()
     """Keys of the name facts that the request adds."""
     kept_before: AttachmentRecord | None = None
-    """What was kept for the container's next start before the request; see `core.kept_for_restart`."""
+    """The container's saved state before the request; see `core.kept_for_restart`."""
 
 
 @dataclass(slots=True)
 class PendingDetach:
-    """Addresses that are being taken from an interface."""
+    """Addresses that are being removed from an interface."""
 
     addresses: tuple[str, ...]
     """CIDRs."""
@@ -66,11 +65,11 @@ class PendingDetach:
     is_ended: bool = False
     """The container has ended, so its addresses are released after a delay."""
     undone: AttachAsked | None = None
-    """The request that has failed and is being undone; None if a request or a reset wants the addresses gone."""
+    """The failed request that is being rolled back, or None for a detach request or a reset."""
 
 
 def problem_of(event: AttachAsked) -> str:
-    """Say what is wrong with a request in itself; empty if nothing is."""
+    """Return a validation error for a request, or an empty string."""
     container, ifname = event.container, event.ifname
     if container == EXPOSED[0] and (ifname, event.netns) != (EXPOSED[1], HOST_NETNS):
         return f"{container} is this host, and no container; see 'weave expose'"
@@ -90,7 +89,7 @@ def problem_of(event: AttachAsked) -> str:
 
 
 def conflict_of(event: AttachAsked, record: AttachmentRecord | None) -> str:
-    """Say why a request contradicts the existing interface; empty if it does not."""
+    """Return why a request conflicts with the existing interface, or an empty string."""
     if record is None:
         return ""
     if not event.netns:
@@ -101,7 +100,7 @@ def conflict_of(event: AttachAsked, record: AttachmentRecord | None) -> str:
 
 
 def detach_problem_of(event: DetachAsked, record: AttachmentRecord | None) -> str:
-    """Say why an interface cannot be detached; empty if it can."""
+    """Return why an interface cannot be detached, or an empty string."""
     if (event.container, event.ifname) == EXPOSED or (record is not None and record.netns):
         return ""
     if record is None:
@@ -110,13 +109,12 @@ def detach_problem_of(event: DetachAsked, record: AttachmentRecord | None) -> st
 
 
 def busy(event: AttachAsked | DetachAsked) -> str:
-    """Say that another request changes the interface at the moment."""
+    """Return the error message for an interface that another request is changing."""
     return f"{event.ifname} of {event.container} is being changed by another request; wait for that"
 
 
 def is_attachment(key: str, record: AttachmentRecord) -> bool:
-    """Say whether an attachment of a previous incarnation is one that a request could have made. Neighbours send such
-    facts, so they are not trusted."""
+    """Validate an attachment from a previous incarnation, which comes from a peer and is therefore untrusted."""
     container, ifname = read_attachment_key(key)
     if is_too_many((container, ifname), len(record.addresses)):
         return False
@@ -130,7 +128,7 @@ ADDRESSES_MAX = 64
 EXPOSED_MAX = 256
 """Addresses of an exposed host: all are in one fact, which has 16 KiB."""
 HOSTS_ONLY_MAX = 2
-"""In a subnet of at most so many addresses, each is for a host."""
+"""Subnets of up to this size have no reserved network or broadcast address."""
 _SPECIAL = tuple(
     (subnet_of(text), what)
     for text, what in (
@@ -145,9 +143,9 @@ _SPECIAL = tuple(
 
 
 def parse_addresses(config: Config, texts: tuple[str, ...]) -> tuple[tuple[Subnet, ...], tuple[Cidr, ...]]:
-    """Return the subnets in which any free address will do, and the exact addresses that are asked for.
+    """Return the subnets in which to allocate any free address, and the specific addresses that are requested.
 
-    No text at all asks for `net:default`. Raises: ValueError with a message for people.
+    No arguments means `net:default`. Raises: ValueError, with a message for the user.
     """
     subnets: dict[Subnet, None] = {}
     cidrs: dict[Cidr, None] = {}
@@ -168,7 +166,7 @@ def parse_addresses(config: Config, texts: tuple[str, ...]) -> tuple[tuple[Subne
 
 
 def select_addresses(config: Config, texts: tuple[str, ...], had: Iterable[str]) -> tuple[str, ...]:
-    """Return those of an interface's addresses that the texts select. Raises: ValueError."""
+    """Return the addresses of an interface that match the arguments. Raises: ValueError."""
     subnets, cidrs = parse_addresses(config, texts)
     named = {str(cidr): None for cidr in cidrs}
     return tuple(text for text in had if text in named or any(cidr_of(text).address in subnet for subnet in subnets))
@@ -192,10 +190,10 @@ def check_limits(
 
 
 def why_no_host(cidr: Cidr) -> str:
-    """Say why no interface can have an address; empty if one can.
+    """Return why an address cannot be assigned to an interface, or an empty string.
 
-    In subnets of one or two addresses all are for hosts. Source: RFC 3021 (IPv4 /31), RFC 6164 (IPv6 /127), RFC 4291
-    §2.6.1 (the first address of other IPv6 subnets is that of any of its routers).
+    In subnets of one or two addresses, all are usable. Source: RFC 3021 (IPv4 /31), RFC 6164 (IPv6 /127), and RFC 4291
+    §2.6.1 (the subnet-router anycast address).
     """
     for subnet, what in _SPECIAL:
         if cidr.address in subnet:
@@ -212,5 +210,5 @@ def why_no_host(cidr: Cidr) -> str:
 
 
 def is_too_many(attachment: AttachmentId, count: int) -> bool:
-    """Say whether a number of addresses is more than an interface may have."""
+    """Return whether a number of addresses is more than an interface may have."""
     return count > (EXPOSED_MAX if attachment == EXPOSED else ADDRESSES_MAX)

@@ -1,4 +1,4 @@
-"""What status and report show of an interface, as data."""
+"""The status of an interface, for `weave status` and `weave report`."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ class AttachmentStatus:
     netns: str
     """Path of its network namespace."""
     host_ifname: str
-    """Name of the outer end."""
+    """The name of the host end of the veth pair."""
     is_up: bool
-    """The kernel is known to have all of it."""
+    """Whether the kernel has the complete desired state."""
     waits_for: str
     """Why it is not up; empty when it is."""
     rival: str = ""
-    """Who has one of its addresses instead, a peer or a container; empty if nobody has."""
+    """The peer or container that holds one of its addresses instead, or empty if there is none."""

@@ -1,11 +1,10 @@
-"""Keeps containers of different subnets apart, though all share one switch.
+"""Isolates containers in different subnets, although they share one switch.
 
-The data path needs two things: the subnets of each container here (`membership`), and every subnet that any container
-of the network is in (`SubnetIsolation`). An address in none of these subnets is outside, or was set by hand, and
-passes. Addresses that belong to no subnet, link-local ones and those of interfaces without an address, count as part of
-the default subnet.
+The datapath needs the subnets of each local container (`membership`) and the set of all subnets in use on the network
+(`SubnetIsolation`). An address outside all of these is external or manually configured, and is allowed. Link-local
+addresses and interfaces without an address are treated as part of the default subnet.
 
-Source: Weave Net isolates applications by subnets; there it follows from missing routes.
+Source: Weave Net also isolates applications by subnet, but relies on missing routes to do so.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from core.types import Cidr, PeerName, cidr_of
 
 
 def cidrs_of(record: AttachmentRecord | None) -> Iterator[Cidr]:
-    """Yield the addresses of an attachment. Texts of other peers that are no addresses are left out."""
+    """Yield an attachment's addresses, skipping any invalid ones that a peer has published."""
     for text in () if record is None else record.addresses:
         try:
             yield cidr_of(text)
@@ -30,7 +29,7 @@ def cidrs_of(record: AttachmentRecord | None) -> Iterator[Cidr]:
 
 
 class SubnetIsolation(Component):
-    """The subnets of all containers on all hosts. An update costs as much as has changed, not as much as there is."""
+    """The subnets of all containers on all hosts, updated incrementally."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -39,14 +38,14 @@ class SubnetIsolation(Component):
         self._use_counts: dict[str, int] = {}
 
     def facts_changed(self) -> None:
-        """Read the attachments that have changed. If the set of subnets is another, the kernel has to follow."""
+        """Process changed attachments, and trigger reconciliation if the set of subnets has changed."""
         if not self._changed_keys:
             return
         before = tuple(self._use_counts)
         for peer, keys in self._changed_keys.items():
             for key in keys:
                 record = self._context.facts.get(peer, key, AttachmentRecord)
-                # A subnet 0.0.0.0/0 would contain the outside, which nobody could reach any more.
+                # 0.0.0.0/0 would include all external addresses and make them unreachable.
                 subnets = dict.fromkeys(str(cidr.subnet) for cidr in cidrs_of(record) if cidr.prefix)
                 self._note((peer, key), tuple(subnets))
         self._changed_keys.clear()

@@ -1,11 +1,11 @@
-"""Requests to attach and detach that wait until another one has changed the same interface.
+"""Serialises attach and detach requests for each interface.
 
-Requests from outside come here first. Most are passed on to `Attachments` at once. If their interface is being changed,
-by another client or by this host itself, they wait for their turn: nobody can know beforehand when that is. So `weave
-expose` works right after `weave service export`, which gives this host an address, too. The replica calls `resume`
+External requests arrive here first, and most are passed to `Attachments` immediately. If another client or this host
+itself is changing the interface, the request is queued, because clients cannot predict this. For example, `weave
+expose` works right after `weave service export`, which also assigns the host an address. The replica calls `resume`
 after each change.
 
-Invariant: a request waits only while its interface is being changed.
+Invariant: a request is queued only while its interface is being changed.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ WAITING_MAX = 256
 
 
 class WaitingRequests:
-    """Passes requests on to `Attachments`, one at a time for each interface, in the order in which they came."""
+    """Passes requests to `Attachments` in FIFO order, one at a time for each interface."""
 
     def __init__(self, context: Context, attachments: Attachments) -> None:
         self._context = context
@@ -49,12 +49,12 @@ class WaitingRequests:
         self._context.following.extend(ready.values())
 
     def cancelled(self, event: RequestCancelled) -> None:
-        """Forget a request whose caller went away before its turn."""
+        """Drop a queued request whose client has disconnected."""
         self._events = [waiting for waiting in self._events if waiting.request != event.request]
         self._attachments.cancelled(event)
 
     def container_gone(self, event: ContainerGone) -> None:
-        """Answer the requests for a container that has ended: it has no interfaces any more."""
+        """Respond to the queued requests of a container that has exited."""
         for waiting in self._events:
             if waiting.container == event.container and isinstance(waiting, AttachAsked):
                 self._context.refuse(waiting.request, f"{event.container} has ended")

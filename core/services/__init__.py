@@ -1,1 +1,1 @@
-"""Services: ports that lead into the network (exports) or out of it (imports), under one name on all hosts."""
+"""Services: named, load-balanced ports that forward into the network (exports) or out of it (imports)."""

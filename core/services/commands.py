@@ -1,7 +1,7 @@
-"""Carries out what people ask of services: checks each command, and writes the service as a fact.
+"""Executes `weave service` commands: validates each one, and writes the service definition as a fact.
 
-A command is checked against what its host knows. If two commands cross in the network, the higher revision wins.
-Conflicts that arise so are shown as problems of the service, not refused.
+Validation uses only this host's view. If two commands run concurrently on different hosts, the higher revision wins,
+and any resulting conflict is reported in the service's status.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from crdt.fact import FACT_BODY_SIZE_MAX
 SERVICES_MAX = 4096
 """Services in the whole network."""
 REMOVED_MAX = 1024
-"""Removed services that a host remembers. As long as it does, a host that was away cannot bring them back."""
+"""How many removed services a host remembers, so that a returning host cannot resurrect them."""
 NAME_SIZE_MAX = 62
 """Characters. `_<name>` must be a DNS label, too."""
 ALL = "all"
@@ -34,7 +34,7 @@ HOSTS_MAX = 128
 
 
 class Problem(ValueError):
-    """A command cannot be carried out; the text says why and what to do."""
+    """A command is invalid. The message explains why and what to do."""
 
 
 class Commands:
@@ -45,9 +45,9 @@ class Commands:
         self._registry = registry
 
     def perform(self, request: RequestId, command: ServiceSet | ServiceBind | ServiceRemove) -> None:
-        """Carry out a command.
+        """Execute a command.
 
-        Answer once it is on disk, with a warning if there is one; or refuse it with the reason.
+        Respond once it is on disk, with a warning if there is one, or reject it with the reason.
         """
         self._registry.refresh()
         try:
@@ -122,7 +122,7 @@ class Commands:
         return self._next(before, kind=REMOVED, hosts=(), targets=(), former=())
 
     def drop_former_targets(self, record: ServiceRecord) -> None:
-        """Write that a service does not lead to its former targets any more."""
+        """Write a revision of the service without its former targets."""
         self.write(self._next(record, former=()))
 
     def _known(self, name: str) -> ServiceRecord:
@@ -152,7 +152,7 @@ class Commands:
         return tuple(sorted(found))
 
     def _refuse_taken(self, record: ServiceRecord) -> None:
-        """Raise a Problem if the name of an import leads to something else already."""
+        """Raise a Problem if an import's name already resolves to something else."""
         other = conflicting_names(self._context, (record,)).get(record.name)
         if other:
             raise Problem(
@@ -172,9 +172,9 @@ class Commands:
                 )
 
     def _refuse_loop(self, record: ServiceRecord) -> None:
-        """Raise a Problem if connections to a service would lead back to it, directly or through other services.
+        """Raise a Problem if a service would forward to itself, directly or through other services.
 
-        O(services and their targets): each service is examined once.
+        O(services and their targets), because each service is visited once.
         """
         services = {other.name: other for other in self._registry.all()} | {record.name: record}
         graph = _ServiceGraph(services, self._peers_by_address())
@@ -215,7 +215,7 @@ class _ServiceGraph:
                 self._exports.setdefault((service.protocol, service.port), []).append(service)
 
     def of(self, service: ServiceRecord) -> list[str]:
-        """Return the services to which a service leads, by name."""
+        """Return the sorted names of the services that a service forwards to."""
         found: dict[str, None] = {}
         for target in map(target_of, service.targets):
             if service.kind == EXPORT:

@@ -1,4 +1,4 @@
-"""Builds the status of all services, as this host sees them, for people."""
+"""Builds the status of all services from this host's point of view."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, PeerName
 
 SilentEndpoints = dict[str, dict[tuple[Address, int], str]]
-"""By service, address and port: why this endpoint on this host does not answer."""
+"""Why each local endpoint is unhealthy, by service, address and port."""
 
 
 def describe(
@@ -21,9 +21,9 @@ def describe(
     troubles: Mapping[str, str] = MappingProxyType({}),
     conflicts: Mapping[str, str] = MappingProxyType({}),
 ) -> tuple[ServiceStatus, ...]:
-    """Return all services by name. O(services).
+    """Return the status of all services, sorted by name. O(services).
 
-    `troubles` say why this host does not serve a service, `conflicts` what the name of a service leads to instead.
+    `troubles` explains why this host does not serve a service. `conflicts` gives what its name resolves to instead.
     """
     found = []
     for record in registry.all():
@@ -53,7 +53,7 @@ def describe(
 
 
 def _silence(record: ServiceRecord) -> str:
-    """Say that no endpoint of a service answers, and what to do."""
+    """Return the message for a service without healthy endpoints."""
     places = ", ".join(record.targets)
     if record.kind == IMPORT:
         return f"nothing answers at {places}; 'weave service ls' says why on a host that serves it"

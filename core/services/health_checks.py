@@ -1,5 +1,4 @@
-"""Which endpoints of services the agent has to check, and what it finds, as data. `adapters/agent/health_checks` runs
-the checks."""
+"""The data types for endpoint health checks and their results. `adapters/agent/health_checks` runs the checks."""
 
 from __future__ import annotations
 
@@ -27,6 +26,6 @@ class CheckResult:
 
     check: Check
     addresses: tuple[str, ...]
-    """The addresses of the host that answer, ascending."""
+    """The healthy addresses of the host, in ascending order."""
     why: str
-    """Why none answers; empty if one does."""
+    """Why no address is healthy, or empty if one is."""

@@ -1,7 +1,7 @@
-"""Decides at which ports this host listens for services, and to which endpoints each port leads.
+"""Computes the ports on which this host listens for services, and the endpoints to which each port forwards.
 
-`Services` calls `compute_listeners` when services, endpoints or reachable peers have changed. The result also says why
-a service is not served.
+`Services` calls `compute_listeners` when services, endpoints or reachable peers change. The result also explains why a
+service is not served.
 """
 
 from __future__ import annotations
@@ -19,24 +19,23 @@ from core.types import Address, Cidr, PeerName, address_text, is_v4
 ListenerKey = tuple[str, str, int]
 """Protocol, address of this host (empty for all of them), and port."""
 TARGETS_MAX = 16
-"""Endpoints of one service and address family to which a host leads. The kernel has room for so many; each host makes
-its own choice."""
+"""The kernel's limit on endpoints per service and address family. Each host selects its own subset."""
 PRIVILEGED_END = 1024
-"""Only root may listen at ports below. A program that does so gets its port back from a service, because it may be the
-one by which people log in."""
+"""The end of the privileged ports. A host program on such a port takes precedence over a service, because it may be the
+SSH server."""
 Addresses = dict[tuple[str, int], None]
 """A set of addresses with ports."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostState:
-    """What decides about listeners besides the facts about services."""
+    """The host's state that affects listeners, in addition to the service facts."""
 
     me: PeerName
     has_address: bool
-    """This host has an address in the network. Without one it does not reach endpoints."""
+    """Whether this host has an overlay address, which it needs to reach endpoints."""
     reached: Collection[PeerName]
-    """The peers that frames reach."""
+    """The peers that are reachable through the datapath."""
     taken: Mapping[tuple[str, int], bool]
     """By protocol and port: whether a program of this host listens there. Ports that were not checked yet are
     missing."""
@@ -48,7 +47,7 @@ class HostState:
 
 @dataclass(frozen=True, slots=True)
 class SelectedEndpoints:
-    """The endpoints to which one export leads on this host."""
+    """The endpoints to which one export forwards on this host."""
 
     targets: tuple[tuple[str, int], ...]
     """Address and port, ascending."""
@@ -65,9 +64,9 @@ class EndpointSelection:
         self._known: dict[str, tuple[Endpoints, Collection[PeerName], SelectedEndpoints]] = {}
 
     def of(self, name: str, reached: Collection[PeerName]) -> SelectedEndpoints:
-        """Return the selected endpoints of a service: those on hosts that frames reach.
+        """Return a service's endpoints on reachable hosts.
 
-        If there are none, all endpoints are selected, because the hosts may be reachable after all.
+        If there are none, all endpoints are selected, in case their hosts are reachable after all.
         """
         endpoints = self._registry.endpoints(name)
         known = self._known.get(name)
@@ -132,7 +131,7 @@ def compute_listeners(
 
 
 def _spares_loopback(port: ListenerKey, host: HostState) -> bool:
-    """Say whether callers on loopback stay with a program of this host, such as its resolver at 127.0.0.53."""
+    """Return whether loopback clients should still reach a host program, such as a resolver on 127.0.0.53."""
     protocol, address, number = port
     if address:
         return False
@@ -160,9 +159,9 @@ def _trouble(result: Listeners, port: ListenerKey, host: HostState) -> str:
 def _import_targets(
     local_endpoints: LocalEndpoints, service: ServiceRecord, host: HostState
 ) -> dict[str, tuple[tuple[str, int], ...]]:
-    """Return the endpoints of an import by the address at which this host listens for it.
+    """Return an import's endpoints, by the address on which this host listens for it.
 
-    These are the targets that answer, or else the former targets that do.
+    These are the healthy targets or, if there are none, the healthy former targets.
     """
     for targets in (service.targets, service.former):
         found: dict[str, Addresses] = {}

@@ -1,12 +1,12 @@
-"""Finds the endpoints that this host is responsible for, and writes which of them answer.
+"""Finds the service endpoints that this host is responsible for, and publishes the healthy ones.
 
-- **Exports**: each host checks the targets that are attached to it. So an endpoint is checked by one host, which is
-  near, and the others learn the result as a fact.
-- **Imports**: each host that serves an import checks its targets, which are outside the network. As long as one of them
-  answers, the host offers its own address as an endpoint.
+- Exports: each host checks the targets that are attached to it, so every endpoint is checked once, locally. Other hosts
+  learn the result as a fact.
+- Imports: each host that serves an import checks its external targets. While any of them is healthy, the host publishes
+  its own address as an endpoint.
 
-All these facts are computed again from the present state, and compared with those written before, so nothing has to be
-remembered. Until an endpoint was checked, the fact from an earlier run of the agent stays valid.
+The facts are recomputed from the current state and diffed against the published ones, so no history is needed. Until an
+endpoint has been checked, the fact from the agent's previous run stays valid.
 """
 
 from __future__ import annotations
@@ -32,22 +32,22 @@ SERVICE = Reason(Cause.SERVICE)
 ENDPOINTS_MAX = 1024
 """Endpoints of one host: as many as it can check every second."""
 SPARED_SIZE = 128 * 1024
-"""Bytes of this host's stream that endpoints leave free for containers, because any host can create services that lead
+"""Bytes of this host's stream that are reserved for containers, because any host can create services that add endpoints
 here."""
 EndpointFacts = dict[str, EndpointRecord | NameRecord | PortRecord]
 
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """An address and port on this host that should answer for a service."""
+    """A local address and port that is expected to serve a service."""
 
     service: ServiceRecord
     target: str
-    """The target of the service that leads here."""
+    """The service target that resolves to this endpoint."""
     check: Check
-    """The check that tells whether it answers."""
+    """Its health check."""
     cidr: Cidr
-    """Its address in the network."""
+    """Its overlay address."""
     port: int
 
 
@@ -80,11 +80,11 @@ class LocalEndpoints:
         return self._results.get(check)
 
     def checked(self, results: tuple[CheckResult, ...]) -> None:
-        """Take in results."""
+        """Store the results of health checks."""
         self._results.update((result.check, result) for result in results)
 
     def refresh(self) -> None:
-        """Find all candidates, and write which of them answer. O(services and attachments of this host)."""
+        """Find all candidates, and publish the healthy ones. O(services and attachments of this host)."""
         local_addresses = _LocalAddresses(self._context)
         found = [item for service in self._registry.all() for item in self._of(service, local_addresses)]
         self._candidates = tuple(found[:ENDPOINTS_MAX])
@@ -153,7 +153,7 @@ class LocalEndpoints:
 
 
 class _LocalAddresses:
-    """The addresses that containers of this host, and the host itself, have in the network."""
+    """The overlay addresses of this host and its containers."""
 
     def __init__(self, context: Context) -> None:
         facts, self._domain = context.facts, context.config.domain
@@ -167,7 +167,7 @@ class _LocalAddresses:
                 wanted.setdefault(cidr, []).append(key)
         for cidr, keys in wanted.items():
             self._cidrs[cidr.address] = cidr
-            # Of several containers here that want an address, one has it.
+            # If several local containers want an address, only one holds it.
             holder, _ = read_attachment_key(holder_of(context, cidr.address, keys))
             for container in (read_attachment_key(key)[0] for key in keys):
                 found = self._containers.setdefault(container, {})
@@ -180,10 +180,10 @@ class _LocalAddresses:
             if name.container != EXPORTED and (name.container, Address(name.address)) not in lost:
                 self._names.setdefault(key_of(name.name), {})[Address(name.address)] = None
         self.host_cidrs: tuple[Cidr, ...] = _first_of_each_family(self._containers.get(EXPOSED[0], {}))
-        """The addresses of the host at which imports are found, one of each family."""
+        """The host's addresses on which imports are served, one per family."""
 
     def of(self, target: Target) -> tuple[Cidr, ...]:
-        """Return the addresses on this host that a target means."""
+        """Return the local addresses that a target resolves to."""
         address = target.address
         if address is not None:
             return (self._cidrs[address],) if address in self._cidrs else ()

@@ -1,8 +1,7 @@
-"""Finds names that a service shares with something else in the network, such as a container.
+"""Detects DNS names that a service shares with something else, such as a container.
 
-Such a name does not lead to the service (`core/naming/zone.py`). An import is of no use without its name, so it is
-refused. An export can still be reached by its port, so only a warning is given to the person who creates the second of
-the two.
+Such a name does not resolve to the service (`core/naming/zone.py`). An import is useless without its name, so it is
+rejected. An export is still reachable by its port, so whoever creates the conflict only gets a warning.
 """
 
 from __future__ import annotations
@@ -23,11 +22,9 @@ DOCKER_ID_SIZE, SHOWN_ID_SIZE = 64, 12
 
 
 def conflicting_names(context: Context, services: Iterable[ServiceRecord]) -> dict[str, str]:
-    """Return what the names of services lead to instead, as text for people.
+    """Return a description of what each conflicting service name resolves to instead. O(names in the network).
 
-    Services that lead to the same thing are left out.
-
-    O(names in the network).
+    A service that forwards to the holder of its name is not in conflict.
     """
     domain = context.config.domain
     by_name = {key_of(f"{service.name}.{domain}"): service for service in services}
@@ -66,7 +63,7 @@ class NameConflicts:
 
 
 def _leads_to(service: ServiceRecord, name: NameRecord) -> bool:
-    """Say whether an export has the address, the container or the name of a fact among its targets."""
+    """Return whether an export targets the address, container or name of a DNS record."""
     if service.kind != EXPORT:
         return False
     meant = (name.container, key_of(name.name), key_of(name.name).partition(".")[0])

@@ -1,10 +1,7 @@
-"""All services and their endpoints, as the facts of all hosts describe them.
+"""An incrementally updated index of all services and their endpoints, derived from the facts of all hosts.
 
-Any host may change a service, also one that another host has written: the highest revision wins. Older revisions stay
-in the streams of their writers until those see the newer one. The removal of a service is a revision, too. So a host
-that was away does not bring the service back.
-
-A change costs only the facts that changed.
+Any host can change any service, and the highest revision wins. An older revision stays in its writer's stream until
+that host sees the newer one. A removal is also a revision, so a returning host cannot resurrect a service.
 """
 
 from __future__ import annotations
@@ -26,8 +23,8 @@ TARGETS_MAX = 24
 REVISION_MAX = 1 << 62
 """Higher revisions make no sense, and are ignored."""
 UNUSABLE = tuple(subnet_of(text) for text in ("0.0.0.0/8", "127.0.0.0/8", "224.0.0.0/3"))
-"""IPv4 subnets that no endpoint may be in. Programs that listen on loopback trust everybody, so no port may lead
-there."""
+"""IPv4 subnets that cannot contain endpoints. Programs on loopback often have no authentication, so no service may
+forward to them."""
 
 Endpoints = tuple[tuple[PeerName, EndpointRecord], ...]
 """Endpoints, each with the host that reports it."""
@@ -48,7 +45,7 @@ class ServiceRegistry:
         """Incremented with every change."""
 
     def refresh(self) -> None:
-        """Take in changed facts. Cheap if there are none."""
+        """Process changed facts. Cheap if there are none."""
         facts = self._context.facts
         for peer, keys in self._news.items():
             for key in keys:
@@ -94,7 +91,7 @@ class ServiceRegistry:
         return tuple(sorted((one for one in own if one and one.kind == REMOVED), key=lambda one: (one.at_ms, one.name)))
 
     def is_mine(self, record: ServiceRecord) -> bool:
-        """Say whether this host has written the given revision of a service."""
+        """Return whether this host has written the given revision of a service."""
         return self._records[record.name].get(self._context.me) == record
 
     def superseded(self) -> tuple[ServiceRecord, ...]:
@@ -105,9 +102,9 @@ class ServiceRegistry:
         )
 
     def endpoints(self, name: str) -> Endpoints:
-        """Return the endpoints that answer for a service: those of its targets, or else those of its former targets.
+        """Return the healthy endpoints of a service's targets or, if there are none, of its former targets.
 
-        The same object as long as they are equal.
+        The same object is returned until the endpoints change.
         """
         found = self._endpoints_by_name.get(name)
         if found is None:
@@ -142,7 +139,7 @@ def targets_of(texts: tuple[str, ...]) -> tuple[Target, ...]:
 
 
 def is_sound(record: ServiceRecord) -> bool:
-    """Say whether a service is valid. Any host may have written it."""
+    """Validate a service, which any host may have written."""
     if not record.name or "." in record.name or problem_of(f"{record.name}.") or record.name != record.name.lower():
         return False
     if not 0 <= record.revision < REVISION_MAX:
@@ -158,7 +155,7 @@ def is_sound(record: ServiceRecord) -> bool:
 
 
 def _is_sound_endpoint(endpoint: EndpointRecord) -> bool:
-    """Say whether an endpoint is valid. Any host may have written it."""
+    """Validate an endpoint, which any host may have written."""
     address = Address(endpoint.address)
     if not V4_MAPPED < address < ADDRESS_END or not 0 < endpoint.port <= PORT_MAX:
         return False

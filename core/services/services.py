@@ -1,15 +1,14 @@
-"""The services of this host: joins its endpoints, its listeners, and the address that it needs for them.
+"""Coordinates this host's part in services: its endpoints, its listeners, and the overlay address that they need.
 
-There are two halves, which know of each other only by facts. The host of a container that a service leads to checks
-whether it answers, and writes the result. A host that serves the service leads connections to the endpoints that it
-learns of. Weave Net has recipes for doing this by hand (website/concepts/service-export and others). As facts, services
-work on any host and survive the loss of each.
+There are two roles, which communicate only through facts. The host of a target container runs health checks and
+publishes the results. A host that serves the service forwards connections to the published endpoints. Services
+therefore work on any host and survive the loss of any host, unlike Weave Net's manual DNAT recipes.
 
-A host that takes part needs an address in the network, to reach endpoints and to be reached by them. It gets one as an
-exposed host does, but closed: it lets nobody in.
+A participating host needs an overlay address to exchange traffic with endpoints. It gets one like an exposed host, but
+in closed mode, which forwards no other external traffic.
 
-The replica reports results of checks, and calls `facts_changed` whenever something may have changed. `desired_objects`
-returns what the kernel should hold. What people ask is carried out in `commands`.
+The replica reports health check results and calls `facts_changed` after each change. `desired_objects` returns the
+desired kernel state, and `commands` executes user commands.
 """
 
 from __future__ import annotations
@@ -40,13 +39,13 @@ from core.types import NOBODY, PeerName, cidr_of, subnet_of
 
 TIMER = "services"
 AGAIN_MS = 2_000
-"""The wait before this host asks again for an address that it did not get."""
+"""The delay before a failed request for an overlay address is retried."""
 FORMER_MS = 30_000
-"""How long a service still leads to its former targets while none of the new ones answers."""
+"""How long a service keeps forwarding to its former targets while no new target is healthy."""
 
 
 class Services(Component):
-    """All services, as far as this host has to do with them."""
+    """This host's state for all services."""
 
     timers = (TIMER,)
 
@@ -71,7 +70,7 @@ class Services(Component):
         self._is_over = False
 
     def checked(self, event: EndpointsChecked) -> None:
-        """Take in the results of checks."""
+        """Process the results of health checks."""
         self._local_endpoints.checked(event.results)
         self._taken_ports = {port: port in event.taken for port in self._checks.ports}
         self._on_loopback = event.on_loopback
@@ -96,7 +95,7 @@ class Services(Component):
         self._local_endpoints.clear()
 
     def facts_changed(self) -> None:
-        """Take in changed facts. Cheap if there are none; otherwise O(services and attachments of this host)."""
+        """Process changed facts. Cheap if there are none; otherwise O(services and attachments of this host)."""
         self._registry.refresh()
         if self._is_over or not self._incarnations.is_complete or not self._has_seen_kernel:
             return
@@ -122,7 +121,7 @@ class Services(Component):
         return (KernelServices(tuple(listeners[port] for port in sorted(listeners))),) if listeners else ()
 
     def describe(self) -> tuple[ServiceStatus, ...]:
-        """Return the status for people and scripts. O(services), and O(names) if there are any services."""
+        """Return the status of all services. O(services), and O(names) if there are any services."""
         silent: SilentEndpoints = {}
         for candidate in self._local_endpoints.candidates:
             result = self._local_endpoints.result_of(candidate.check)
@@ -140,9 +139,9 @@ class Services(Component):
         return describe(self._registry, self._context.me, silent, troubles, conflicts)
 
     def _drop_former_targets(self) -> None:
-        """Drop former targets once a new target answers, or after `FORMER_MS`.
+        """Drop former targets once a new target is healthy, or after `FORMER_MS`.
 
-        Each host does this for the services that it was the last to change.
+        Each host does this for the services whose latest revision it wrote.
         """
         now_ms = self._context.at.mono_ms
         bound = {item.name: item for item in self._registry.all() if item.former and self._registry.is_mine(item)}
@@ -176,7 +175,7 @@ class Services(Component):
             self._context.emit(checks)
 
     def _update_address(self) -> None:
-        """Get an address in each subnet with endpoints to reach; give up addresses that only services needed."""
+        """Obtain an address in each subnet with endpoints, and release addresses that only services needed."""
         context, me = self._context, self._context.me
         record = context.facts.get(me, attachment_key(*EXPOSED), AttachmentRecord)
         cidrs = () if record is None else record.addresses

@@ -9,15 +9,15 @@ from core.types import Address, PeerName
 
 @dataclass(frozen=True, slots=True)
 class EndpointStatus:
-    """An address and port that answers for a service, or should."""
+    """One endpoint of a service, healthy or not."""
 
     address: Address
-    """Its address in the network."""
+    """Its overlay address."""
     port: int
     peer: PeerName
     """The host that it is on."""
     trouble: str
-    """Why it does not answer; empty if it does. Known only for endpoints on this host."""
+    """Why it is unhealthy, or empty if it is healthy. This is known only for local endpoints."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,5 +45,5 @@ class ServiceStatus:
 
     @property
     def answering(self) -> int:
-        """The number of its endpoints that answer."""
+        """The number of healthy endpoints."""
         return sum(not endpoint.trouble for endpoint in self.endpoints)

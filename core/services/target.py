@@ -1,4 +1,4 @@
-"""Parses the targets of services as people type them, such as `web:8080`, `[fd00::7]:80`, `db.example.com:5432`."""
+"""Parses service targets, such as `web:8080`, `[fd00::7]:80` and `db.example.com:5432`."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from core.types import PORT_MAX, Address, address_of
 HOST_SIZE_MAX = 253
 """Characters, as in a DNS name."""
 TARGETS_READ_MAX = 8192
-"""Parsed targets kept in memory, because each is needed whenever an endpoint may have changed."""
+"""The size of the parse cache. Every target is parsed whenever an endpoint may have changed."""
 _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_.-]*[A-Za-z0-9_.])?")
 _TARGET = re.compile(r"(?:\[([^]]*)\]|([^:\[\]]*))(?::([0-9]{1,5}))?")
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Target:
-    """Where connections to a service are led."""
+    """A destination to which a service forwards connections."""
 
     host: str
     """A name, an address, or the id of a container."""
@@ -32,7 +32,7 @@ class Target:
 
 @lru_cache(TARGETS_READ_MAX)
 def target_of(text: str, port: int = 0) -> Target:
-    """Parse a target. `port` is the default port, 0 for none. Raises: ValueError with a text for people."""
+    """Parse a target. `port` is the default port, or 0 for none. Raises: ValueError, with a message for the user."""
     found = _TARGET.fullmatch(text) if len(text) <= HOST_SIZE_MAX + 8 else None
     six, host, number = found.groups() if found else (None, "", "")
     target = _with_address(six or host or "", int(number or port))
