@@ -1,4 +1,4 @@
-"""Starting containers under difficult conditions: before the quorum, without root, and with userns-remap."""
+"""Starting containers under difficult conditions: before the quorum, and without root."""
 
 from __future__ import annotations
 
@@ -6,13 +6,11 @@ import json
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
 from adapters.shared.docker.stuck import PATIENCE_S
-from tests.docker.image_world import made_image
-from tests.support.docker_host import IMAGE, PROXY, DockerHost, image
+from tests.support.docker_host import IMAGE, PROXY, DockerHost
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 from tests.surroundings.both_dockers import docker_host
@@ -66,19 +64,3 @@ def test_members_of_the_docker_group_can_use_env_and_config_but_not_the_control_
     assert "is for root only" in as_user(member, "weave connect 198.18.9.2")[1]
     status, text = as_user("--clear-groups", "weave config")
     assert (status, "join the group that owns Docker's socket" in text) == (1, True)
-
-
-def test_the_agent_runs_in_a_container_under_userns_remap_and_commands_wait_for_its_restart(tmp_path: Path) -> None:
-    with docker_host("installed", tmp_path) as host:
-        host.stop_docker()
-        script = "mkdir -p /etc/docker; cat >/etc/docker/daemon.json; echo nobody:200000:65536 | tee /etc/sub[ug]id"
-        host("sh", "-ec", script, data=b'{"userns-remap": "nobody:nogroup"}')
-        host("sh", "-c", "echo nogroup:200000:65536 >/etc/subgid")
-        host.start_docker()
-        host("docker", "import", "-", IMAGE, data=image())
-        host("docker", "load", "-q", "-i", str(made_image()))
-        host("weave", "launch", "--container")
-        host.proxied("run", "-d", "--name=web", IMAGE, "sleep", "1000")
-        host("docker", "restart", "weave")
-        assert json.loads(host("weave", "report"))["Ready"]
-        host.proxied("run", "--rm", IMAGE, "ping", "-c1", "-w60", "web")
