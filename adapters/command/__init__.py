@@ -1,1 +1,1 @@
-"""The commands that people type: they read their words, ask the agent, and print. They run in the command itself."""
+"""The `weave` command line. Each command parses its arguments, sends requests to the agent, and prints the result."""

@@ -1,6 +1,6 @@
-"""The commands `weave attach` and `detach` for containers, `expose` and `hide` for this host.
+"""`weave attach` and `weave detach` for containers, and `weave expose` and `weave hide` for this host.
 
-They read the words, ask the agent, and return the text to print.
+Each function parses its arguments, sends a request to the agent, and returns the text to print.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from adapters.shared.http_message import quoted
 
 DEVICE = "ethwe"
 ALIKE = r"(?i)(ip:|net:)?(\d+(\.\d+){1,}|[0-9a-f]*:[0-9a-f:.]*)(/\w*)?|(ip:|net:).*"
-"""Pattern of what somebody who types it means as an address."""
+"""Matches arguments that the user probably intended as an address."""
 
 
 class _Words:
-    """The words after the addresses."""
+    """The parsed arguments that follow the addresses."""
 
     def __init__(self) -> None:
         self.containers: list[str] = []
         """Exactly one in a valid command."""
         self.hosts: list[str] = []
-        """Of `--add-host`, as `NAME:ADDRESS`."""
+        """The values of `--add-host`, as `NAME:ADDRESS`."""
         self.multicast = True
         """Give the container a multicast route into the network."""
         self.names = True
@@ -34,11 +34,11 @@ class _Words:
         self.mac = ""
         """MAC address of its interface; if empty, the agent chooses one."""
         self.rewrite = False
-        """Its hosts file gets its addresses here."""
+        """Whether to write the container's overlay addresses to its `/etc/hosts`."""
 
 
 def attach(words: list[str]) -> str:
-    """Put a container on the network; return its bare addresses. Raises: Misuse, Failure."""
+    """Attach a container, and return its addresses without prefix lengths. Raises: Misuse, Failure."""
     addresses, rest = leading_addresses(words)
     typed = _read(rest)
     container = container_of(typed.containers[0])
@@ -65,12 +65,12 @@ def attach(words: list[str]) -> str:
 
 
 def in_order(typed: Sequence[str], found: Sequence[str]) -> list[str]:
-    """Return the addresses that a container has got, as CIDRs, in the order in which they were asked for."""
+    """Sort the assigned CIDRs into the order in which they were requested."""
     return sorted(found, key=lambda cidr: _place(typed, cidr)) if len(found) > 1 else list(found)
 
 
 def detach(words: list[str]) -> str:
-    """Take addresses from a container, with the last of them its interface; return them bare. Raises: Failure."""
+    """Remove addresses from a container, and its interface with the last one. Return the addresses. Raises: Failure."""
     addresses, rest = leading_addresses(words)
     if len(rest) != 1 or rest[0].startswith("-"):
         raise misuse_of("detach", rest)
@@ -108,7 +108,7 @@ def _read(words: Sequence[str]) -> _Words:
 
 
 def _static(text: str) -> str:
-    """Return `NAME:ADDRESS` as it was typed. Raises: Misuse."""
+    """Validate and return a `NAME:ADDRESS` argument. Raises: Misuse."""
     import ipaddress
 
     name, _, address = text.partition(":")
@@ -122,7 +122,7 @@ def _static(text: str) -> str:
 
 
 def _place(typed: Sequence[str], cidr: str) -> int:
-    """Return which of the words an address comes from: itself, else a network that it is in, else the default one."""
+    """Return the index of the argument that produced an address: an exact match, its subnet, or the default subnet."""
     import ipaddress
 
     address = ipaddress.ip_interface(cidr)
@@ -136,7 +136,7 @@ def _place(typed: Sequence[str], cidr: str) -> int:
 
 
 def _rewrite(container: Container, addresses: Sequence[str], extra: Sequence[str]) -> None:
-    """Write the hosts file before the interface comes: a program may read it at once. Raises: Failure."""
+    """Write `/etc/hosts` before the interface appears, because the application may read it at once. Raises: Failure."""
     from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
 
     if not container.hosts_path:
@@ -150,7 +150,7 @@ def _rewrite(container: Container, addresses: Sequence[str], extra: Sequence[str
 
 
 def _own(container: str, text: str) -> list[str]:
-    """Return the bare addresses that a container will get for one of those asked for. Raises: Failure."""
+    """Resolve one address argument to plain addresses, allocating them if necessary. Raises: Failure."""
     if not text.startswith("net:"):
         return [bare(text.removeprefix("ip:"))]
     subnet = text.removeprefix("net:")
@@ -159,7 +159,7 @@ def _own(container: str, text: str) -> list[str]:
 
 
 def expose(words: list[str]) -> str:
-    """Give this host addresses in the network; return them bare. Raises: Misuse, Failure."""
+    """Assign overlay addresses to this host, and return them without prefix lengths. Raises: Misuse, Failure."""
     addresses, rest = leading_addresses(words)
     form = [("address", address) for address in addresses]
     has_name = False
@@ -176,7 +176,7 @@ def expose(words: list[str]) -> str:
 
 
 def hide(words: list[str]) -> str:
-    """Take addresses in the network from this host; return them bare, nothing if it had none of them.
+    """Remove overlay addresses from this host, and return those that were removed.
 
     Raises: Misuse, Failure.
     """
@@ -191,10 +191,10 @@ VERBS: dict[str, Callable[[list[str]], str]] = {"attach": attach, "detach": deta
 
 
 def misuse_of(verb: str, words: Sequence[str]) -> Misuse:
-    """Return why these words, which are left after the leading addresses, make no sense; empty if no address is why.
+    """Return a usage error for leftover arguments. It has a message if one of them looks like an address.
 
-    The commands take addresses first, each with a prefix length. They take any other word for what follows, often for a
-    second container. This finds out whether the user meant an address.
+    Addresses must come first and have a prefix length. Any other argument would be mistaken for a second container, so
+    this checks whether the user meant an address.
     """
     return Misuse(next((_problem(verb, word) for word in words if re.fullmatch(ALIKE, word)), ""))
 

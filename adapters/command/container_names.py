@@ -1,9 +1,9 @@
-"""Finds names for container ids, to show in texts for people.
+"""Replaces container IDs with names in human-readable output.
 
-The names are those that `docker ps` shows. Containers that this host's Docker does not know, such as those of other
-hosts, get their names in the network's DNS.
+The names are those that `docker ps` shows. Containers that the local Docker daemon does not know, such as those on
+other hosts, are shown by their DNS names.
 
-Commands load this module at their start, so it imports what takes longer only when there are ids to replace.
+Every command imports this module at startup, so slow imports are deferred until there is an ID to replace.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from adapters.command.common import control_socket
 from adapters.shared.agent_client import AgentError, ask
 
 LONG_ID = r"(?:endpoint-)?([0-9a-f]{64})"
-"""Pattern of Docker's id of a container, or of its endpoint on one of Docker's networks."""
+"""Matches the ID of a Docker container, or of its endpoint on a Docker network."""
 LONG_ID_SIZE = 64
 SHORT_SIZE = 12
 """Digits of an id that Docker shows."""
 TIMEOUT_S = 2.0
-"""For the agent's names: a late text is worse than one with short ids."""
+"""The timeout for name lookups at the agent. Short IDs are better than delayed output."""
 
 
 def with_names(text: str) -> str:
-    """Return a text for people in which containers are called by their names, or else by their short identities."""
+    """Return the text with each container ID replaced by a name, or by the short ID if no name is known."""
     if all(len(word) < LONG_ID_SIZE for word in text.split()):
         return text
     if not re.search(LONG_ID, text):
@@ -38,7 +38,7 @@ def container_names() -> dict[str, str]:
 
 
 def workload_names() -> dict[str, str]:
-    """Return what people call the workloads of all hosts, by container: `namespace/name` of Kubernetes' pods."""
+    """Return the `namespace/name` of all Kubernetes pods, by container ID."""
     import json
 
     try:

@@ -1,8 +1,8 @@
-"""What commands ask the Docker daemon: one request, one answer.
+"""A minimal synchronous Docker API client for the commands.
 
-They find the daemon as Docker's own client does: `-H` in DOCKER_CLIENT_ARGS, then DOCKER_HOST, then the usual socket.
-On TCP they use TLS if DOCKER_CLIENT_ARGS, DOCKER_TLS_VERIFY or DOCKER_TLS say so. The proxy and the plugin use the same
-requests without blocking (`adapters/shared/docker/client.py`).
+It locates the daemon as the Docker client does: `-H` in DOCKER_CLIENT_ARGS, then DOCKER_HOST, then the default socket.
+Over TCP, it uses TLS if DOCKER_CLIENT_ARGS, DOCKER_TLS_VERIFY or DOCKER_TLS enables it. The proxy and the plugin use
+the asynchronous client in `adapters/shared/docker/client.py`.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ if TYPE_CHECKING:
 
 PORT_DEFAULT, PORT_MAX = 2375, 65_535
 TIMEOUT_S = 20.0
-"""For a look; a daemon under load takes seconds."""
+"""The timeout for read-only requests. A daemon under load can take seconds."""
 NAMES_TIMEOUT_S = 2.0
-"""For names, without which a text is still of use."""
+"""The timeout for name lookups, which are optional."""
 MESSAGE_MAX = 300
-"""Characters of the daemon's words that are passed on."""
+"""The maximum length of a daemon error message that is passed on."""
 SHARERS_MAX = 16
-"""Containers that are followed, each of which has the network of the next."""
+"""The longest chain of `--net=container:` references that is followed."""
 
 
 def address(env: Mapping[str, str]) -> str:
-    """Return where the daemon is, as `unix://PATH` or whatever the user has set."""
+    """Return the daemon's address, as `unix://PATH` or as the user has set it."""
     words = env.get("DOCKER_CLIENT_ARGS", "").replace("=", " ").split()
     for option, value in pairwise(words):
         if option in ("-H", "--host"):
@@ -46,9 +46,9 @@ def address(env: Mapping[str, str]) -> str:
 
 
 def check_client(env: Mapping[str, str]) -> None:
-    """Refuse options of Docker's client with which it reaches no daemon. Raises: DockerError.
+    """Reject Docker client options with which no daemon can be reached. Raises: DockerError.
 
-    Weave Net started its agent with that client, so that a launch with wrong options failed.
+    Weave Net started its router through the Docker client, so invalid options made its launch fail too.
     """
     words = env.get("DOCKER_CLIENT_ARGS", "").split()
     if not words:
@@ -74,10 +74,10 @@ def inspect(name: str, limit_s: float = TIMEOUT_S) -> Mapping[str, Any]:
 
 
 def network_owner(name: str) -> str:
-    """Return the id of the container whose network a container uses, mostly its own; empty if Docker does not know it.
+    """Return the ID of the container that owns a container's network namespace, or an empty string if it is unknown.
 
-    With `--net=container:X` it is that of X, as long as both run. When X ends, the other one keeps the network for
-    itself, and X gets a new one at its next start.
+    This is usually the container itself. With `--net=container:X`, it is X while both are running. After X exits, the
+    other container keeps the namespace, and X gets a new one at its next start.
     """
     owner, first = "", 0
     for _ in range(SHARERS_MAX):
@@ -96,17 +96,17 @@ def network_owner(name: str) -> str:
 
 
 def shares_network(found: Mapping[str, Any]) -> bool:
-    """Say whether a container was started with `--net=container:X`; `found` is the daemon's description."""
+    """Return whether a container was started with `--net=container:X`. `found` is its inspect result."""
     return _network_mode(found).startswith("container:")
 
 
 def is_stopped(where: str) -> bool:
-    """Say whether a request would start a stopped daemon: commands that only show something must not do that."""
+    """Return whether a request would socket-activate a stopped daemon, which read-only commands must not do."""
     return where.startswith("unix://") and SocketHolders(where.removeprefix("unix://")).is_daemon_stopped()
 
 
 def by_endpoint() -> Mapping[str, str]:
-    """Return the ids of running containers by those of their endpoints on Docker's networks; none if it is stopped.
+    """Map endpoint IDs to the IDs of running containers. The result is empty if the daemon is stopped.
 
     Raises: DockerError.
     """
@@ -125,7 +125,7 @@ def by_endpoint() -> Mapping[str, str]:
 
 
 def containers_on(where: str, network: str) -> tuple[str, ...]:
-    """Return the ids of the running containers on a network of Docker's; none if the daemon does not answer."""
+    """Return the IDs of the running containers on a Docker network, or none if the daemon does not respond."""
     try:
         found = {} if is_stopped(where) else _look(where, f"/networks/{quote(network, safe='')}", NAMES_TIMEOUT_S)
     except DockerError:
@@ -134,9 +134,9 @@ def containers_on(where: str, network: str) -> tuple[str, ...]:
 
 
 def containers_off_network(attached: Collection[str]) -> list[OffNetwork]:
-    """Return the containers that Docker runs off the network; none if it is stopped.
+    """Return the running Docker containers that are not attached, or none if the daemon is stopped.
 
-    `attached` holds the first word of each line of the agent's `/ps`. Raises: DockerError.
+    `attached` contains the first field of each line of the agent's `/ps`. Raises: DockerError.
     """
     where = address(os.environ)
     try:
@@ -146,7 +146,7 @@ def containers_off_network(attached: Collection[str]) -> list[OffNetwork]:
 
 
 def names() -> dict[str, str]:
-    """Return what containers are called, by their ids and by those of their endpoints; none if it is stopped.
+    """Map container and endpoint IDs to container names. The result is empty if the daemon is stopped.
 
     Raises: DockerError.
     """
@@ -156,7 +156,7 @@ def names() -> dict[str, str]:
     found = _look(where, "/containers/json?all=1", NAMES_TIMEOUT_S)
     try:
         for item in found:
-            # Names that other containers use for it by a link have a second slash.
+            # Link aliases contain a second slash.
             name = next((str(name)[1:] for name in item["Names"] if name.count("/") == 1), "")
             ends = [str(settings["EndpointID"]) for settings in item["NetworkSettings"]["Networks"].values()]
             called.update(dict.fromkeys((str(item["Id"]), *ends), name))
@@ -166,30 +166,30 @@ def names() -> dict[str, str]:
 
 
 def ask(where: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # JSON of any kind
-    """Return the daemon's answer, None if it is empty; it may take its time. Raises: Missing, DockerError."""
+    """Return the daemon's parsed response, or None if it is empty. No timeout. Raises: Missing, DockerError."""
     raw = ask_raw(where, method, path, body)
     return _parsed(where, raw) if raw else None
 
 
 def ask_raw(where: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> bytes:
-    """Return the daemon's answer as it is; it may take its time. Raises: Missing, DockerError."""
+    """Return the daemon's raw response. No timeout. Raises: Missing, DockerError."""
     data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
     return _ask(where, method, path, data, kind)
 
 
 def load(where: str, image: Path) -> None:
-    """Give the daemon an image, as `docker load` does. Raises: DockerError, OSError if the file cannot be read."""
+    """Load an image, as `docker load` does. Raises: DockerError, or OSError if the file cannot be read."""
     with image.open("rb") as tar:
         said = _ask(where, "POST", "/images/load?quiet=1", tar, "application/x-tar")
     for line in said.splitlines():
-        # Docker reports later errors in the body, after a good status.
+        # Docker reports late errors in the body, after a successful status.
         problem = _parsed(where, line).get("error")
         if problem:
             raise DockerError(0, f"Docker at {where} does not take {image}: {problem}")
 
 
 def _is_one_network(one: int, other: int) -> bool:
-    """Say whether two processes have one network namespace; so it is assumed where only root may look."""
+    """Return whether two processes share a network namespace. Assume that they do if this cannot be read."""
     try:
         return os.path.samefile(f"/proc/{one}/ns/net", f"/proc/{other}/ns/net")
     except OSError:
@@ -251,14 +251,14 @@ def _checked(where: str) -> str:
 
 
 def _tls(where: str) -> ssl.SSLContext | None:
-    """Return how to use TLS with a daemon; None for not at all. Raises: DockerError."""
+    """Return the TLS context for a daemon, or None if it uses no TLS. Raises: DockerError."""
     if where.startswith("unix://"):
         return None
     # Imported here because it takes longer to load than most commands run.
     from adapters.shared.docker.tls import of_client, of_daemon
 
     home = os.environ.get("DOCKER_CERT_PATH") or os.path.expanduser("~/.docker")
-    # The client's options have the daemon's names.
+    # The client's TLS options have the same names as the daemon's.
     tls = of_daemon(os.environ.get("DOCKER_CLIENT_ARGS", "").split(), home) or of_client(os.environ)
     if tls is None:
         return None
@@ -271,7 +271,7 @@ def _tls(where: str) -> ssl.SSLContext | None:
 
 
 def _is_here(host: str) -> bool:
-    """Say whether an address is this host's: process ids of another one would be strangers here."""
+    """Return whether an address is local. The process IDs of a remote daemon would be meaningless here."""
     try:
         family, kind, _, _, found = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
         with socket.socket(family, kind) as trial:

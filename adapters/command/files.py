@@ -1,7 +1,6 @@
-"""Reads files that users give to commands. They may have any size and encoding, and may be no files at all.
+"""Reads files that users pass to commands, with a size limit, encoding detection and clear errors.
 
-`read_text` reads each such file. `weave sim` reads its scenarios itself, with the same function for encodings
-(`text_of`).
+All commands use `read_text`, except `weave sim`, which reads its scenarios itself with the same decoder (`text_of`).
 """
 
 from __future__ import annotations
@@ -15,12 +14,11 @@ from core.text_encoding import text_of
 
 
 class FileError(ValueError):
-    """A file cannot be read or has the wrong content; the text says why and what to do."""
+    """A file is unreadable or invalid. The message explains why and what to do."""
 
 
 def read_text(path: Path, size_max: int) -> str:
-    """Return the text of a file of at most `size_max` bytes. Line ends of all systems become `\\n`. Raises:
-    FileError."""
+    """Return the text of a file of at most `size_max` bytes, with newlines normalised to LF. Raises: FileError."""
     try:
         with path.open("rb") as file:
             data = file.read(size_max + 1)

@@ -1,6 +1,6 @@
 """The commands `weave docker-bridge-ip`, `bridge-type` and `attach-bridge`.
 
-They describe this host's bridges; `attach-bridge` asks the agent to connect two of them.
+The first two inspect this host's bridges. `attach-bridge` asks the agent to connect another bridge to ours.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from core.defaults import DOCKER_BRIDGE
 
 BRIDGE = "weave"
 DEVICES = Path("/proc/net/dev")
-"""Of the network namespace this process is in; what /sys shows depends on where it was mounted."""
+"""Lists the devices of this process's network namespace, whereas /sys shows those of the namespace that mounted it."""
 NO_BRIDGE = "Weave bridge not found. Please run 'weave launch' and try again"
 
 
 def docker_bridge_ip(words: list[str]) -> str:
-    """Return the IPv4 address of Docker's bridge, without an end of line. Raises: Misuse, Failure."""
+    """Return the IPv4 address of Docker's bridge, without a trailing newline. Raises: Misuse, Failure."""
     no_words(words)
     from adapters.shared.host_network import ipv4_of
 
@@ -32,7 +32,7 @@ def docker_bridge_ip(words: list[str]) -> str:
 
 
 def bridge_type(words: list[str]) -> str:
-    """Return which of Weave Net's words fits our bridge, with or without VXLAN. Raises: Misuse, Failure."""
+    """Return the Weave Net bridge type that matches our bridge, with or without VXLAN. Raises: Misuse, Failure."""
     no_words(words)
     return f"{type_of(DEVICES.read_text())}\n"
 
@@ -46,7 +46,7 @@ def type_of(devices: str) -> str:
 
 
 def attach_bridge(words: list[str]) -> str:
-    """Join our bridge and another one, Docker's unless named, with a cable. Raises: Misuse, Failure."""
+    """Connect our bridge to another one, by default Docker's, with a veth pair. Raises: Misuse, Failure."""
     if len(words) > 1 or any(word.startswith("-") for word in words):
         raise Misuse
     ask_or_fail("POST", "/attach-bridge", [("bridge", words[0] if words else docker_bridge(os.environ))])

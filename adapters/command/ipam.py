@@ -1,9 +1,9 @@
-"""The command `weave ipam gc`: frees addresses whose holder is certainly gone.
+"""The command `weave ipam gc`, which releases leaked addresses.
 
-The agent itself frees the addresses of interfaces that disappear. This command is for addresses that scripts and
-plugins have requested and never returned. The agent does not know what such a holder is, but this host often shows it:
-it may be a process id, a network namespace or a Docker container. An address stays if the holder cannot be identified,
-until the user names that holder.
+The agent itself releases the addresses of interfaces that disappear. This command handles addresses that scripts and
+plugins allocated and never released. The agent cannot identify their holders, but this command can often match them to
+a process ID, a network namespace or a Docker container. If it cannot, the address is kept until the user names the
+holder explicitly.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from adapters.shared.docker.sandbox import control_groups
 from adapters.shared.http_message import quoted
 
 YOUNG_S = 60
-"""A holder with a younger lease may be about to use it: Docker pulls an image, or has not started the container yet."""
+"""Younger leases are kept, because Docker may still be pulling the image or starting the container."""
 DOCKER_ID = re.compile(r"[0-9a-f]{64}")
 PLUGIN = "docker-"
 """Prefix of the holders of addresses on Docker's networks."""
 OVER = ("exited", "dead")
-"""States of a Docker container in which it has no namespace; `created` is one that may come up any moment."""
+"""Docker container states without a network namespace. `created` is excluded, because it may start at any moment."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class Verdict:
     is_gone: bool
     """True only if this is certain."""
     why: str
-    """For people."""
+    """A human-readable reason."""
 
 
 def gc(words: list[str]) -> str:
@@ -67,7 +67,7 @@ def gc(words: list[str]) -> str:
 
 
 def _called(ident: str) -> str:
-    """Return the name of a container, for people, where a line says its id; scripts read the words before."""
+    """Return the container's name as a suffix for an output line. Scripts parse only the fields before it."""
     name = with_names(ident)
     return "" if ident.startswith(name) else f" ({name})"
 
@@ -83,7 +83,7 @@ def judge(entry: dict[str, object], now_s: float, look: Callable[[str], Verdict]
 
 
 def look_for(ident: str) -> Verdict:
-    """Look for a holder on this host, as `weave attach` names containers."""
+    """Look for a holder on this host, using the same naming conventions as `weave attach`."""
     if os.path.exists(f"/run/netns/{ident}"):
         return Verdict(False, f"namespace /run/netns/{ident} exists")
     process = re.fullmatch(r"pid-(\d+)|(\d+)", ident)

@@ -1,4 +1,4 @@
-"""The command `weave ls`: all hosts, each with its containers and with what this host knows to be wrong with it."""
+"""The command `weave ls`, which lists all hosts with their containers and known problems."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from adapters.shared.troubles import ask_troubles
 
 Item = dict[str, Any]  # JSON of any kind; see `core/views/hosts.py`
 HOSTS_MAX = 40
-"""A summary has a line for each host, up to so many."""
+"""A summary lists each host only if there are at most this many."""
 NOT_CONNECTED = {
     "Text": "its agent does not answer; this is what it said last",
     "Advice": "run 'weave doctor' there",
@@ -25,7 +25,7 @@ NOT_CONNECTED = {
 
 
 def ls(words: list[str]) -> str:
-    """Return the hosts and containers that the words match, all for none; as text or JSON. Raises: Misuse, Failure."""
+    """List the matching hosts and containers as text or JSON, or all without search terms. Raises: Misuse, Failure."""
     wanted = [word.lower() for word in words if word != "--json"]
     if any(word.startswith("-") for word in wanted):
         raise Misuse
@@ -42,7 +42,7 @@ def ls(words: list[str]) -> str:
     lines = [line for host in hosts for line in ("", *_lines(host, widths))][1:]
     if len(lines) > LINES_MAX and len(hosts) > 1 and is_terminal():
         lines = list(_summary(hosts))
-    # Other hosts have written the names.
+    # The names come from other hosts and are untrusted.
     return terminal_text(with_names("".join(line.replace("\n", "?").rstrip() + "\n" for line in lines)))
 
 
@@ -50,7 +50,7 @@ VERBS = {"ls": ls}
 
 
 def _hosts() -> list[Item]:
-    """Return the agent's list with the troubles, and with what Docker knows. Raises: AgentError."""
+    """Return the agent's host list, merged with its problems and Docker's container list. Raises: AgentError."""
     hosts: list[Item] = json.loads(ask_raw("GET", "/hosts"))
     by_name, here = {host["Name"]: host for host in hosts}, hosts[0]
     for host in hosts:
@@ -68,16 +68,16 @@ def _hosts() -> list[Item]:
     try:
         off = containers_off_network([one["ID"] for one in here["Containers"]])
     except DockerError:
-        # Many hosts have no Docker. Where the agent uses one, the doctor says that it does not answer.
+        # Many hosts have no Docker. Where the agent uses it, `weave doctor` reports an unresponsive daemon.
         off = []
     here["NotAttached"] = [{"ID": one.id, "Name": one.name, "Why": one.why, "Advice": one.remedy} for one in off]
     return hosts
 
 
 def _matching(hosts: list[Item], wanted: list[str]) -> Iterator[Item]:
-    """Yield the hosts that a word matches, and others with the containers that one matches.
+    """Yield the hosts that match a search term, and other hosts with only their matching containers.
 
-    A word that is a whole name or address matches nothing else: `host1` is not `host10`.
+    A term that equals a complete name or address is matched exactly, so `host1` does not match `host10`.
     """
     items = (item for host in hosts for item in (host, *host["Containers"], *host["NotAttached"]))
     whole = {term for item in items for term in _terms(item)}
@@ -94,14 +94,14 @@ def _matching(hosts: list[Item], wanted: list[str]) -> Iterator[Item]:
 
 
 def _terms(item: Item) -> list[str]:
-    """Return what people may call a host or a container."""
+    """Return the searchable names and addresses of a host or container."""
     addresses = (cidr.partition("/")[0] for cidr in item.get("Addresses", ()))
     names = (item.get("NickName", item["Name"]), item.get("Address", ""), *item.get("DNSNames", ()))
     return [term.lower() for term in (*names, *addresses)]
 
 
 def _summary(hosts: list[Item]) -> Iterator[str]:
-    """Yield counts, a line for each host if they fit on a screen, and the first troubles."""
+    """Yield the totals, one line per host if they fit on a screen, and the first problems."""
     states = counted("not connected" if host["State"] == "not connected" else "connected" for host in hosts)
     versions = counted(f"of version {host['Version']}" for host in hosts)
     yield f"{len(hosts)} hosts with {sum(len(host['Containers']) for host in hosts)} containers: {states}; {versions}"

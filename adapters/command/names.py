@@ -1,6 +1,6 @@
 """The commands `weave dns-add`, `dns-remove`, `dns-lookup` and `dns-args`.
 
-Words and output are Weave Net's; `dns-add` also takes `--ttl`, `--port` and `--txt`.
+Their arguments and output match Weave Net's. `dns-add` also accepts `--ttl`, `--port` and `--txt`.
 """
 
 from __future__ import annotations
@@ -19,26 +19,26 @@ from adapters.shared.http_message import quoted
 EXTERN = "weave:extern"
 """Holder of names that belong to no container."""
 DOMAIN = "weave.local."
-"""Printed while no agent runs that knows the domain."""
+"""The domain that is printed if the agent cannot be queried."""
 OPTIONS = {"-h": "names", "--ttl": "ttls", "--port": "ports", "--txt": "texts"}
 
 
 @dataclass(slots=True)
 class _Words:
-    """The words of `dns-add` or `dns-remove`."""
+    """The parsed arguments of `dns-add` or `dns-remove`."""
 
     addresses: list[str] = field(default_factory=list)
     """Leading IP addresses."""
     containers: list[str] = field(default_factory=list)
-    """The rest without options: one at most."""
+    """The remaining positional arguments. A valid command has at most one."""
     names: list[str] = field(default_factory=list)
-    """Of `-h`."""
+    """The values of `-h`."""
     ttls: list[str] = field(default_factory=list)
-    """Of `--ttl`."""
+    """The values of `--ttl`."""
     ports: list[str] = field(default_factory=list)
-    """Of `--port`."""
+    """The values of `--port`."""
     texts: list[str] = field(default_factory=list)
-    """Of `--txt`."""
+    """The values of `--txt`."""
 
 
 def add(words: list[str]) -> str:
@@ -61,7 +61,7 @@ def add(words: list[str]) -> str:
 
 
 def remove(words: list[str]) -> str:
-    """Take names back. Raises: Misuse, Failure."""
+    """Remove DNS records. Raises: Misuse, Failure."""
     typed = _read(words)
     if typed.ttls or typed.ports or typed.texts:
         raise Misuse
@@ -70,7 +70,7 @@ def remove(words: list[str]) -> str:
     parts = [f"/{quoted(address)}" for address in typed.addresses] or [""]
     remarks = [ask_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
     if all(remarks):
-        # Scripts remove names to be sure, so it is no error.
+        # Scripts remove names defensively, so a missing name is not an error.
         print(remarks[0], file=sys.stderr)
     return ""
 
@@ -84,11 +84,11 @@ def lookup(words: list[str]) -> str:
 
 
 def args(_words: list[str]) -> str:
-    """Return what makes `docker run` use our name server, without an end of line; nothing when it is off.
+    """Return the `docker run` options for our DNS server, without a trailing newline, or nothing if DNS is disabled.
 
-    Scripts pass the options of their `docker run`; those change nothing. Without a name server to name, the options are
-    printed with an empty address: Docker refuses that, so `docker run $(weave dns-args) …` starts no container that
-    resolves no names. Raises: Failure.
+    Arguments are ignored, because scripts pass their `docker run` options. If the server's address is unavailable, the
+    options are printed with an empty address. Docker rejects that, so `docker run $(weave dns-args) …` does not start a
+    container without DNS. Raises: Failure.
     """
     domain = ""
     try:

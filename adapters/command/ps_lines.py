@@ -1,4 +1,4 @@
-"""Writes the lines of `weave ps`: the interfaces and addresses of containers."""
+"""Formats the output of `weave ps`, which lists the interfaces and addresses of containers."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from adapters.shared.container_ids import DOCKER_ID, ENDPOINT, SHOWN_ID
 
 
 def with_containers(text: str, ask: Callable[[], Mapping[str, str]]) -> str:
-    """Return an agent's answer in which the interfaces of Docker's networks belong to their containers.
+    """Replace Docker endpoint IDs in the agent's response with the IDs of their containers.
 
-    `ask` returns the identities of containers by those of their endpoints; who is not there keeps the endpoint's name.
+    `ask` maps endpoint IDs to container IDs. Unknown endpoints are left unchanged.
     """
     if f"\n{ENDPOINT}" not in f"\n{text}":
         return text
@@ -20,10 +20,10 @@ def with_containers(text: str, ask: Callable[[], Mapping[str, str]]) -> str:
 
 
 def ps_lines(text: str, words: Sequence[str], id_of: Callable[[str], str] = lambda _: "") -> Iterator[str]:
-    """Yield the lines of an agent's answer that are about these containers, all for none; notes stay.
+    """Yield the lines of the agent's response for these containers, or all lines if none are given. Comments are kept.
 
-    Each is called as it was asked for. `id_of` finds the identity that goes with a name; who is not there is left out.
-    A container that shares the network of another has the other's line.
+    Each container is shown under the name that was passed. `id_of` resolves a name to an ID, and unknown containers are
+    omitted. A container that shares another's network namespace gets that container's line.
     """
     lines = [line.partition(" ") for line in text.splitlines()]
     yield from (f"{name} {rest}" for name, _, rest in lines if name == "#")
@@ -35,7 +35,7 @@ def ps_lines(text: str, words: Sequence[str], id_of: Callable[[str], str] = lamb
         if not found:
             identity = id_of(word)
             found = [(name, rest) for name, rest in there if name == identity] or _of_owner(there, identity)
-        # Pods are asked for by namespace and name.
+        # Pods are specified by namespace and name.
         called = [word[:SHOWN_ID] if DOCKER_ID.fullmatch(name) and "/" not in word else word for name, _ in found]
         yield from (f"{shown} {rest}".rstrip() for shown, (_, rest) in zip(called, found, strict=True))
 
@@ -55,5 +55,5 @@ def _shown(name: str) -> str:
 
 
 def _is_meant(word: str, name: str) -> bool:
-    """Say whether a word stands for a container by itself: identity, its beginning, or path of a namespace."""
+    """Return whether an argument identifies a container directly: by ID, ID prefix or namespace path."""
     return name == word or (len(word) >= SHOWN_ID and name.startswith(word)) or word.rpartition("/")[2] == name

@@ -1,4 +1,4 @@
-"""The command `weave service`: publishes ports of containers on hosts, and makes outside servers reachable inside."""
+"""The command `weave service`, which publishes container ports on hosts and imports external services."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 
 SERVICES = "weave:export"
-"""Whose the names are that containers have by services."""
+"""The owner of the DNS records that exports create."""
 OPTIONS = {"--on": "hosts", "--to": "targets", "--check": "checks", "--port": "ports"}
 
 
 @dataclass(slots=True)
 class _Words:
-    """What was typed."""
+    """The parsed arguments."""
 
     plain: list[str] = field(default_factory=list)
-    """Words that are no options."""
+    """The positional arguments."""
     hosts: list[str] = field(default_factory=list)
-    """Of `--on`."""
+    """The values of `--on`."""
     targets: list[str] = field(default_factory=list)
-    """Of `--to`."""
+    """The values of `--to`."""
     checks: list[str] = field(default_factory=list)
-    """Of `--check`."""
+    """The values of `--check`."""
     ports: list[str] = field(default_factory=list)
-    """Of `--port`."""
+    """The values of `--port`."""
 
 
 def service(words: list[str]) -> str:
-    """Do what the first word says. Raises: Misuse, Failure."""
+    """Run the subcommand that the first argument names. Raises: Misuse, Failure."""
     if not words or words[0] not in _ACTIONS:
         raise Misuse
     return _ACTIONS[words[0]](words[1:])
@@ -64,7 +64,7 @@ def _import(words: list[str]) -> str:
 
 
 def _route(words: list[str]) -> str:
-    """Export what is imported: from outside at some hosts to what other hosts can reach."""
+    """Export an imported service, so that external clients of some hosts reach a server behind other hosts."""
     typed = _read(words, "--on")
     if len(typed.plain) != 3:
         raise Misuse
@@ -152,7 +152,7 @@ def _set(name: str, kind: str, port: str, typed: _Words, targets: list[str]) -> 
 
 
 def _known(name: str) -> dict[str, Any]:
-    """Return what the agent says of a service. Raises: Failure if there is none."""
+    """Return the agent's description of a service. Raises: Failure if it does not exist."""
     found = json.loads(ask_or_fail("GET", f"/services/{quoted(name)}?format=json"))
     assert len(found) == 1, "it was asked for one"
     entry: dict[str, Any] = found[0]
@@ -160,9 +160,10 @@ def _known(name: str) -> dict[str, Any]:
 
 
 def _inside(target: str) -> str:
-    """Return a target as all hosts understand it: a container of this host by its identity.
+    """Return a target in a form that all hosts can resolve, by replacing a local container's name with its ID.
 
-    What the network knows as a name is that name, for all who have it; what nobody knows is one that may come.
+    A DNS name on the network is kept and covers all its containers. An unknown name is kept too, because it may appear
+    later.
     """
     host, colon, port = target.rpartition(":")
     if not colon or not port.isdigit():
@@ -174,11 +175,11 @@ def _inside(target: str) -> str:
 
 
 def _is_name(host: str) -> bool:
-    """Say whether anybody on the network has a name, but by a service."""
+    """Return whether a DNS name is registered on the network, other than by an export."""
     try:
         domain, entries = ask_raw("GET", "/domain"), json.loads(ask_raw("GET", "/name"))
     except NotThere:
-        # No names are served.
+        # DNS is disabled.
         return False
     except AgentError as error:
         raise Failure(str(error)) from error

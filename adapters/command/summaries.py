@@ -1,4 +1,4 @@
-"""Sums up `weave status connections` and `peers` of a large network, for terminals. Pipes get every line."""
+"""Summarises long output of `weave status connections` and `peers` on terminals. Pipes get the full output."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterable
 
 LINES_MAX = 100
-"""Longer lists are summed up."""
+"""Longer output is summarised."""
 SHOWN_MAX = 10
-"""Entries with a trouble that a summary shows."""
+"""The maximum number of problem entries in a summary."""
 
 
 def counted(kinds: Iterable[str]) -> str:
@@ -23,7 +23,7 @@ def first_of(troubled: list[str]) -> list[str]:
 
 
 def status_summary(part: str, text: str) -> str:
-    """Return a part of the status as it is, or its summary if it is long. The columns are those that scripts read."""
+    """Return a status section unchanged, or summarised if it is long. This parses the same columns as scripts do."""
     lines = text.splitlines()
     if len(lines) <= LINES_MAX or part not in ("connections", "peers"):
         return text

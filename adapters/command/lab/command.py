@@ -1,7 +1,6 @@
-"""`weave lab`: a network of hosts on one machine, for users, teachers and tests.
+"""The command line of `weave lab`, which runs a multi-host network on one machine for experiments and tests.
 
-This file is the command line only. `lab_file` reads the lab file, `lab_hosts` runs the lab, `lab_kernel` calls the
-kernel.
+`file` parses the lab file, `hosts` runs the lab, and `kernel` manages its namespaces and links.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ from adapters.command.lab.hosts import (
 )
 
 EXIT_ERROR = 1
-# As shells answer when a command is not there.
+# The shell's exit status for a command that is not found.
 EXIT_NOT_FOUND = 127
 
 
@@ -35,7 +34,7 @@ def main(argv: Sequence[str]) -> int:
     """Run `weave lab` with these arguments; return the exit status."""
     try:
         asked = _parser().parse_args(argv)
-        # Commands within a lab are about that one; a lab that comes up gets another name only if somebody says so.
+        # Commands run inside a lab default to that lab, but `up` uses another name only with an explicit `--lab`.
         asked.lab = asked.name or os.environ.get("WEAVE_LAB")
     except SystemExit as end:
         return EXIT_ERROR if end.code else 0

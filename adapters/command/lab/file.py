@@ -1,28 +1,28 @@
-"""The lab file: a small TOML text that names hosts, the links between them, and containers.
+"""Parses and validates lab files, which describe hosts, links and containers in TOML.
 
-What it is: parsing and checking, nothing else; no kernel, no process. A text either becomes a `LabFile` in which every
-reference resolves, or raises `LabError` that names the place and what is allowed there.
+The result is either a `LabFile` in which every reference resolves, or a `LabError` that gives the location and the
+allowed values.
 
     [lab]
     name = "line"                 # prefix of everything the lab creates
-    launch = ["--no-dns"]         # options of `weave launch` on every host
-    names = true                  # containers find each other by name: a1 is also a1.weave.local
+    launch = ["--no-dns"]         # `weave launch` options for every host
+    names = true                  # register containers in DNS: a1 becomes a1.weave.local
 
     [[host]]
     name = "A"
-    launch = ["--log-level", "debug"]   # more options; false: start no agent
-    peers = ["B"]                 # hosts to dial; left out: every linked host
-    setup = ["sysctl -qw net.ipv4.ip_forward=1"]    # commands to run there before any agent starts: routes, NAT, rules
+    launch = ["--log-level", "debug"]   # additional options, or false to start no agent
+    peers = ["B"]                 # hosts to dial; defaults to every linked host
+    setup = ["sysctl -qw net.ipv4.ip_forward=1"]    # commands to run before any agent starts: routes, NAT, rules
 
     [[link]]
     a = "A"
     b = "B"
-    delay = "10ms"                # one way, in each direction; rate and loss likewise
+    delay = "10ms"                # applied in each direction, as are rate and loss
 
     [[container]]
     host = "A"
     name = "a1"
-    attach = true                 # `weave attach` when the lab comes up
+    attach = true                 # run `weave attach` when the lab starts
     addresses = ["net:default"]
 """
 
@@ -37,15 +37,15 @@ from adapters.command.files import FileError, read_text
 
 # An interface name has 15 bytes, and a link's end is called `to-<host>`.
 HOST_PATTERN = re.compile(r"[A-Za-z0-9]{1,12}")
-# Only the host part of `wnlab-<lab>-<host>.<container>` is free of hyphens, so that the name can be taken apart again.
+# Host names contain no hyphens, so that `wnlab-<lab>-<host>.<container>` can be parsed unambiguously.
 LAB_PATTERN = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,22}[A-Za-z0-9])?")
 LAB_NAME = "letters, digits and inner hyphens, at most 24"
 CONTAINER_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,31}")
-# The spellings of tc(8) that an operator uses; tc itself knows more.
+# The commonly used subset of tc(8) units.
 DELAY_PATTERN = re.compile(r"\d+(\.\d+)?(us|ms|s)")
 RATE_PATTERN = re.compile(r"(\d+(?:\.\d+)?)(kbit|mbit|gbit)")
 LOSS_PATTERN = re.compile(r"\d{1,2}(\.\d+)?%|100%")
-# One machine runs a few dozen agents at best; a larger number is a slip of the pen.
+# One machine can run a few dozen agents at most, so values beyond these limits are mistakes.
 SIZE_MAX = 1024 * 1024
 """Bytes of a file."""
 HOSTS_MAX = 256
@@ -54,46 +54,46 @@ CONTAINERS_MAX = 4096
 
 
 class LabError(Exception):
-    """A lab cannot be read, made or found; the text says what happened and what to do."""
+    """A lab cannot be read, created or found. The message explains what happened and what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """One network namespace that plays a machine."""
+    """A network namespace that acts as a host."""
 
     name: str
-    """As the file says, case kept."""
+    """As written in the file, with its case preserved."""
     launch: tuple[str, ...] | None
     """Options of `weave launch`, the lab's first; None starts no agent."""
     peers: tuple[str, ...]
     """Hosts to dial, each of them linked."""
     setup: tuple[str, ...] = ()
-    """Shell commands, run on the host in this order once all cables are there."""
+    """Shell commands that run on the host, in order, after all links have been created."""
 
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """One virtual cable between two hosts."""
+    """A veth pair between two hosts."""
 
     a: str
     """One end."""
     b: str
     """The other end."""
     delay: str | None = None
-    """One way, in tc's spelling such as `10ms`; the same in both directions."""
+    """The one-way delay in each direction, in tc's notation, such as `10ms`."""
     rate: str | None = None
     """Such as `100mbit`, in each direction."""
     loss: str | None = None
     """Such as `1%`, in each direction."""
 
     def joins(self, one: str, other: str) -> bool:
-        """Tell whether this is the link between the two hosts, in either order."""
+        """Return whether this link connects the two hosts, in either order."""
         return {self.a, self.b} == {one, other}
 
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """One network namespace that plays a container."""
+    """A network namespace that acts as a container."""
 
     host: str
     """Where it runs."""
@@ -110,7 +110,7 @@ class LabFile:
     """A whole lab, every reference checked."""
 
     name: str
-    """Of the lab; part of every namespace's name."""
+    """The lab's name, which is part of every namespace name."""
     hosts: tuple[Host, ...]
     """In the file's order."""
     links: tuple[Link, ...]
@@ -121,7 +121,7 @@ class LabFile:
     """Containers find each other by name, and each host is exposed."""
 
     def host(self, name: str) -> Host:
-        """Return the host of that name. Raises: LabError that lists those there are."""
+        """Return the host with this name. Raises: LabError, which lists the existing hosts."""
         for host in self.hosts:
             if host.name == name:
                 return host

@@ -1,11 +1,11 @@
-"""A running lab: hosts that are network namespaces, each with an agent of its own, joined by virtual cables.
+"""Runs a lab: hosts are network namespaces with their own agents, connected by veth pairs.
 
-`Lab` is what `weave lab`, the demo, the benchmark and the kernel tests all use. It holds no state beyond the file it
-was made from; what runs is asked of the kernel each time. The life of a lab is `up`, any number of `cut`, `heal`,
-`run`, `launch`, and `down`; as a context manager it goes down however the block ends.
+`weave lab`, the demo, the benchmarks and the kernel tests all use `Lab`. Its only state is the lab file; runtime state
+is read from the kernel each time. The lifecycle is `up`, any number of `cut`, `heal`, `run` and `launch` calls, and
+`down`. As a context manager, it always calls `down`.
 
-Each cable gets a /30 of 198.18.0.0/15 (RFC 2544: for measuring between devices, routed nowhere), and there are no other
-routes: hosts that no cable joins cannot reach each other except through weave.
+Each link gets a /30 from 198.18.0.0/15, the benchmarking range of RFC 2544. There are no other routes, so unlinked
+hosts can reach each other only through the overlay.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ SETUP_TIMEOUT_S = 60.0
 COPY_NAME = "lab.toml"
 RESOLVER_NAME = "resolv.conf"
 DOMAIN = "weave.local"
-# The file of the machine stays as it is: only this command sees the other one.
+# The bind mount is private to the command, so the machine's own file is unchanged.
 WITH_RESOLVER = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
 
 
@@ -43,10 +43,11 @@ def _print(line: str) -> None:
 
 
 class Lab:
-    """A lab made from a file; see the module for its life."""
+    """A lab created from a lab file. See the module docstring for its lifecycle."""
 
     def __init__(self, file: LabFile, *, text: str = "", say: Callable[[str], None] = _print) -> None:
-        """Take a checked file, the text it came from (kept for `weave lab launch`), and where progress goes."""
+        """Take a validated file, its source text (kept for `weave lab launch`), and a callback for progress
+        messages."""
         self.file = file
         self._text = text
         self._say = say
@@ -65,9 +66,9 @@ class Lab:
     # -- up and down -------------------------------------------------------------------------------------------------
 
     def up(self) -> None:
-        """Make hosts, cables and containers, start the agents, attach what the file says.
+        """Create the hosts, links and containers, start the agents, and attach the containers.
 
-        All or nothing: a step that fails takes the lab down again. Raises: LabError.
+        If any step fails, the lab is removed again. Raises: LabError.
         """
         require_root()
         self._require_fresh()
@@ -153,7 +154,8 @@ class Lab:
             self._finish_launch(host, process)
 
     def launch(self, host: str) -> None:
-        """Start a host's agent as the file says; waits until it answers. Raises: LabError with what it said."""
+        """Start a host's agent with its configured options, and wait for it. Raises: LabError with the launch
+        output."""
         found = self.file.host(host)
         if found.launch is None:
             raise LabError(f"host {host} has launch = false in its lab file")
@@ -164,7 +166,7 @@ class Lab:
         found = self.file.host(host)
         peers = tuple(self.address(peer, host) for peer in found.peers)
         name = peer_name(self.file.name, host)
-        # A Docker daemon of this machine belongs to none of the lab's hosts, unless the file says so.
+        # Lab hosts do not use this machine's Docker daemon, unless the file enables it.
         own = ("--proxy=false", "--plugin=false", "--docker-api=", "--name", name, "--nickname", host)
         return ("weave", "launch", *own, *(found.launch or ()), *peers)
 
@@ -182,7 +184,7 @@ class Lab:
         return done.stdout.strip()
 
     def _serve_names(self) -> None:
-        """Expose each host, and have its containers ask its name server."""
+        """Expose each host, and point its containers at its DNS server."""
         for host in self.file.hosts:
             if host.launch is not None:
                 self._weave(host.name, "expose")
@@ -196,7 +198,7 @@ class Lab:
         return done.stdout.strip()
 
     def add_container(self, host: str, name: str) -> None:
-        """Make one more container namespace on a host of the running lab; attach it with `attach`."""
+        """Create another container namespace on a host of the running lab. Use `attach` to attach it."""
         self.file.host(host)
         self.file = LabFile(
             self.file.name,
@@ -217,7 +219,7 @@ class Lab:
         raise LabError(f"lab {self.file.name} has no container {host}.{name}; it has {', '.join(names) or 'none'}")
 
     def _start(self, host: Host) -> subprocess.Popen[str]:
-        # Output goes to a file: a daemon that kept our pipe open would make us wait for its end.
+        # Output goes to a file, because a daemon that inherited a pipe would block us until it exits.
         log = kernel.directory(self.file.name, host.name) / "launch.log"
         with log.open("w") as sink:
             return subprocess.Popen(
@@ -240,18 +242,18 @@ class Lab:
             raise LabError(f"weave launch on {host.name} failed:\n{log.read_text().strip()}")
         self._say(f"  agent on {host.name} is running")
 
-    # -- cables ------------------------------------------------------------------------------------------------------
+    # -- links -------------------------------------------------------------------------------------------------------
 
     def cut(self, one: str, other: str) -> None:
-        """Pull the cable between two hosts. Raises: LabError when there is none."""
+        """Take the link between two hosts down. Raises: LabError if there is none."""
         set_link(self.file.name, one, other, up=False)
 
     def heal(self, one: str, other: str) -> None:
-        """Plug the cable between two hosts in again. Raises: LabError when there is none."""
+        """Bring the link between two hosts up again. Raises: LabError if there is none."""
         set_link(self.file.name, one, other, up=True)
 
     def address(self, host: str, towards: str) -> str:
-        """Return the underlay address of a host on its cable to another. Raises: LabError when there is none."""
+        """Return a host's underlay address on its link to another host. Raises: LabError if there is none."""
         for index, link in enumerate(self.file.links):
             if link.joins(host, towards):
                 first = UNDERLAY[index << (32 - LINK_PREFIX)]
@@ -265,7 +267,7 @@ class Lab:
         return Namespace(self.file.name, host, container)
 
     def command(self, place: str, *words: str) -> tuple[str, ...]:
-        """Return the words that run a command at `HOST` or `HOST.CONTAINER`."""
+        """Return the argument list that runs a command in `HOST` or `HOST.CONTAINER`."""
         host, _, container = place.partition(".")
         return command(self.namespace(host, container or None), words)
 
@@ -286,7 +288,7 @@ class Lab:
         )
 
     def start(self, place: str, *words: str) -> subprocess.Popen[str]:
-        """Start a command at a host or container, its output in pipes; it ends with the lab at the latest."""
+        """Start a command in a host or container, with piped output. It is killed when the lab is removed."""
         return subprocess.Popen(
             self.command(place, *words),
             stdin=subprocess.DEVNULL,
@@ -298,13 +300,13 @@ class Lab:
 
 
 def require_root() -> None:
-    """Raise LabError unless we may make namespaces."""
+    """Raise LabError unless this process is allowed to create namespaces."""
     if os.geteuid():
         raise LabError("a lab makes network namespaces and needs root; try: sudo weave lab …")
 
 
 def remove(lab: str, say: Callable[[str], None] = _print) -> bool:
-    """Remove a lab of that name, whatever is left of it. False when there was nothing. Raises: LabError."""
+    """Remove whatever remains of a lab, and return whether there was anything. Raises: LabError."""
     require_root()
     removed = kernel.remove(lab)
     say(f"lab {lab} is removed" if removed else f"no lab {lab} is running")
@@ -312,7 +314,7 @@ def remove(lab: str, say: Callable[[str], None] = _print) -> bool:
 
 
 def set_link(lab: str, one: str, other: str, *, up: bool) -> None:
-    """Set both ends of a cable up or down. Raises: LabError when no cable joins the two."""
+    """Set both ends of a link up or down. Raises: LabError if the hosts are not linked."""
     require_root()
     for host, towards in ((one, other), (other, one)):
         find_host(lab, host)
@@ -324,10 +326,10 @@ def set_link(lab: str, one: str, other: str, *, up: bool) -> None:
 
 
 def link_names(host: Namespace) -> dict[str, bool]:
-    """Return the hosts that cables lead to, each with whether its near end is up."""
+    """Return the hosts that this host is linked to, and whether the local end of each link is up."""
     lines = kernel.ip("-brief", "link", "show", "type", "veth", namespace=host).splitlines()
     found = (line.split() for line in lines if line.startswith("to-"))
-    # the third column lists the flags; UP there is what `cut` takes away
+    # The interface flags include UP unless the link was cut.
     return {words[0].partition("@")[0].removeprefix("to-"): "UP" in words[3].strip("<>").split(",") for words in found}
 
 
@@ -342,10 +344,10 @@ def find_host(lab: str, place: str) -> Namespace:
 
 
 def command(namespace: Namespace, words: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the words that run a command in a namespace.
+    """Return the argument list that runs a command in a namespace.
 
-    nsenter, not `ip netns exec`: that would give each command mounts of its own, and the maps an agent pins would die
-    with it.
+    This uses nsenter because `ip netns exec` creates a mount namespace per command, and an agent's pinned eBPF maps
+    would disappear with it.
     """
     enter = ("nsenter", f"--net={namespace.path}", "--")
     resolver = kernel.directory(namespace.lab, namespace.host) / RESOLVER_NAME
@@ -367,7 +369,7 @@ def environment(namespace: Namespace) -> dict[str, str]:
 
 
 def peer_name(lab: str, host: str) -> str:
-    """Return a peer name that is the same at every start: all hosts share one machine's identity otherwise."""
+    """Return a stable peer name for a lab host. Without one, all hosts would derive the same name from this machine."""
     digest = bytearray(hashlib.sha256(f"{lab}/{host}".encode()).digest()[:6])
     digest[0] = digest[0] & 0xFC | 0x02  # unicast, locally administered
     return ":".join(f"{byte:02x}" for byte in digest)

@@ -1,8 +1,8 @@
-"""What a lab asks of the kernel: namespaces, cables, queueing, and the end of all of it.
+"""Creates and removes a lab's kernel objects: network namespaces, veth pairs and qdiscs.
 
-There is no state file. Everything a lab owns can be found again by name alone, so `remove` works after any crash:
-namespaces are called `wnlab-<lab>-<host>` or `wnlab-<lab>-<host>.<container>`, cable ends `to-<host>`, and files live
-below `/run/weavenet-lab/<lab>/`. Only iproute2 is used, in batches, so that starting costs milliseconds.
+There is no state file. Everything that a lab owns can be found by name, so `remove` works after any crash: namespaces
+are named `wnlab-<lab>-<host>` or `wnlab-<lab>-<host>.<container>`, veth ends are named `to-<host>`, and files are under
+`/run/weavenet-lab/<lab>/`. iproute2 is run in batch mode, so startup takes milliseconds.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ NAME_PREFIX = "wnlab-"
 # A process may fork while it is being killed; each round catches the children of the one before.
 KILL_ROUNDS_MAX = 50
 KILL_ROUND_PAUSE_S = 0.02
-# tbf cuts frames longer than its burst, and veths carry segments of up to 64 KiB.
+# tbf segments packets that exceed its burst size, and veth pairs carry GSO packets of up to 64 KiB.
 BURST_MIN_BYTES = 65_536
 # The timer may wake only once in 10 ms (HZ=100): a burst must last as long, or the rate is not reached.
 BURST_S = 0.01
-# Queue of a rate limit: a little more than a usual router's, less than what makes TCP unusable.
+# The queue length for a rate limit: slightly more than a typical router's, but short enough for TCP to work well.
 QUEUE_MS = 50
 RATE_UNIT_BITS = {"kbit": 1_000, "mbit": 1_000_000, "gbit": 1_000_000_000}
 
 
 @dataclass(frozen=True, slots=True)
 class Namespace:
-    """One namespace of a lab, as its name tells."""
+    """One network namespace of a lab, identified by its name."""
 
     lab: str
     """Lab it belongs to."""
@@ -52,7 +52,7 @@ class Namespace:
 
     @property
     def path(self) -> Path:
-        """File that stands for the namespace; `weave attach` takes it."""
+        """The namespace's path, which `weave attach` accepts."""
         return NETNS_DIRECTORY / self.name
 
 
@@ -65,7 +65,7 @@ def namespaces() -> list[Namespace]:
 
 
 def parse_name(name: str) -> Namespace | None:
-    """Take a namespace's name apart; None when it is none of ours."""
+    """Parse a namespace name, or return None if it does not belong to a lab."""
     if not name.startswith(NAME_PREFIX):
         return None
     front, dot, container = name.removeprefix(NAME_PREFIX).partition(".")
@@ -81,7 +81,7 @@ def directory(lab: str, host: str | None = None) -> Path:
 
 
 def ip(*words: str, namespace: Namespace | None = None, text: str | None = None) -> str:
-    """Run `ip`, with `text` as the lines of a batch. Raises: LabError with what ip said."""
+    """Run `ip`, with `text` as its batch input. Raises: LabError with the error output."""
     inside = ("-n", namespace.name) if namespace else ()
     return _tool(("ip", *inside, *words), text)
 
@@ -92,9 +92,9 @@ def batch(lines: Iterable[str], namespace: Namespace | None = None) -> None:
 
 
 def shape(ends: Iterable[tuple[Namespace, str]], link: Link) -> list[str]:
-    """Limit a cable as its file asks. Return one line for each wish the kernel cannot fulfil.
+    """Apply a link's delay, loss and rate limit, and return a warning for each one that the kernel does not support.
 
-    netem does delay, loss and rate; without it, tbf still does the rate. Both are found out by trying.
+    netem supports all three. Without it, tbf can still limit the rate. Support is detected by trying.
     """
     if link.delay is None and link.rate is None and link.loss is None:
         return []
@@ -131,10 +131,10 @@ def processes(members: Iterable[Namespace]) -> list[int]:
 
 
 def remove(lab: str) -> bool:
-    """End a lab: its processes, namespaces, mounts and files. False when there was nothing.
+    """Remove a lab's processes, namespaces, mounts and files, and return whether there was anything.
 
-    Raises: LabError when something will not go away, when the caller itself stands inside the lab, or when this can be
-    no lab's name: an empty one would stand for the files of all labs.
+    Raises: LabError if something cannot be removed, if the caller runs inside the lab, or if the name is invalid. An
+    empty name would match the files of all labs.
     """
     if not LAB_PATTERN.fullmatch(lab):
         raise LabError(f"{lab!r} is no name of a lab; 'weave lab status' lists those that are up")
@@ -169,7 +169,7 @@ def _kill(members: list[Namespace]) -> None:
 
 
 def _kill_one(pid: int, wanted: list[tuple[int, int]]) -> None:
-    """Kill through a descriptor: between looking and killing, a pid may have passed to a stranger."""
+    """Kill a process through a pidfd, because its pid could be reused between the check and the signal."""
     try:
         descriptor = os.pidfd_open(pid)
     except ProcessLookupError:
