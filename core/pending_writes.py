@@ -80,7 +80,7 @@ class PendingWrites(Component):
         if event.ticket == self._retry:
             self._retry, self.trouble = None, ""
             context.mark("commits.disk-recovered")
-            context.note("INFO", "the journal takes commits again")
+            context.note("INFO", "the journal is writable again")
         context.saved = commit.own
         if commit.own is not None:
             result = context.store.join(commit.own)
@@ -94,7 +94,7 @@ class PendingWrites(Component):
         self._undropped.update((origin, None) for origin in commit.dropped)
         if not self.trouble:
             self._context.mark("commits.disk-refused")
-            text = f"cannot save: {event.reason}; peers hear nothing new from us until it works again"
+            text = f"cannot save: {event.reason}; changes are not sent to peers until the journal recovers"
             self._context.note("ERRO", text)
         self._retry, self.trouble = None, event.reason
         self._context.timer(DISK, DISK_RETRY_MS)

@@ -150,7 +150,7 @@ def address_of(text: str) -> Address:
         raise ValueError(f"invalid IP address: {text}") from error
     if ip.version == 6 and (ip.ipv4_mapped or ip.scope_id):
         # An IPv4-mapped address should be written as IPv4, and a zone would be lost.
-        raise ValueError(f"IPv4 inside IPv6, and zones, are not understood: {text}")
+        raise ValueError(f"IPv4-mapped addresses and zones are not supported: {text}")
     return Address(V4_MAPPED | int(ip)) if ip.version == 4 else Address(int(ip))
 
 

@@ -267,7 +267,7 @@ def _tls(where: str) -> ssl.SSLContext | None:
     except OSError as error:
         files = " ".join(filter(None, tls.files))
         text = f"TLS to Docker at {where} is not possible with {files}: {error.strerror or error}"
-        raise DockerError(0, f"{text}; name their directory in DOCKER_CERT_PATH") from error
+        raise DockerError(0, f"{text}; set DOCKER_CERT_PATH to their directory") from error
 
 
 def _is_here(host: str) -> bool:

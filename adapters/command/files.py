@@ -29,7 +29,7 @@ def read_text(path: Path, size_max: int) -> str:
     try:
         return text_of(data)
     except UnicodeDecodeError as error:
-        raise FileError(f"{path} is no text in UTF-8 (see byte {error.start}): save it as such") from error
+        raise FileError(f"{path} is no text in UTF-8 (see byte {error.start}): save it as UTF-8") from error
 
 
 def read_json(text: str) -> Any:

@@ -132,7 +132,7 @@ def _read(words: list[str], *allowed: str) -> _Words:
         option, equals, value = word.partition("=")
         if option in allowed:
             if not equals and not rest:
-                raise Misuse(f"weave service: {option} needs a word after it")
+                raise Misuse(f"weave service: {option} requires a value")
             getattr(typed, OPTIONS[option]).append(value if equals else rest.pop(0))
         elif word.startswith("-"):
             raise Misuse(f"weave service: there is no option {word} here")

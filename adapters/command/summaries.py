@@ -19,7 +19,7 @@ def counted(kinds: Iterable[str]) -> str:
 def first_of(troubled: list[str]) -> list[str]:
     """Return the first entries, and how many more there are."""
     more = len(troubled) - SHOWN_MAX
-    return [*troubled[:SHOWN_MAX], *([f"… and {more} more with troubles"] if more > 0 else [])]
+    return [*troubled[:SHOWN_MAX], *([f"… and {more} more with problems"] if more > 0 else [])]
 
 
 def status_summary(part: str, text: str) -> str:

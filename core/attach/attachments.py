@@ -369,7 +369,7 @@ class Attachments(Component):
             self.disk_failed(barred)
             for removal in self._detaching.values():
                 for request in removal.requests:
-                    self._context.refuse(request, f"it is detached once this has ended: {barred}")
+                    self._context.refuse(request, f"it will be detached when this is resolved: {barred}")
                 removal.requests = ()
         self._set_timer()
 

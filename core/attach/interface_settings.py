@@ -32,7 +32,7 @@ def route_of(text: str) -> tuple[str, str]:
     destination, _, gateway = text.partition(" ")
     subnet, address = cidr_of(destination), address_of(gateway)
     if is_v4(subnet.address) != is_v4(address):
-        raise ValueError(f"a route to {destination} cannot lead through {gateway}: one is IPv4, the other IPv6")
+        raise ValueError(f"a route to {destination} cannot use the gateway {gateway}: one is IPv4, the other IPv6")
     if subnet.address != subnet.subnet.lo:
         raise ValueError(f"{destination} is an address, and no destination of a route; write {subnet.subnet}")
     return str(subnet), address_text(address)

@@ -222,7 +222,7 @@ class Interfaces:
                 return holder, f"{text} is at {holder}; detach it there"
         failures = self._reconciler.failures
         said = (failure.result.why for failure in failures if attachment_of(failure.op.object) == attachment)
-        return "", next(said, "the kernel has not been asked yet")
+        return "", next(said, "the kernel has not been configured yet")
 
     # Internal.
 

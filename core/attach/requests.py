@@ -105,7 +105,7 @@ def detach_problem_of(event: DetachAsked, record: AttachmentRecord | None) -> st
         return ""
     if record is None:
         return f"{event.container} has no interface {event.ifname} on the network; see 'weave ps'"
-    return f"{event.ifname} of {event.container} is Docker's to take away: use 'docker network disconnect'"
+    return f"{event.ifname} of {event.container} is managed by Docker: use 'docker network disconnect'"
 
 
 def busy(event: AttachAsked | DetachAsked) -> str:
@@ -178,7 +178,7 @@ def check_limits(
     """Check the addresses that an interface is to get in addition to those it `had`. Raises: ValueError."""
     for cidr in cidrs:
         if cidr.prefix == 0:
-            raise ValueError(f"{cidr}: a subnet with a prefix of 0 would be everywhere; write a longer one")
+            raise ValueError(f"{cidr}: a prefix length of 0 matches every address; use a longer prefix")
         problem = why_no_host(cidr)
         if problem:
             raise ValueError(f"{cidr} {problem}")

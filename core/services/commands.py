@@ -96,7 +96,9 @@ class Commands:
         if check == TCP and protocol != "tcp":
             raise Problem(f"a service of {protocol} cannot be checked by TCP; name a program, or 'none'")
         if "/" in check or check.startswith(".") or not check.isprintable() or len(check) > 64:
-            raise Problem(f"{check[:64]!r} is no check: 'tcp', 'none', or the name of a program in the hosts' checks.d")
+            raise Problem(
+                f"{check[:64]!r} is not a valid check: 'tcp', 'none', or the name of a program in the hosts' checks.d"
+            )
         hosts = self._hosts(command.hosts)
         before = self._registry.newest(name)
         revision, at_ms = (before.revision if before else 0) + 1, self._context.at.wall_ms
@@ -145,10 +147,10 @@ class Commands:
             meant = [peer for peer, record in names.items() if text in (peer, record.nickname if record else "")]
             if len(meant) != 1:
                 what = "several hosts are" if meant else "no host is"
-                raise Problem(f"{what} called {text[:64]!r}; see 'weave status peers', and give the name in front")
+                raise Problem(f"{what} called {text[:64]!r}; see 'weave status peers', and use the peer name")
             found[meant[0]] = None
         if len(found) > HOSTS_MAX:
-            raise Problem(f"{len(found)} hosts are more than the {HOSTS_MAX} that can be named; say 'all'")
+            raise Problem(f"{len(found)} hosts are more than the {HOSTS_MAX} that can be listed; use 'all'")
         return tuple(sorted(found))
 
     def _refuse_taken(self, record: ServiceRecord) -> None:

@@ -152,7 +152,7 @@ def _trouble(result: Listeners, port: ListenerKey, host: HostState) -> str:
     if is_taken is None:
         return "it is being looked at whether the port is free"
     if is_taken:
-        return f"a program of this host listens at port {number}/{protocol}: stop it, or take another port"
+        return f"a program of this host listens at port {number}/{protocol}: stop it, or choose another port"
     return ""
 
 

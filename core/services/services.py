@@ -125,7 +125,7 @@ class Services(Component):
         silent: SilentEndpoints = {}
         for candidate in self._local_endpoints.candidates:
             result = self._local_endpoints.result_of(candidate.check)
-            why = "nobody has looked yet" if result is None else result.why
+            why = "not checked yet" if result is None else result.why
             if why and candidate.service.kind == IMPORT:
                 why = f"{candidate.target}: {why}"
             if why:

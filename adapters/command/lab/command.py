@@ -149,9 +149,9 @@ def _parser() -> argparse.ArgumentParser:
     )
     run.add_argument("host", metavar="HOST[.CONTAINER]")
     run.add_argument("command", metavar="-- CMD …", nargs=argparse.REMAINDER)
-    launch = verbs.add_parser("launch", help="start a host's agent again")
+    launch = verbs.add_parser("launch", help="restart a host's agent")
     launch.add_argument("host", metavar="HOST")
-    for verb, text in (("cut", "disconnect two hosts"), ("heal", "connect them again")):
+    for verb, text in (("cut", "disconnect two hosts"), ("heal", "reconnect two hosts")):
         cable = verbs.add_parser(verb, help=text)
         cable.add_argument("a", metavar="A")
         cable.add_argument("b", metavar="B")

@@ -197,7 +197,7 @@ def _check(lab: LabFile) -> None:
 def _no_twins(names: list[str], what: str) -> None:
     for index, name in enumerate(names):
         if name in names[:index]:
-            raise LabError(f"{what} {name} is there twice; names must differ")
+            raise LabError(f"{what} {name} is defined twice; names must be unique")
 
 
 def _host(row: dict[str, object], where: str, common: tuple[str, ...], links: tuple[Link, ...]) -> Host:

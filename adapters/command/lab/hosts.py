@@ -83,7 +83,7 @@ class Lab:
                 if container.attach:
                     self.attach(container.host, container.name)
         except BaseException:
-            self._say(f"lab {self.file.name}: taking down what was made")
+            self._say(f"lab {self.file.name}: cleaning up")
             self.down()
             raise
         self._say(f"lab {self.file.name} is up; try: weave lab exec {self.file.hosts[0].name} -- weave status")
@@ -302,7 +302,7 @@ class Lab:
 def require_root() -> None:
     """Raise LabError unless this process is allowed to create namespaces."""
     if os.geteuid():
-        raise LabError("a lab makes network namespaces and needs root; try: sudo weave lab …")
+        raise LabError("a lab creates network namespaces and needs root; try: sudo weave lab …")
 
 
 def remove(lab: str, say: Callable[[str], None] = _print) -> bool:

@@ -165,7 +165,7 @@ def _kill(members: list[Namespace]) -> None:
         for pid in pids:
             _kill_one(pid, wanted)
         time.sleep(KILL_ROUND_PAUSE_S)
-    raise LabError(f"processes {processes(members)} do not end; see why with 'ps', then run down again")
+    raise LabError(f"processes {processes(members)} do not exit; see why with 'ps', then run down again")
 
 
 def _kill_one(pid: int, wanted: list[tuple[int, int]]) -> None:
