@@ -1,0 +1,63 @@
+"""Under a real systemd, an ephemeral host hands its free addresses back at a shutdown, and at no other stop."""
+
+from __future__ import annotations
+
+import json
+
+from tests.docker.systemd_host import NEEDS, SystemdHost, eventually
+from tests.docker.test_saved_config import NEIGHBOUR, PASSWORD, PEER, run
+from tests.docker.test_systemd import NAME, launch
+from tests.docker.test_systemd import host as host
+
+pytestmark = NEEDS
+SHUTDOWN_TARGET = "[Unit]\nDefaultDependencies=no\nAfter=linger.service\nWants=linger.service\n"
+LINGER = "[Unit]\nDefaultDependencies=no\n[Service]\nType=oneshot\nExecStart=sleep 1000\n"
+"""Keeps the host in the state of shutting down, as the units do that stop after the agent."""
+
+
+def start_permanent_host(host: SystemdHost) -> None:
+    script = f"""ip netns add neighbour; ip link add eth0 type veth peer name eth0 netns neighbour
+    ip address add 198.18.0.1/24 dev eth0; ip link set eth0 up; ip netns add web
+    ip -n neighbour address add {PEER}/24 dev eth0; ip -n neighbour link set eth0 up; ip -n neighbour link set lo up"""
+    run(host, "sh", "-ec", script)
+    options = ("--name=::2", "--nickname=permanent", "--docker-api=", "--no-dns", "--password", PASSWORD)
+    run(host, *NEIGHBOUR, "weave", "launch", *options)
+    run(host, *NEIGHBOUR, "weave", "prime")
+
+
+def owned(host: SystemdHost) -> int:
+    """Return how many addresses the ephemeral host owns, as the permanent host sees it."""
+    entries = json.loads(run(host, *NEIGHBOUR, "weave", "report"))["IPAM"]["Entries"]
+    return sum(entry["Size"] for entry in entries if entry["Nickname"] == "spot")
+
+
+def test_only_a_shutdown_hands_addresses_back(host: SystemdHost) -> None:
+    host.add_unit("shutdown.target", SHUTDOWN_TARGET)
+    host.add_unit("linger.service", LINGER)
+    run(host, "systemctl", "daemon-reload")
+    start_permanent_host(host)
+    launch(host, *NAME, "--nickname=spot", "--docker-api=", "--no-dns", "--ephemeral", "--password", PASSWORD, PEER)
+    address = run(host, "weave", "attach", "web")
+    eventually(lambda: owned(host) == 256)
+
+    run(host, "systemctl", "restart", "weave")
+    run(host, "weave", "upgrade")
+    run(host, "weave", "stop")
+    assert owned(host) == 256
+    launch(host, "--resume")
+    eventually(lambda: "established" in host.run("weave", "status", "connections"))
+
+    run(host, "systemctl", "start", "--no-block", "shutdown.target")
+    eventually(lambda: host.run("systemctl", "is-active", "weave") == "inactive")
+    assert owned(host) == 1
+    assert (
+        "the machine is shutting down: handed 255 free addresses back to permanent" in (host.disk / "log").read_text()
+    )
+
+    # As after a reboot, systemd starts the agent with the saved options and key.
+    run(host, "systemctl", "stop", "linger.service", "shutdown.target")
+    assert host.run("systemctl", "is-enabled", "weave") == "enabled"
+    run(host, "systemctl", "start", "weave")
+    run(host, "ip", "netns", "add", "db")
+    assert run(host, "weave", "attach", "db") != address
+    eventually(lambda: owned(host) == 257)
