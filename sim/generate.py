@@ -106,8 +106,8 @@ OTHER_UNIVERSES = ("", "", "10.32.0.0/25", "10.33.0.0/24", "none", "10.32.0.0/24
 
 EPHEMERAL_MS = 300_000
 """The timeout of ephemeral hosts: shorter than in the product, to save time."""
-INSTANCE_EVERY_MS = 6_000
-"""Mean time between two new instances if there are many."""
+WAVE_SIZE, WAVE_MS, WAVE_EVERY_MS = 25, 100_000, 300_000
+"""Many instances come in waves. A removal completes only in a pause: a host that dies without voting must join it."""
 
 
 def draw(seed: int | str, profile: str = "all") -> Scenario:
@@ -185,11 +185,19 @@ def autoscaling(seed: int | str, count: int) -> Scenario:
         hosts=(*seeds, *instances),
         universe=entropy.choice(shape.universes),
         ring=entropy.choice(shape.rings),
-        until_ms=max(entropy.choice(shape.faults_ms), count * INSTANCE_EVERY_MS),
+        until_ms=max(entropy.choice(shape.faults_ms), count // WAVE_SIZE * WAVE_EVERY_MS),
         core=permanent,
         kernels=False,
         plenty=True,
     )
+
+
+def start_span(number: int, count: int) -> tuple[int, int]:
+    """Return between which times one of `count` instances starts."""
+    if count <= 2 * WAVE_SIZE:
+        return 0, SHAPES["autoscaling"].faults_ms[0]
+    begin_ms = number // WAVE_SIZE * WAVE_EVERY_MS
+    return begin_ms, begin_ms + WAVE_MS
 
 
 def _families(entropy: random.Random, universe: str, *, kernels: bool) -> str:

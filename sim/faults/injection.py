@@ -29,6 +29,7 @@ from sim.faults import (
     removals,
 )
 from sim.faults.generator import PAUSE_MS, Generator, GeneratorContext, Schedule
+from sim.generate import start_span
 from sim.simulation import Simulation
 
 # The order is part of what a seed stands for.
@@ -123,9 +124,9 @@ class FaultInjector:
         pool = [name for name in GENERATORS if name not in (ISOLATING if forgets else FORGETTING)]
         drawn = entropy.sample(pool, min(len(pool), entropy.choice(mix.counts)))
         late = [host for host in simulation.world.hosts if not simulation.scenario.hosts[host.index].starts]
-        for host in late:
+        for number, host in enumerate(late):
             if profile == "autoscaling":
-                context.later((0, simulation.scenario.until_ms), partial(ephemeral.instance, context, host))
+                context.later(start_span(number, len(late)), partial(ephemeral.instance, context, host))
             else:
                 schedule.plan(entropy.randint(*LATE_MS), machines.starting(host))
         if profile in ("ephemeral", "autoscaling"):
