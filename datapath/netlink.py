@@ -71,19 +71,20 @@ def dump(family: int, kind: int, body: bytes) -> Dump:
 
 def ask(family: int, kind: int, body: bytes) -> bytes:
     """Send a request and return the body of its answer. Raises: OSError with the kernel's error."""
-    for _, _, answer in _answers(family, message(kind, REQUEST, body)):
+    for _, _, answer in _answers(family, kind, REQUEST, body):
         return answer
     raise OSError(errno.EIO, "the kernel gave no answer")
 
 
 def do(family: int, kind: int, flags: int, body: bytes) -> None:
     """Send a request for a change and wait until it is done. Raises: OSError with the kernel's error."""
-    do_batch(family, message(kind, REQUEST | ACK | flags, body))
+    for _ in _answers(family, kind, REQUEST | ACK | flags, body):
+        pass
 
 
 def do_batch(family: int, batch: bytes) -> None:
     """Send messages of which one asks for an acknowledgement, and wait for that. Raises: OSError."""
-    for _ in _answers(family, batch):
+    for _ in _exchange(family, batch):
         pass
 
 
@@ -95,14 +96,19 @@ def message(kind: int, flags: int, body: bytes) -> bytes:
 def _dump_once(family: int, kind: int, body: bytes) -> tuple[list[bytes], bool]:
     """Return the bodies of a list, and whether it stayed the same meanwhile. Raises: OSError."""
     bodies, is_consistent = [], True
-    for number, flags, answer in _answers(family, message(kind, REQUEST | DUMP, body)):
+    for number, flags, answer in _answers(family, kind, REQUEST | DUMP, body):
         is_consistent = is_consistent and not flags & INTERRUPTED
         if number != DONE:
             bodies.append(answer)
     return bodies, is_consistent
 
 
-def _answers(family: int, request: bytes) -> Iterator[tuple[int, int, bytes]]:
+def _answers(family: int, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Send one message; yield the response as `_exchange` does. Raises: OSError."""
+    return _exchange(family, message(kind, flags, body))
+
+
+def _exchange(family: int, request: bytes) -> Iterator[tuple[int, int, bytes]]:
     """Send a request; yield type, flags and body of each message of the answer, including the end. Raises: OSError."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, family) as source:
         # With a time limit of Python's own, each call would be preceded by another one that waits.
