@@ -92,7 +92,7 @@ def test_a_container_in_the_default_subnet_reaches_addresses_that_are_in_no_subn
 def test_a_subnet_of_all_addresses_is_ignored() -> None:
     host = BusyHost()
     answer = host.asks(lambda request: AttachAsked(request, "c9", "ethwe", "/run/netns/c9", ("10.32.0.9/0",), True))
-    assert "would be everywhere" in answer
+    assert "matches every address" in answer
     record = AttachmentRecord("02:00:00:00:00:33", ("10.32.0.9/0", "fd00::9/0"), "/run/netns/c9", True, "attach", 1)
     host.hears(Origin(LOW, 1), [put(attachment_key("c9", "ethwe"), record)])
     found = [item.subnet for item in host.kernel.observe() if isinstance(item, Territory)]

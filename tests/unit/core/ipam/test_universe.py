@@ -89,5 +89,5 @@ def test_any_number_that_a_peer_calls_an_address_can_be_formatted() -> None:
 
 @pytest.mark.parametrize("text", ["fe80::1%eth0", "::ffff:10.0.0.1"])
 def test_contradictory_addresses_are_refused(text: str) -> None:
-    with pytest.raises(ValueError, match="not understood"):
+    with pytest.raises(ValueError, match="not supported"):
         address_of(text)

@@ -284,7 +284,7 @@ def test_a_service_takes_a_port_only_after_it_was_checked() -> None:
         (export("web", "80", "a b"), "nothing that a service can lead to"),
         (export("web", "80", hosts=("nowhere",)), "no host is called 'nowhere'"),
         (export("web", "80/udp", check="tcp"), "cannot be checked by TCP"),
-        (export("web", "80", check="../x"), "is no check"),
+        (export("web", "80", check="../x"), "is not a valid check"),
         (ServiceSet("db", "import", "", (), ()), "leads to 1 to 24 targets"),
         (ServiceSet("db", "import", "", (), ("db.example.com",)), "nothing that a service can lead to"),
         (ServiceBind("web", ("x",)), "there is no service 'web'"),

@@ -98,7 +98,7 @@ def test_switches_of_services_that_are_not_there_are_accepted_when_they_are_off(
         (("--ipalloc-range", "fd00::1/64"), "bits after network prefix"),
         (("--ipalloc-range", "fe80::/64"), "take a part of fd00::/8"),
         (("--ipalloc-range", "::/0"), "take a part of fd00::/8"),
-        (("--ipalloc-range", "::ffff:10.0.0.0/112"), "IPv4 inside IPv6"),
+        (("--ipalloc-range", "::ffff:10.0.0.0/112"), "IPv4-mapped addresses"),
         (("--ipalloc-default-subnet", "fd00::/64"), "does not overlap with allocation range"),
         (("--ipalloc-range", "", "--ipalloc-default-subnet", "10.0.0.0/24"), "specified without --ipalloc-range"),
         (("--ipalloc-range", "", "--ipalloc-init", "observer"), "specified without --ipalloc-range"),
