@@ -22,7 +22,14 @@ import rootfs
 import sbom
 
 FOLDER = image.BUILD / "release"
-FOR_THE_WHEEL = ("pyproject.toml", "README.md", "LICENSE", "packaging/weave", "packaging/weave.service")
+FOR_THE_WHEEL = (
+    "pyproject.toml",
+    "README.md",
+    "LICENSE",
+    "packaging/weave",
+    "packaging/weave.service",
+    "packaging/50-weave.preset",
+)
 SIGNING = """release: sign the checksums and the apt index, then publish the whole directory:
   gpg --armor --detach-sign {0}/SHA256SUMS
   gpg --clearsign --output {0}/InRelease {0}/Release"""
