@@ -84,8 +84,8 @@ def test_a_host_that_is_cut_off_for_long_keeps_what_the_dead_one_gave_it(*, is_m
 
 
 def test_a_majority_would_take_addresses_that_are_in_use() -> None:
-    def by_majority(context: object, record: TakeoverRecord, voters: list[str]) -> tuple[str, ...]:
-        return takeover_votes.removable(context, record, voters[:3])
+    def by_majority(context: object, record: TakeoverRecord, voters: list[str], held: list[str]) -> tuple[str, ...]:
+        return takeover_votes.removable(context, record, voters[:3], held)
 
     with patch.object(takeover, "removable", by_majority):
         assert play(LATE_HEAL, large).violation.startswith(("I2: ", "I3: "))
