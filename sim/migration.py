@@ -5,13 +5,12 @@ lowest free address, and running routers grant each other parts of their ranges.
 in the kernel, with MAC addresses that it would not have chosen.
 
 `migrate` checks after every step that no address is on two interfaces and that no adopted container has changed, and at
-the end that the placeholder peer owns nothing. `python -m sim.migration FIRST END` runs a range of seeds.
+the end that the placeholder peer owns nothing. `make soak` runs it on fresh seeds.
 """
 
 from __future__ import annotations
 
 import random
-import sys
 from dataclasses import replace
 
 from core.config import WEAVE_NET, Config, SeedMode
@@ -180,9 +179,3 @@ class _Migration:
             has = self._world.hosts[index].kernel.addresses_of((name, IFNAME))
             if has != (cidr,):
                 raise Violation(f"{name} had {cidr} under Weave Net, and now has {' '.join(has) or 'no address'}")
-
-
-if __name__ == "__main__":
-    for number in range(*map(int, sys.argv[1:3])):
-        print(f"seed {number}", flush=True)
-        migrate(number)

@@ -1,4 +1,4 @@
-"""`make soak`: runs every simulator profile on fresh seeds, for a fixed time or a fixed number of seeds.
+"""`make soak`: runs every simulator profile, and the migration, on fresh seeds for a fixed time or number of seeds.
 
 Each profile gets an equal share of the time. The first seed is random and printed, and the scenario of each failing
 seed is written to `build/soak`.
@@ -17,8 +17,10 @@ from dataclasses import dataclass
 from itertools import takewhile
 from pathlib import Path
 
+from sim.expected.state import Violation
 from sim.explore.campaign import Running, explore, failure_lines
 from sim.explore.local_workers import Workers
+from sim.migration import migrate
 from sim.run import PROFILES
 
 SEEDS_MAX = 1_000_000
@@ -54,7 +56,7 @@ def main(argv: Sequence[str]) -> int:
         parser.error(f"--minutes must be positive, --seeds between 1 and {SEEDS_MAX}, and --first-seed not negative")
     args.out.mkdir(parents=True, exist_ok=True)
     seeds = range(args.first_seed, args.first_seed + (args.seeds or SEEDS_MAX))
-    seconds = math.inf if args.seeds else args.minutes * 60 / len(PROFILES)
+    seconds = math.inf if args.seeds else args.minutes * 60 / (len(PROFILES) + 1)
     print(f"soak: {len(PROFILES)} profiles, starting at seed {seeds.start}", flush=True)
     failed = []
     for profile in PROFILES:
@@ -69,8 +71,24 @@ def main(argv: Sequence[str]) -> int:
             return INTERRUPTED
         if campaign.failures or campaign.lost:
             failed.append(profile)
+    if not _migrations_pass(seeds, seconds):
+        failed.append("migration")
     print(f"soak: FAILED: {', '.join(failed)}" if failed else "soak: all seeds passed")
     return 1 if failed else 0
+
+
+def _migrations_pass(seeds: range, seconds: float) -> bool:
+    """Simulate migrations from Weave Net. They have no scenario files, so a failure is repeated by its seed."""
+    deadline, count = time.monotonic() + seconds, 0
+    for seed in takewhile(lambda seed: seed == seeds.start or time.monotonic() < deadline, seeds):
+        count += 1
+        try:
+            migrate(seed)
+        except Violation as violation:
+            print(f"migration: sim.migration.migrate({seed}) failed: {violation}", flush=True)
+            return False
+    print(f"migration, seeds {seeds.start}:{seeds.start + count}: {count} run, 0 failed", flush=True)
+    return True
 
 
 if __name__ == "__main__":
