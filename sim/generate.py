@@ -57,7 +57,7 @@ SHAPES: dict[str, Shape] = {
     "sparse": Shape((5, 5, 6, 7, 8), ("seed", "consensus"), (60_000,)),
     "ephemeral": Shape((2, 3, 4, 4, 5), ("seed", "consensus"), (900_000,), kernels=0.2, core=0.6),
     # The counts are those of instances, which come and go beside the permanent hosts.
-    "autoscaling": Shape((*[20] * 24, *[40] * 7, 500), ("observer",), (600_000,), 0.0, PLENTY),
+    "autoscaling": Shape((*[20] * 24, *[40] * 8), ("observer",), (600_000,), 0.0, PLENTY),
     "reinstall": Shape((2, 3, 3, 4), ("consensus",), (150_000,), core=0.0),
 }
 """What a swarm looks at: everything; or above all the removal of dead peers, exposed hosts, services, network

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 
 import pytest
@@ -205,6 +206,8 @@ def test_there_is_a_warning_when_unreachable_hosts_own_most_of_the_range() -> No
 
 
 def test_instances_come_and_vanish_under_partitions_and_all_space_returns() -> None:
-    report = play(autoscaling("many", 20), profile="autoscaling")
+    """With `WEAVE_TEST_INSTANCES=500` this takes a quarter of an hour or more."""
+    count = int(os.environ.get("WEAVE_TEST_INSTANCES", "20"))
+    report = play(autoscaling("many", count), profile="autoscaling")
     assert not report.violation
-    assert report.marks["takeover.peer-removed"] >= 15
+    assert report.marks["takeover.peer-removed"] >= count * 3 // 4
