@@ -134,13 +134,13 @@ class Network:
             raise AssertionError(f"{host.name}: {script}: {error}\n{details.stdout}") from None
 
     @contextmanager
-    def probed(self, names: Sequence[str]) -> Iterator[dict[tuple[str, str], dict]]:
+    def probed(self, names: Sequence[str], interval_s: float = 0.1) -> Iterator[dict[tuple[str, str], dict]]:
         """Probe between all pairs of these containers. Afterwards the result has each pair's longest pauses."""
         result: dict[tuple[str, str], dict] = {}
         for name in names:
             host, others = self.containers[name][0], [f"{one}={self.address(one)}" for one in names if one != name]
             host.upload(Path(__file__).with_name("probe.py"), "/run/probe.py")
-            probe = f"python3 /run/probe.py /run/{name} {DOCKER_BRIDGE} {' '.join(others)}"
+            probe = f"python3 /run/probe.py /run/{name} {interval_s} {DOCKER_BRIDGE} {' '.join(others)}"
             host.run(f"rm -f /run/{name} /run/{name}.*; setsid -f {self.enter(name)} {probe} >/run/{name}.log 2>&1")
         for name in names:
             self.wait_for(self.containers[name][0], f"cat /run/{name}.ready /run/{name}.log", r"^\d+$")

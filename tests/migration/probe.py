@@ -1,8 +1,8 @@
 """Measures, from inside a container's network namespace, what a migration does to its traffic. Standard library only.
 
-    probe.py RESULT DNS-SERVER NAME=ADDRESS...
+    probe.py RESULT INTERVAL DNS-SERVER NAME=ADDRESS...
 
-It serves TCP echo. Ten times a second it pings each address and sends a byte over one lasting TCP connection to it, and
+It serves TCP echo. Every INTERVAL seconds it pings each address and sends data over one lasting TCP connection, and
 it queries each name. It creates RESULT.ready once all of that has worked, and writes RESULT as JSON on SIGTERM.
 """
 
@@ -17,8 +17,8 @@ import sys
 import threading
 import time
 
-PORT, INTERVAL_S, NXDOMAIN = 7777, 0.1, 3
-result, dns_server, targets = sys.argv[1], sys.argv[2], dict(word.split("=") for word in sys.argv[3:])
+PORT, INTERVAL_S, NXDOMAIN = 7777, float(sys.argv[2]), 3
+result, dns_server, targets = sys.argv[1], sys.argv[3], dict(word.split("=") for word in sys.argv[4:])
 seen = {name: {"ping": [], "tcp": [], "dns": [], "faults": []} for name in targets}
 
 

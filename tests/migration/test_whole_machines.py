@@ -36,7 +36,8 @@ def test_the_fast_datapath_with_ipsec(tmp_path: Path) -> None:
         on_all(hosts, lambda host: network.start(host, f"p{host.name[-1]}", "--restart=always"))
         host2.run(f"{SCRIPT} expose -h host2.weave.local")
 
-        with network.probed(("p1", "p2")) as pauses:
+        # More frequent probes would take all of an emulated CPU.
+        with network.probed(("p1", "p2"), interval_s=3) as pauses:
             print(network.migrate(host1, "--first"))
             network.check_reachable("p1", ["p2"])
             print(network.migrate(host2))
