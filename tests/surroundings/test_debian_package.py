@@ -48,8 +48,8 @@ def packages(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
         except subprocess.CalledProcessError as error:
             pytest.skip(f"THE DEBIAN PACKAGE IS NOT TESTED: {error}")
     first = debian_package.pack(tree, version, folder, level=1)
-    config = tree / debian_package.SITE / "core" / "config.py"
-    config.write_text(config.read_text().replace(f'"{version}"', f'"{NEXT}"'))
+    module = tree / debian_package.SITE / "core" / "version.py"
+    module.write_text(module.read_text().replace(f'"{version}"', f'"{NEXT}"'))
     second = debian_package.pack(tree, NEXT, folder, level=1)
     shutil.rmtree(tree)
     return first, second
