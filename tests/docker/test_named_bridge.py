@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import socket
-from pathlib import Path
+
+import pytest
 
 from datapath.netns import run_in
 from tests.support.docker_daemon import IMAGE, Docker, pytestmark
@@ -21,9 +22,10 @@ def is_answered(netns: str, port: int) -> bool:
         return client.connect_ex((GATEWAY, port)) in (0, 111)
 
 
-def test_a_container_on_a_named_bridge_does_not_reach_the_agent(tmp_path: Path) -> None:
+def test_a_container_on_a_named_bridge_does_not_reach_the_agent(tmp_path_factory: pytest.TempPathFactory) -> None:
     with quiet_lab(lab_file(f"wnnb{os.getpid()}", "A", launch=None)) as lab:
-        docker = Docker(lab, "A", tmp_path)
+        # The path of a socket has at most 104 bytes.
+        docker = Docker(lab, "A", tmp_path_factory.mktemp("bridge"))
         try:
             assert docker.weave("launch", "--no-dns").returncode == 0
             docker("network", "create", "-o", "com.docker.network.bridge.name=shop", f"--subnet={GATEWAY}/24", "shop")
