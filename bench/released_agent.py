@@ -57,6 +57,8 @@ class Release:
         kind = self._find(f"{type(value).__module__}.{type(value).__name__}")
         plain = codec_of(type(value)).plain(value)
         assert isinstance(plain, dict)
+        if isinstance(value, Config):
+            plain["seed"] = self._codec_of(self._find("core.config.SeedMode")).plain(self.its(value.seed))
         return self._codec_of(kind).typed({name: plain[name] for name in kind.__slots__ if name != without})
 
     def of_today(self, effect: Any) -> Effect:
