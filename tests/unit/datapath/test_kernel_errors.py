@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from core.kernel.objects import Again, Bridge, Endpoint, KernelObject, Op, OpResult, Refused, Verb
-from datapath.driver import KernelDriver
+from datapath.driver import KernelDriver, Operations
 from datapath.kernel_errors import HINT, HINTS, PASSING
 
 BRIDGE = Bridge("weave", "02:00:00:00:00:01", 1376)
@@ -29,12 +29,11 @@ class Broken(KernelDriver):
 
     def __init__(self, error: Exception) -> None:
         super().__init__()
-        self._error = error
 
-    def _ensure(self, item: KernelObject) -> bool:
-        raise self._error
+        def fail(_item: KernelObject) -> bool:
+            raise error
 
-    _remove = _ensure
+        self.operations = dict.fromkeys(self.operations, Operations(fail, fail))
 
 
 def result_of(error: Exception, item: KernelObject = BRIDGE, verb: Verb = Verb.CREATE) -> OpResult:
