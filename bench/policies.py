@@ -38,7 +38,7 @@ from core.policy.classes import Workload
 from core.policy.parse import policy_of
 from core.policy.tables import Tables
 from core.types import ShortId, address_of
-from datapath import bpf_syscall
+from datapath.bpf import syscall
 from datapath.driver import KernelDriver
 
 PORT = 6784
@@ -61,7 +61,7 @@ class _Host:
 
     def _enter(self) -> None:
         fd = os.open(f"/run/netns/{self.name}", os.O_RDONLY)
-        bpf_syscall.setns(fd)
+        syscall.setns(fd)
         os.close(fd)
 
     def do(self, verb: Verb, *items: KernelObject) -> None:

@@ -56,35 +56,37 @@ from core.kernel.part import EVERYTHING, Part
 from core.kernel.policy_objects import PolicyChange, PolicyDrop, PolicyGate, PolicyPort, PolicyTables
 from core.kernel.subnets import Territory
 from core.types import ShortId
-from datapath import (
-    agent_ports,
-    bridge_accept,
+from datapath.bpf import network_policy
+from datapath.bpf.network_policy import PolicyObject
+from datapath.bpf.programs import Neighbour, Programs, TreeValue
+from datapath.devices import (
     bridge_link,
-    endpoints,
+    container_interfaces,
+    dns_port,
     exposed_addresses,
     host_devices,
     interfaces,
     libnetwork_veth,
-    name_server_port,
-    name_server_redirect,
+    tap,
+)
+from datapath.devices.bridge_loops import LoopGuard
+from datapath.devices.gratuitous_arp import announce
+from datapath.devices.host_devices import ObjectConflict
+from datapath.devices.interfaces import Interface
+from datapath.firewall import (
+    agent_ports,
+    bridge_accept,
+    dns_redirect,
     nat,
-    network_policy,
     overlay_firewall,
     policy_gate,
     services,
-    tap,
     untracked_vxlan,
 )
-from datapath.bridge_loops import LoopGuard
-from datapath.esp import Esp, SecretOf
-from datapath.gratuitous_arp import announce
-from datapath.host_devices import ObjectConflict
-from datapath.interfaces import Interface
+from datapath.firewall.nftables_cache import NftablesCache
+from datapath.ipsec.esp import Esp, SecretOf
 from datapath.kernel_errors import HINTS, OPERATING, is_passing, number_of, result_of
 from datapath.netns import has_ended
-from datapath.network_policy import PolicyObject
-from datapath.nftables_cache import NftablesCache
-from datapath.programs import Neighbour, Programs, TreeValue
 from datapath.sleeve.process import Sleeve
 
 T = TypeVar("T")
@@ -134,7 +136,7 @@ class KernelDriver:
         self._esp = Esp(port, secret_of, local_address_of)
         self.has_nat_rules = False
         """The host is exposed. Other threads may read this."""
-        self.name_server_namespace = name_server_port.Namespace()
+        self.name_server_namespace = dns_port.Namespace()
         self.loops = LoopGuard(bridge)
         """Other threads may use this."""
         self.untracked_vxlan = untracked_vxlan.UntrackedVxlan(port)
@@ -192,7 +194,7 @@ class KernelDriver:
     def _observe_endpoint(self, link: Interface, bridge_index: int | None) -> tuple[KernelObject, ...]:
         pair = libnetwork_veth.observe(link, bridge_index, self._programs)
         try:
-            found = tuple(endpoints.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
+            found = tuple(container_interfaces.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
         except OPERATING as error:
             if is_passing(error):
                 raise
@@ -213,7 +215,7 @@ class KernelDriver:
             found.extend(exposed_addresses.observe(bridge))
         programs = self._programs
         port = host_devices.observe_port(interfaces.find(self._port_name), programs)
-        to_names = name_server_port.observe(interfaces.find(NAME_SERVER_DEVICE), self.name_server_namespace, programs)
+        to_names = dns_port.observe(interfaces.find(NAME_SERVER_DEVICE), self.name_server_namespace, programs)
         found.extend(filter(None, (port, to_names)))
         to_sleeve = tap.observe(interfaces.find(tap.NAME), programs)
         if to_sleeve is not None and (self._sleeve is None or self._sleeve.is_running(tap.NAME, to_sleeve.port)):
@@ -275,11 +277,13 @@ class KernelDriver:
     def remove_all(self) -> None:
         """Remove all objects of ours from the kernel. Raises: OSError."""
         for link in interfaces.interfaces():
-            if link.kind == "veth" and (endpoints.parse_alias(link.alias) is not None or libnetwork_veth.is_ours(link)):
+            if link.kind == "veth" and (
+                container_interfaces.parse_alias(link.alias) is not None or libnetwork_veth.is_ours(link)
+            ):
                 host_devices.delete(link.index)
         bridge_link.remove_all()
         devices = (
-            (NAME_SERVER_DEVICE, name_server_port.is_port),
+            (NAME_SERVER_DEVICE, dns_port.is_port),
             (tap.NAME, tap.is_tap),
             (self._port_name, host_devices.is_overlay),
             (self._bridge, host_devices.is_bridge),
@@ -290,7 +294,7 @@ class KernelDriver:
                 host_devices.remove(name, is_ours)
         self._esp.remove_all()
         overlay_firewall.remove()
-        name_server_redirect.remove()
+        dns_redirect.remove()
         agent_ports.remove()
         untracked_vxlan.remove()
         nat.remove(self._bridge)
@@ -376,8 +380,8 @@ class KernelDriver:
             ),
             _row(
                 NameServerPort,
-                lambda item: name_server_port.ensure(item, self.name_server_namespace, self._programs),
-                lambda item: host_devices.remove(item.name, name_server_port.is_port),
+                lambda item: dns_port.ensure(item, self.name_server_namespace, self._programs),
+                lambda item: host_devices.remove(item.name, dns_port.is_port),
             ),
             _row(Tap, self._ensure_tap, self._remove_tap),
             _row(Tunnel, self._set_tunnel, self._remove_tunnel),
@@ -404,17 +408,17 @@ class KernelDriver:
             # Interfaces of containers.
             _row(
                 Endpoint,
-                lambda item: endpoints.ensure(item, bridge, self._programs),
-                lambda item: endpoints.remove(item.host_ifname, self._programs),
+                lambda item: container_interfaces.ensure(item, bridge, self._programs),
+                lambda item: container_interfaces.remove(item.host_ifname, self._programs),
             ),
             _row(
                 HandedPair,
                 lambda item: libnetwork_veth.ensure(item, bridge, self._programs),
                 lambda item: libnetwork_veth.remove(item.host_ifname, self._programs),
             ),
-            _row(EndpointAddress, endpoints.add_address, endpoints.remove_address),
-            _row(EndpointUp, endpoints.bring_up, endpoints.bring_down),
-            _row(EndpointRoute, endpoints.add_route, endpoints.remove_route),
+            _row(EndpointAddress, container_interfaces.add_address, container_interfaces.remove_address),
+            _row(EndpointUp, container_interfaces.bring_up, container_interfaces.bring_down),
+            _row(EndpointRoute, container_interfaces.add_route, container_interfaces.remove_route),
             # Encryption.
             _row(Guard, self._ensure_overlay_firewall, lambda _: overlay_firewall.remove()),
             _row(

@@ -13,7 +13,7 @@ import struct
 import subprocess
 
 from core.kernel.objects import Again, OpResult, Refused
-from datapath.nftables import ToolError
+from datapath.firewall.nftables import ToolError
 
 OPERATING = (
     OSError,

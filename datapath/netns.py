@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from datapath import bpf_syscall
+from datapath.bpf import syscall
 
 NS_GET_NSTYPE, CLONE_NEWNET = 0xB703, 0x40000000
 """Source: linux/nsfs.h, linux/sched.h."""
@@ -67,7 +67,7 @@ def run_in(path: str, action: Callable[[], T]) -> T:
     own = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
         with opened(path) as fd:
-            bpf_syscall.setns(fd)
+            syscall.setns(fd)
         try:
             return action()
         finally:
@@ -78,7 +78,7 @@ def run_in(path: str, action: Callable[[], T]) -> T:
 
 def _return_to(own: int) -> None:
     try:
-        bpf_syscall.setns(own)
+        syscall.setns(own)
     except OSError as error:
         # Whatever this thread did next for the host would happen in a container.
         raise AssertionError("this thread cannot leave a container's network namespace") from error

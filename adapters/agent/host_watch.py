@@ -20,7 +20,7 @@ STEPS_MAX = 10
 """After this many intervals the underlay is read regardless, because routes and addresses can change."""
 
 ReadUnderlay = Callable[[Iterable[str], str], tuple[tuple[str, ...], int]]
-"""See `read_underlay` in `datapath/routes.py`."""
+"""See `read_underlay` in `datapath/devices/routes.py`."""
 
 
 class UnderlayWatch(AgentPart):

@@ -90,17 +90,18 @@ from core.diagnostic import Finding
 from core.kernel.desired import name_server_addresses
 from core.replica import Replica
 from core.types import IPV6
-from datapath import agent_ports, endpoints, gateway_link, interfaces, name_server_redirect, published_ports, tap
+from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
+from datapath.devices import container_interfaces, gateway_link, interfaces, tap
+from datapath.devices.duplicate_address_detection import Prober
+from datapath.devices.neighbour_table import make_room
+from datapath.devices.routes import overlapping_route, read_underlay, underlay_mtu
 from datapath.driver import KernelDriver
-from datapath.duplicate_address_detection import Prober
-from datapath.iptables_accept import legacy_fingerprint
-from datapath.kernel_events import Monitor
-from datapath.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
-from datapath.name_server_redirect import RedirectTable
-from datapath.neighbour_table import make_room
-from datapath.overlay_firewall import why_unsupported as why_no_guard
-from datapath.published_ports import PortsTable
-from datapath.routes import overlapping_route, read_underlay, underlay_mtu
+from datapath.firewall import agent_ports, dns_redirect, published_ports
+from datapath.firewall.dns_redirect import RedirectTable
+from datapath.firewall.iptables_accept import legacy_fingerprint
+from datapath.firewall.overlay_firewall import why_unsupported as why_no_guard
+from datapath.firewall.published_ports import PortsTable
+from datapath.netlink.events import Monitor
 from datapath.sleeve.process import Sleeve
 
 READY_TIMEOUT_S = 15.0
@@ -155,7 +156,7 @@ def end_remains(runtime: Path) -> None:
     """End the sleeve, and lead no more queries to the name server: no other agent will start."""
     end_processes(runtime, (SLEEVE,))
     tap.take_down()
-    name_server_redirect.remove()
+    dns_redirect.remove()
 
 
 def lacking() -> tuple[str, ...]:
@@ -166,7 +167,7 @@ def lacking() -> tuple[str, ...]:
 def examine(settings: Settings) -> Iterator[Finding]:
     """Examine this host for `weave doctor`. Every change made for a test is undone."""
     from adapters.agent.doctor import host_findings
-    from datapath.diagnostics import Case, kernel_findings
+    from datapath.checks.diagnostics import Case, kernel_findings
 
     config = settings.config
     case = Case(
@@ -221,7 +222,7 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
         sleeve=sleeve,
     )
     if not config.dns:
-        name_server_redirect.remove()
+        dns_redirect.remove()
     loop = Loop(state_machine, journal, driver, note=log.write)
     upkeep = [Upkeep(driver.loops.check, 1, log.write), Upkeep(make_room, 5, log.write)]
     upkeep.append(Upkeep(driver.untracked_vxlan.check, 1, log.write))
@@ -439,7 +440,7 @@ def _discard_cluster(settings: Settings) -> None:
 
 def _has_containers() -> bool:
     """Return whether a container is attached. Raises: OSError."""
-    return any(link.kind == "veth" and endpoints.parse_alias(link.alias) for link in interfaces.interfaces())
+    return any(link.kind == "veth" and container_interfaces.parse_alias(link.alias) for link in interfaces.interfaces())
 
 
 @contextlib.contextmanager

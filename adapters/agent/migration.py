@@ -45,7 +45,7 @@ QUIET_S = 5.0
 PEER_CREDENTIALS = struct.Struct("3i")
 
 EnsureLink = Callable[[str, str], bool]
-"""See `datapath.gateway_link.ensure`."""
+"""See `datapath.devices.gateway_link.ensure`."""
 
 
 class MigrationPart(AgentPart):

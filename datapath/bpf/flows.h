@@ -24,7 +24,7 @@
 // Containers with policies have tags of their own below this one.
 #define TAGS_MAX 0x7000
 // Bit in the mark of these packets: the tag is this host's. It tells rules of nftables that this host sees the answers. See
-// `datapath/nat.py`.
+// `datapath/firewall/nat.py`.
 #define FOLLOWED 0x01000000
 #define IP_FRAGMENT 0x3fff
 #define IP_OFFSET 0x1fff

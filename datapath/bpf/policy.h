@@ -6,7 +6,7 @@
 //   container ── from_container ──┬── container here, or elsewhere      judged here
 //                                 └── the host's stack                  not yet. It is tagged, and marked if it needs leave
 //   stack ──┬── to_container, vxlan_out                                 judged here, by the tag
-//           └── outside                                                 table `weave-policy`, see `datapath/policy_gate.py`
+//           └── outside                                                 table `weave-policy`, see `datapath/firewall/policy_gate.py`
 //   container elsewhere ── vxlan_in, tap_in                             judged here
 //
 // `judge` asks the policies of every container here whose address the packet has, so its answer is the same at each of these

@@ -6,7 +6,7 @@
 //
 // The packets are the same as those of the VXLAN device, so either end may use the one or the other. All that is not ordinary
 // takes the device: broadcasts and ARP, what is too large for the way, and neighbours that are missing in `direct`. The agent
-// fills that map; `datapath/direct_neighbours.py` says by which rules. Where the way leads, and what fits through, is looked up
+// fills that map; `datapath/bpf/vxlan_bypass.py` says by which rules. Where the way leads, and what fits through, is looked up
 // in the host's routes.
 //
 // Included by weave.bpf.c, whose types it uses.

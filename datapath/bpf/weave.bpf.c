@@ -16,7 +16,7 @@
 //   underlay_in     ingress of the device to a neighbour: VXLAN past the overlay port, see underlay.h
 //   from_container  ingress of the outer end of a container's veth pair: known unicast is redirected past the bridge
 //   to_container    egress of the same interface: frames that the bridge sends to a container
-//   from_names      ingress of the name server's port, see `datapath/name_server_port.py`
+//   from_names      ingress of the name server's port, see `datapath/devices/dns_port.py`
 //
 // Subnets are isolated although they share one switch. A container cannot send from an address of a subnet that it is not
 // in, cannot send to one, and does not receive from one. Packets between a container and the outside have one end in a
@@ -282,7 +282,7 @@ static __always_inline int is_name_server(const struct address *address)
 	return address->low == of_ipv4(bpf_htonl(0xa9fe3535)).low || address->low == of_ipv4(bpf_htonl(0xa9fe3536)).low;
 }
 
-// 02:77:a9:fe:35:35, as in `datapath/name_server_port.py`.
+// 02:77:a9:fe:35:35, as in `datapath/devices/dns_port.py`.
 static __always_inline int is_name_servers_mac(const struct mac *mac)
 {
 	const __u8 *octets = mac->octets;

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from datapath.sleeve.aead import is_aegis_fast
 from datapath.sleeve.control import Failed, Place, encode
-from datapath.sleeve.rights import give_up_root, hide_memory
+from datapath.sleeve.privileges import give_up_root, hide_memory
 from datapath.sleeve.worker import Worker
 
 NICENESS = -11

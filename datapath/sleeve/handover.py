@@ -29,7 +29,8 @@ from dataclasses import dataclass, fields, replace
 from hashlib import blake2b
 from pathlib import Path
 
-from datapath.sleeve import probe
+from datapath.probes import probe
+from datapath.probes.liveness import HEARD_FIRST
 from datapath.sleeve.aead import AEGIS
 from datapath.sleeve.control import (
     PACKET_MAX,
@@ -44,9 +45,8 @@ from datapath.sleeve.control import (
     encode,
 )
 from datapath.sleeve.keys import SECRET_SIZE
-from datapath.sleeve.liveness import HEARD_FIRST
 from datapath.sleeve.neighbour import Neighbour, WorkerActions
-from datapath.sleeve.waiting import wait_while_held_up
+from datapath.sleeve.stall_detection import wait_while_held_up
 
 NAME = "sleeve.sock"
 ANSWER_S = 4.0

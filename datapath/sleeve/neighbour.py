@@ -16,11 +16,8 @@ from ipaddress import ip_address
 from typing import Protocol
 
 from core.problems import Problem
-from datapath.sleeve import aead, frame, keys, probe
-from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
-from datapath.sleeve.decoder import ReceiveState
-from datapath.sleeve.encoder import CAPACITY_MAX, LENGTH, SendState
-from datapath.sleeve.liveness import (
+from datapath.probes import probe
+from datapath.probes.liveness import (
     EARLY_MS,
     HEARD_AGAIN_LAST,
     JOINED_MS,
@@ -31,8 +28,12 @@ from datapath.sleeve.liveness import (
     WATCHED,
     Liveness,
 )
+from datapath.probes.probe import FastProbe
+from datapath.sleeve import aead, frame, keys
+from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
+from datapath.sleeve.decoder import ReceiveState
+from datapath.sleeve.encoder import CAPACITY_MAX, LENGTH, SendState
 from datapath.sleeve.pmtu import PathMtu
-from datapath.sleeve.probe import FastProbe
 from datapath.sleeve.sockets import Address, Sockets, text_of
 from datapath.sleeve.stream import Stream
 

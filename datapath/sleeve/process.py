@@ -51,7 +51,7 @@ from datapath.sleeve.control import (
 )
 from datapath.sleeve.encoder import INCARNATION_MAX
 from datapath.sleeve.sockets import unbound_socket
-from datapath.sleeve.waiting import Silence
+from datapath.sleeve.stall_detection import Silence
 
 RESTART_MS = 1_000
 """Shortest time between two starts, so that a worker that cannot run does not keep the host busy."""

@@ -15,7 +15,7 @@ import select
 import socket
 from collections.abc import Callable
 
-from datapath.sleeve import probe
+from datapath.probes import probe
 from datapath.sleeve.decoder import Decoder
 from datapath.sleeve.encoder import Encoder
 from datapath.sleeve.neighbour import Neighbour

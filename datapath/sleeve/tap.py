@@ -1,6 +1,6 @@
 """Opens the TAP device through which the worker exchanges frames with the kernel, including super-frames.
 
-`datapath.tap` creates the device in the agent; this module runs in the worker.
+`datapath.devices.tap` creates the device in the agent; this module runs in the worker.
 
 Source: Documentation/networking/tuntap.rst, linux/if_tun.h.
 """

@@ -21,7 +21,9 @@ import struct
 import time
 from collections.abc import Iterable
 
-from datapath.sleeve import handover, probe
+from datapath.probes import probe
+from datapath.probes.usage import usage_of
+from datapath.sleeve import handover
 from datapath.sleeve.control import (
     BEAT_MS,
     PACKET_MAX,
@@ -53,7 +55,6 @@ from datapath.sleeve.stream import Stream
 from datapath.sleeve.streams import Streams
 from datapath.sleeve.tap import give_to_root, open_tap
 from datapath.sleeve.tunnels import Tunnels
-from datapath.sleeve.usage import usage_of
 
 TICK_MS = 25
 """Shortest time between two checks of what is due."""

@@ -1,7 +1,7 @@
 """Requests to a host's kernel, which may fail, be half done or take long, and notifications, which may get lost.
 
 A failed request returns an error, as the real driver would, whether or not it was carried out. The kernel notifies of
-links, of an exposed host's addresses and of its rules, as `datapath/kernel_events.py` hears it. Of changes inside a
+links, of an exposed host's addresses and of its rules, as `datapath/netlink/events.py` hears it. Of changes inside a
 namespace or a map it notifies nobody.
 """
 

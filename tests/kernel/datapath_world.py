@@ -30,7 +30,7 @@ from core.kernel.objects import (
 )
 from core.kernel.subnets import Membership
 from core.types import ShortId
-from datapath import bpf_syscall
+from datapath.bpf import syscall
 from datapath.driver import KernelDriver
 
 T = TypeVar("T")
@@ -61,7 +61,7 @@ class Namespace:
 
     def _enter(self) -> None:
         fd = os.open(self.path, os.O_RDONLY)
-        bpf_syscall.setns(fd)
+        syscall.setns(fd)
         os.close(fd)
 
     def run(self, action: Callable[[], T]) -> T:

@@ -8,7 +8,7 @@ import socket
 import struct
 from collections.abc import Iterable, Sequence
 
-from datapath.gratuitous_arp import announcement, checksum
+from datapath.devices.gratuitous_arp import announcement, checksum
 from datapath.netns import run_in
 
 EVERYBODY = "ff:ff:ff:ff:ff:ff"

@@ -18,7 +18,8 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
-from datapath import bpf_syscall, overlay_firewall
+from datapath.bpf import syscall
+from datapath.firewall import overlay_firewall
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -47,7 +48,7 @@ class Member:
 
     def _enter(self) -> None:
         fd = os.open(self.path, os.O_RDONLY)
-        bpf_syscall.setns(fd)
+        syscall.setns(fd)
         os.close(fd)
 
     def run(self, action: Callable[[], T]) -> T:

@@ -30,7 +30,7 @@ from core.kernel.policy_objects import (
     PolicyRule,
     SetId,
 )
-from datapath import nftables
+from datapath.firewall import nftables
 from datapath.netns import run_in
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 from tests.kernel.kube_proxy_rules import PORT as SERVICE_PORT

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from core.kernel.objects import SLEEVE, Hop, Tap, Tree
 from core.types import ShortId
-from datapath import tap
+from datapath.devices import tap
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, sh
 
 TUNSETOFFLOAD = 0x400454D0

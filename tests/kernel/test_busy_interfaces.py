@@ -16,9 +16,10 @@ from adapters.shared.options.settings import parse
 from core.diagnostic import WRONG
 from core.kernel.objects import Endpoint
 from core.kernel.part import EVERYTHING, Part
-from datapath import endpoints, netns
-from datapath.kernel_events import Monitor
-from datapath.routes import underlay_mtu
+from datapath import netns
+from datapath.devices import container_interfaces
+from datapath.devices.routes import underlay_mtu
+from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -78,7 +79,7 @@ def test_only_the_namespace_of_what_has_changed_is_looked_into(host: Host, monke
         entered.append(path)
         return run_in(path, action)  # type: ignore[arg-type]  # passed on as it came
 
-    monkeypatch.setattr(endpoints, "run_in", counted)
+    monkeypatch.setattr(container_interfaces, "run_in", counted)
     pair = next(item for item in host.observe() if isinstance(item, Endpoint))
     assert sorted(entered) == sorted(container.path for container in host.containers)
     entered.clear()

@@ -21,7 +21,8 @@ import pytest
 
 from core.kernel.objects import Again, Bridge, DirectedArp, Endpoint, EndpointUp, Op, Refused, Verb, VxlanPort
 from core.kernel.plan import creation_order
-from datapath import host_devices, kernel_features
+from datapath.checks import kernel_features
+from datapath.devices import host_devices
 from datapath.driver import KernelDriver
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, line_of_three, pair, sh
 

@@ -15,7 +15,8 @@ import pytest
 from pyroute2.ethtool.ioctl import IoctlEthtool
 
 from core.kernel.objects import Guard, Tap, Verb
-from datapath import port_changes, tc_filters
+from datapath.bpf import tc_filters
+from datapath.devices import bridge_ports
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -239,7 +240,7 @@ def test_the_filters_of_others_see_every_packet(line: tuple[Host, Host, Host]) -
     a, b, _ = line
     passes = b.driver._programs.fds["to_container"]
     index = b.run(lambda: socket.if_nametoindex("to1"))
-    b.run(lambda: port_changes.set_program(index, tc_filters.INGRESS, 7, 7, "of others", passes))
+    b.run(lambda: bridge_ports.set_program(index, tc_filters.INGRESS, 7, 7, "of others", passes))
     b.observe()
     try:
         with past_the_device(b, is_so=False):

@@ -18,8 +18,8 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared.options.settings import parse as parse_options
 from core.diagnostic import LOOK, OK, WRONG, Finding
 from core.kernel.nat_objects import Edge
-from datapath import nat
-from datapath.foreign_marks import mark_findings
+from datapath.checks.foreign_marks import mark_findings
+from datapath.firewall import nat
 from datapath.netns import run_in
 from tests.support.labs import lab_file, quiet_lab
 

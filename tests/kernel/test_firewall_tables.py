@@ -11,9 +11,9 @@ import pytest
 
 from core.kernel.container_guards import AgentPorts
 from core.kernel.nat_objects import Edge
-from datapath import agent_ports, iptables_accept, nat, nftables
-from datapath.agent_ports import ContainerBridges
-from datapath.nftables_cache import NftablesCache
+from datapath.firewall import agent_ports, iptables_accept, nat, nftables
+from datapath.firewall.agent_ports import ContainerBridges
+from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.datapath_world import Namespace
 from tests.kernel.edge_world import World
 from tests.support.labs import lab_file, quiet_lab

@@ -13,8 +13,9 @@ import pytest
 
 from core.kernel.objects import Again, AlreadySo, Association, Done, Guard, KernelObject, Op, Refused, Seal, Trust, Verb
 from core.kernel.plan import plan
-from datapath import kernel_features, overlay_firewall
-from datapath.kernel_events import Monitor
+from datapath.checks import kernel_features
+from datapath.firewall import overlay_firewall
+from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import PORT, Host, Namespace, joined_by_ipv6, pair, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")

@@ -11,7 +11,8 @@ import pytest
 
 from core.kernel.objects import AlreadySo, Done, Guard, Trust, Verb
 from core.kernel.plan import plan
-from datapath import nftables, overlay_firewall, overlay_firewall_by_ipsec
+from datapath.firewall import nftables, overlay_firewall
+from datapath.ipsec import overlay_firewall_by_ipsec
 from tests.kernel.datapath_world import PORT, Host, joined_by_ipv6, pair
 from tests.kernel.test_guard import (
     GUARDS,

@@ -14,7 +14,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from core.mesh.overlay import NOWHERE
-from datapath.kernel_features import has_esp_ipv6
+from datapath.checks.kernel_features import has_esp_ipv6
 from datapath.netns import run_in
 from tests.kernel.forged import EVERYBODY, IPV4, MARK_SIZE, ethernet, packet
 from tests.kernel.packets_each_ms import Pings

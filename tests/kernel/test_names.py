@@ -19,7 +19,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
 from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAMES_ONLY
-from datapath.name_server_port import MAC
+from datapath.devices.dns_port import MAC
 from tests.kernel.names_world import (
     MANY,
     OUTSIDE,

@@ -24,8 +24,9 @@ from core.kernel.policy_objects import (
     PolicyPort,
     PolicyTables,
 )
-from datapath import elf, policy_gate
-from datapath.kernel_events import Monitor
+from datapath.bpf import elf
+from datapath.firewall import policy_gate
+from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import PORT, Namespace, endpoint, sh
 from tests.kernel.packets_each_ms import Pings
 from tests.kernel.policy_world import (

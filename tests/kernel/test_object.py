@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from datapath import elf
+from datapath.bpf import elf
 
 BUILD = Path(elf.__file__).parent / "bpf" / "build.sh"
 

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from core.kernel.nat_objects import Listener
+from datapath.firewall.published_ports import PortsTable
 from datapath.netns import run_in
-from datapath.published_ports import PortsTable
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 LIST = ("nft", "list", "chain", "inet", "weave-ports", "output")

@@ -9,8 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from datapath import nftables
-from datapath.nftables_cache import NftablesCache
+from datapath.firewall import nftables
+from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.datapath_world import Namespace
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")

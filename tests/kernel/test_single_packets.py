@@ -11,9 +11,10 @@ from collections.abc import Iterator
 import pytest
 
 from core.kernel.policy_objects import NO_SET, SetId
-from datapath import bpf_syscall, interfaces
-from datapath.policy_maps import PortPolicy
-from datapath.programs import Programs
+from datapath.bpf import syscall
+from datapath.bpf.policy_maps import PortPolicy
+from datapath.bpf.programs import Programs
+from datapath.devices import interfaces
 
 PROG_TEST_RUN = 10
 RUN = struct.Struct("<IIIIQQ")
@@ -50,7 +51,7 @@ def run(programs: Programs, name: str, source: str, target: str, rest: tuple[int
     data = ctypes.create_string_buffer(frame + payload, len(frame + payload))
     asked = RUN.pack(programs.fds[name], 0, len(data), 0, ctypes.addressof(data), 0)
     request = ctypes.create_string_buffer(asked.ljust(80, b"\0"), 80)
-    bpf_syscall._call(PROG_TEST_RUN, request)
+    syscall._call(PROG_TEST_RUN, request)
     result: int = RUN.unpack_from(request)[1]
     return result
 
@@ -63,9 +64,9 @@ def test_a_fragment_without_the_flags_of_tcp_may_open_a_connection(programs: Pro
 def test_an_answer_passes_that_another_processor_saw_a_second_later(programs: Programs) -> None:
     assert run(programs, "from_container", OWN, OTHER, (UDP, 0, struct.pack("!HHHH", 999, 53, 8, 0))) == PASSES
     flows = programs._maps["flows"]
-    key = bpf_syscall.map_next_key(flows, None, FLOW_KEY_SIZE)
+    key = syscall.map_next_key(flows, None, FLOW_KEY_SIZE)
     assert key is not None
-    caller, seen, passed, zero = FLOW.unpack(bpf_syscall.map_lookup(flows, key, FLOW.size) or b"")
-    bpf_syscall.map_update(flows, key, FLOW.pack(caller, seen + 1, passed, zero))
+    caller, seen, passed, zero = FLOW.unpack(syscall.map_lookup(flows, key, FLOW.size) or b"")
+    syscall.map_update(flows, key, FLOW.pack(caller, seen + 1, passed, zero))
     assert run(programs, "to_container", OTHER, OWN, (UDP, 0, struct.pack("!HHHH", 53, 999, 8, 0))) == PASSES
     assert run(programs, "to_container", OTHER, OWN, (UDP, 0, struct.pack("!HHHH", 53, 998, 8, 0))) == DROPPED

@@ -18,7 +18,7 @@ import pytest
 from core.events import PathDown, PathUp
 from core.mesh.transport_selection import PROBER
 from datapath.sleeve.__main__ import AUTOGROUP, NICENESS
-from datapath.sleeve.rights import USER
+from datapath.sleeve.privileges import USER
 from datapath.sleeve.spare_sockets import STOCK
 from tests.kernel.datapath_world import sh
 from tests.kernel.worker_world import SECRET, TAP, UDP_PORT, SleeveHost, pair, tunnel

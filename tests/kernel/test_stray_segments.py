@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from datapath.gratuitous_arp import checksum
+from datapath.devices.gratuitous_arp import checksum
 from tests.kernel.datapath_world import Namespace, sh
 from tests.kernel.services_world import GATE, World, said
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from core.kernel.objects import AlreadySo, Done, Refused, Tap, Verb
-from datapath import tap
+from datapath.devices import tap
 from datapath.sleeve import tap as sleeve_tap
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint
 from tests.kernel.sleeve_world import PROBE_ETHERTYPE, PUMP_TAP, await_carrier, ear, frame, open_tap, read, write

@@ -19,7 +19,7 @@ from core.diagnostic import OK
 from core.kernel.nat_objects import Edge
 from core.kernel.objects import SLEEVE, Hop, Tap, Verb
 from core.mesh.overlay import TAP_NAME
-from datapath.diagnostics import Case, kernel_findings
+from datapath.checks.diagnostics import Case, kernel_findings
 from datapath.netns import run_in
 from tests.kernel.datapath_world import MTU, PORT, Namespace, devices, sh
 from tests.kernel.kube_proxy_rules import PORT as SERVICE_PORT

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from core.kernel.nat_objects import BridgeAddress
-from datapath.policy_routing import routing_findings
+from datapath.checks.policy_routing import routing_findings
 from tests.kernel.datapath_world import Host, devices, sh
 from tests.kernel.edge_world import World
 from tests.kernel.test_frame_paths import reaches, rule, transport

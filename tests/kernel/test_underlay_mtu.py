@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from datapath.devices.routes import read_underlay
 from datapath.netns import run_in
-from datapath.routes import read_underlay
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces are made for real")
 NETNS = f"wnm{os.getpid()}"
@@ -35,7 +35,7 @@ def link(name: str, mtu: int, cidr: str) -> None:
 
 
 def underlay_mtu(*peers: str) -> int:
-    code = "import sys; from datapath.routes import underlay_mtu; print(underlay_mtu(sys.argv[1:]))"
+    code = "import sys; from datapath.devices.routes import underlay_mtu; print(underlay_mtu(sys.argv[1:]))"
     words = ("ip", "netns", "exec", NETNS, sys.executable, "-c", code, *peers)
     return int(subprocess.run(words, stdout=subprocess.PIPE, check=True, text=True).stdout)
 
@@ -88,7 +88,7 @@ def test_the_wide_routes_of_a_vpn_are_in_nobodys_way(host: str) -> None:
 
 def overlapping_route(subnet: str) -> str:
     call = "overlapping_route(sys.argv[1], ignore_device='weave')"
-    code = f"import sys; from datapath.routes import overlapping_route; print({call})"
+    code = f"import sys; from datapath.devices.routes import overlapping_route; print({call})"
     words = ("ip", "netns", "exec", NETNS, sys.executable, "-c", code, subnet)
     return subprocess.run(words, stdout=subprocess.PIPE, check=True, text=True).stdout.strip()
 

@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from datapath import conntrack, diagnostics, nftables_netlink, stateful_rules, untracked_vxlan
+from datapath.checks import diagnostics
+from datapath.firewall import conntrack, nftables_netlink, stateful_rules, untracked_vxlan
 from datapath.netns import run_in
 from tests.kernel.datapath_world import PORT, Host, Namespace, joined_by_ipv6, pair
 from tests.support.waiting import eventually

@@ -22,7 +22,7 @@ from core.kernel.plan import plan
 from core.mesh.overlay import overlay_objects
 from core.mesh.routing import Graph, next_hops, trees
 from core.types import HostPort, PeerName, ShortId
-from datapath.programs import DROP_REASONS
+from datapath.bpf.programs import DROP_REASONS
 from sim.world.kernel import FakeKernel
 from sim.world.packets import EVERYBODY, Arp, Frame, Journey, Place, Tables, send
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, sh

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from datapath import elf
+from datapath.bpf import elf
 from tests.support import debian_root
 from tests.support.download_cache import UnavailableError
 from tests.vm import guest

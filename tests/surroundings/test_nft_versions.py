@@ -12,8 +12,8 @@ from collections.abc import Iterator
 import pytest
 
 from core.kernel.nat_objects import Listener
+from datapath.firewall.published_ports import PortsTable
 from datapath.netns import run_in
-from datapath.published_ports import PortsTable
 from tests.kernel.edge_world import World
 from tests.support import debian_root
 from tests.support.download_cache import UnavailableError

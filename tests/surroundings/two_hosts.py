@@ -15,7 +15,7 @@ from pathlib import Path
 from adapters.command.lab import hosts as lab_hosts
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
-from datapath.programs import Programs
+from datapath.bpf.programs import Programs
 from tests.support.labs import lab_file
 
 LAB = lab_file(f"wns{os.getpid()}", "AB", launch=("--ipalloc-init", "consensus=2"), containers=("A.a1", "B.b1"))

@@ -17,8 +17,9 @@ from typing import Any
 
 from core.kernel.objects import Association, Guard, KernelObject, Seal, Trust, Verb
 from core.kernel.plan import plan
-from datapath import kernel_features, overlay_firewall
-from datapath.nftables_cache import NftablesCache
+from datapath.checks import kernel_features
+from datapath.firewall import overlay_firewall
+from datapath.firewall.nftables_cache import NftablesCache
 from tests.kernel.datapath_world import PORT, Host, joined_by_ipv6, pair
 from tests.vm.wire import SO_RCVBUFFORCE, Frame, Sniffer, inject
 

@@ -1,7 +1,7 @@
 """Another kernel for one test run, with this machine's files, where a Python script runs as root.
 
 User-Mode Linux as a rule: a run takes less than a minute. Its nftables cannot guard, so now and then, and after a
-change of datapath/overlay_firewall.py, run the same in QEMU with a distribution's kernel, which takes minutes
+change of datapath/firewall/overlay_firewall.py, run the same in QEMU with a distribution's kernel, which takes minutes
 (`apt-get install qemu-system-x86`; `apt-get download linux-image-6.12…-cloud-amd64`; `dpkg -x` it; name the folder):
 
     WEAVE_VM_KERNEL=/tmp/kernel pytest tests/vm

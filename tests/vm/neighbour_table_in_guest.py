@@ -6,8 +6,8 @@ import json
 import sys
 from pathlib import Path
 
-from datapath.neighbour_table import make_room
-from datapath.port_changes import create_pair
+from datapath.devices.bridge_ports import create_pair
+from datapath.devices.neighbour_table import make_room
 
 LIMITS = [Path(f"/proc/sys/net/ipv4/neigh/default/gc_thresh{number}") for number in (1, 2, 3)]
 

@@ -1,9 +1,9 @@
 """Opens the sockets of the unprivileged DNS server, and keeps them in sync with the host's addresses.
 
-Attached containers send queries to fixed addresses in a dedicated network namespace (`datapath/name_server_port.py`).
+Attached containers send queries to fixed addresses in a dedicated network namespace (`datapath/devices/dns_port.py`).
 All other clients use a host address. There, port 53 is left free for other DNS servers: the sockets bind to another
 port, and nftables rules redirect queries to it unless another program listens on port 53
-(`datapath/name_server_redirect.py`). Port 53 is bound directly if the user specifies the address, or if nftables is
+(`datapath/firewall/dns_redirect.py`). Port 53 is bound directly if the user specifies the address, or if nftables is
 unavailable.
 
 The sockets of a previous DNS server process are reused, so queries that arrive during a restart are queued, not lost.
@@ -33,7 +33,7 @@ Pair = tuple[socket.socket, socket.socket]
 
 
 class Namespace(Protocol):
-    """The network namespace with the fixed addresses: `datapath/name_server_port.py`."""
+    """The network namespace with the fixed addresses: `datapath/devices/dns_port.py`."""
 
     def adopt(self, inside: socket.socket) -> None:
         """Use the namespace of a socket instead of a new one. Raises: OSError."""
@@ -43,7 +43,7 @@ class Namespace(Protocol):
 
 
 class Redirect(Protocol):
-    """The rules that redirect queries to the sockets on the host: `datapath/name_server_redirect.py`."""
+    """The rules that redirect queries to the sockets on the host: `datapath/firewall/dns_redirect.py`."""
 
     def is_supported(self) -> bool:
         """Return whether this host supports such rules."""

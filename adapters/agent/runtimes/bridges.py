@@ -2,7 +2,7 @@
 
 Docker is queried through its API. Podman and CNI runtimes describe their networks in files. They are consulted when a
 bridge appears, and again at growing intervals while one is unaccounted for, because a runtime lists a network only
-after it has created the bridge. `datapath/agent_ports.py` writes the rules.
+after it has created the bridge. `datapath/firewall/agent_ports.py` writes the rules.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Marking changes only the name and the alias of a veth pair's host end, which Weave Net ignores. The interface keeps its
 index, addresses and connections. An agent finds it at its start, as it finds its own interfaces after the loss of its
-journal (`core.attach.orphans`). The aliases are those of `datapath.endpoints` and `datapath.libnetwork_veth`.
+journal (`core.attach.orphans`). The aliases are those of `datapath.devices.container_interfaces` and `datapath.devices.libnetwork_veth`.
 """
 
 from __future__ import annotations
@@ -104,7 +104,7 @@ def unmark(port: str) -> None:
 
 
 def mark_exposed(bridge: str) -> None:
-    """Give the bridge's addresses the label by which an agent adopts them (`datapath.exposed_addresses`).
+    """Give the bridge's addresses the label by which an agent adopts them (`datapath.devices.exposed_addresses`).
 
     A label cannot be changed, so each address is added again. A copy with another prefix length keeps the address, and
     the routes through the bridge, alive meanwhile. Raises: Failure.

@@ -151,7 +151,15 @@ def _connect_ports(saved: State) -> None:
             ip("link", "set", "dev", port, "master", bridge)
     for one in interfaces.find_all(bridge)[0]:
         with contextlib.suppress(Failure):
-            run("nsenter", f"--net={one.netns}", "--", sys.executable, "-m", "datapath.checksum_offload", one.ifname)
+            run(
+                "nsenter",
+                f"--net={one.netns}",
+                "--",
+                sys.executable,
+                "-m",
+                "datapath.devices.checksum_offload",
+                one.ifname,
+            )
 
 
 def _wanted_leases(saved: State) -> dict[str, str]:

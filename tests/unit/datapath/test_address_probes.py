@@ -8,8 +8,8 @@ import struct
 from hypothesis import given
 from hypothesis import strategies as st
 
-from datapath.duplicate_address_detection import parse, probe
-from datapath.gratuitous_arp import ETHERTYPE_ARP, ETHERTYPE_IPV6, gratuitous_arp, unsolicited_advertisement
+from datapath.devices.duplicate_address_detection import parse, probe
+from datapath.devices.gratuitous_arp import ETHERTYPE_ARP, ETHERTYPE_IPV6, gratuitous_arp, unsolicited_advertisement
 
 MAC = bytes.fromhex("02aabbccddee")
 FOUR, SIX = ipaddress.IPv4Address("10.32.0.1"), ipaddress.IPv6Address("fd00::abcd:1234")

@@ -8,7 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from datapath import bpf_syscall, elf, interfaces, policy_maps, programs, tc_filters
+from datapath.bpf import elf, policy_maps, programs, syscall, tc_filters
+from datapath.devices import interfaces
 
 
 def opened() -> int:
@@ -30,9 +31,9 @@ def refuse(*_: object) -> int:
 def test_no_descriptor_stays_open_when_a_map_cannot_be_created(monkeypatch: pytest.MonkeyPatch) -> None:
     left = {"self": opened(), "hops": opened(), "of another release": opened()}
     monkeypatch.setattr(tc_filters, "attached_maps", lambda _: dict(left))
-    monkeypatch.setattr(bpf_syscall, "raise_memory_limit", lambda: None)
-    monkeypatch.setattr(bpf_syscall, "map_shape", lambda _: (0, 0, 0, 0))
-    monkeypatch.setattr(bpf_syscall, "map_create", refuse)
+    monkeypatch.setattr(syscall, "raise_memory_limit", lambda: None)
+    monkeypatch.setattr(syscall, "map_shape", lambda _: (0, 0, 0, 0))
+    monkeypatch.setattr(syscall, "map_create", refuse)
     assert elf.read().maps
     with pytest.raises(OSError, match="no memory"):
         programs.Programs(1)
@@ -42,10 +43,10 @@ def test_no_descriptor_stays_open_when_a_map_cannot_be_created(monkeypatch: pyte
 def test_no_descriptor_stays_open_when_attached_maps_cannot_be_read(monkeypatch: pytest.MonkeyPatch) -> None:
     first, program = opened(), opened()
     monkeypatch.setattr(tc_filters, "attached", lambda *_: tc_filters.Filter("vxlan_in", 1))
-    monkeypatch.setattr(bpf_syscall, "prog_by_id", lambda _: program)
-    monkeypatch.setattr(bpf_syscall, "prog_info", lambda _: (b"", (1, 2)))
-    monkeypatch.setattr(bpf_syscall, "map_by_id", lambda number: first if number == 1 else refuse())
-    monkeypatch.setattr(bpf_syscall, "map_name", lambda _: "self")
+    monkeypatch.setattr(syscall, "prog_by_id", lambda _: program)
+    monkeypatch.setattr(syscall, "prog_info", lambda _: (b"", (1, 2)))
+    monkeypatch.setattr(syscall, "map_by_id", lambda number: first if number == 1 else refuse())
+    monkeypatch.setattr(syscall, "map_name", lambda _: "self")
     with pytest.raises(OSError, match="no memory"):
         tc_filters.attached_maps(1)
     assert (is_open(first), is_open(program)) == (False, False)
@@ -63,8 +64,8 @@ def test_an_overlay_port_without_programs_does_not_hide_them_either(monkeypatch:
     left = {"doors": opened()}
     monkeypatch.setattr(tc_filters, "attached_maps", lambda _: {})
     monkeypatch.setattr(programs, "_maps_of_containers", lambda names: left if "doors" in names else {})
-    monkeypatch.setattr(bpf_syscall, "raise_memory_limit", lambda: None)
-    monkeypatch.setattr(bpf_syscall, "map_create", refuse)
+    monkeypatch.setattr(syscall, "raise_memory_limit", lambda: None)
+    monkeypatch.setattr(syscall, "map_create", refuse)
     with pytest.raises(OSError, match="no memory"):
         programs.Programs(1)
     assert not is_open(left["doors"])

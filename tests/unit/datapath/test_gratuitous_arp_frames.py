@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ipaddress import IPv4Address, IPv6Address
 
-from datapath.gratuitous_arp import announcement
+from datapath.devices.gratuitous_arp import announcement
 
 MAC = bytes.fromhex("020000000102")
 

@@ -10,8 +10,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from datapath import interfaces, netlink
-from datapath.netlink import DONE, DUMPS_MAX, ERROR, INTERRUPTED
+from datapath.devices import interfaces
+from datapath.netlink import client
+from datapath.netlink.client import DONE, DUMPS_MAX, ERROR, INTERRUPTED
 
 
 class ChangingKernel:
@@ -39,15 +40,15 @@ def link(index: int, name: str) -> bytes:
 
 def test_a_list_that_changes_is_read_again(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"),), (link(1, "lo"), link(7, "late")))
-    monkeypatch.setattr(netlink, "_answers", kernel.answers)
+    monkeypatch.setattr(client, "_answers", kernel.answers)
     assert [item.name for item in interfaces.interfaces()] == ["lo", "late"]
     assert kernel.asked == 2
 
 
 def test_a_list_that_keeps_changing_has_the_entries_of_all_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"), link(2, "missed later")), (link(1, "lo"),), is_consistent_at_last=False)
-    monkeypatch.setattr(netlink, "_answers", kernel.answers)
-    found = netlink.dump(socket.NETLINK_ROUTE, interfaces.GET_LINK, b"")
+    monkeypatch.setattr(client, "_answers", kernel.answers)
+    found = client.dump(socket.NETLINK_ROUTE, interfaces.GET_LINK, b"")
     assert kernel.asked == DUMPS_MAX, "it ends"
     assert not found.is_consistent
     kernel.asked = 0
@@ -57,7 +58,7 @@ def test_a_list_that_keeps_changing_has_the_entries_of_all_attempts(monkeypatch:
 
 def test_deleted_interfaces_are_left_out_of_a_list_that_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"), link(2, "gone")), (link(1, "lo"),), is_consistent_at_last=False)
-    monkeypatch.setattr(netlink, "_answers", kernel.answers)
+    monkeypatch.setattr(client, "_answers", kernel.answers)
     monkeypatch.setattr(interfaces, "is_there", lambda index: index == 1)
     assert [item.name for item in interfaces.interfaces()] == ["lo"]
 
@@ -65,19 +66,19 @@ def test_deleted_interfaces_are_left_out_of_a_list_that_has_changed(monkeypatch:
 @pytest.mark.parametrize("number", [errno.EPERM, errno.ENOBUFS])
 def test_an_error_at_the_end_of_a_list_is_raised(number: int) -> None:
     with pytest.raises(OSError, match=os.strerror(number)):
-        netlink._raise_error(DONE, struct.pack("=i", -number))
-    netlink._raise_error(DONE, struct.pack("=i", 0))
-    netlink._raise_error(DONE, b"")
+        client._raise_error(DONE, struct.pack("=i", -number))
+    client._raise_error(DONE, struct.pack("=i", 0))
+    client._raise_error(DONE, b"")
 
 
-@pytest.mark.parametrize(("kind", "repeated"), [(ERROR, bytes(netlink.HEADER_SIZE)), (DONE, b"")])
+@pytest.mark.parametrize(("kind", "repeated"), [(ERROR, bytes(client.HEADER_SIZE)), (DONE, b"")])
 def test_an_error_has_the_text_of_the_kernel(kind: int, repeated: bytes) -> None:
-    text = netlink.attribute(netlink.ERROR_TEXT, b"Requested AEAD algorithm not found\0")
+    text = client.attribute(client.ERROR_TEXT, b"Requested AEAD algorithm not found\0")
     with pytest.raises(OSError, match="Requested AEAD algorithm not found") as caught:
-        netlink._raise_error(kind, struct.pack("=i", -errno.ENOSYS) + repeated + text)
+        client._raise_error(kind, struct.pack("=i", -errno.ENOSYS) + repeated + text)
     assert caught.value.errno == errno.ENOSYS
     with pytest.raises(FileNotFoundError, match="No such file"):
-        netlink._raise_error(kind, struct.pack("=i", -errno.ENOENT) + repeated)
+        client._raise_error(kind, struct.pack("=i", -errno.ENOENT) + repeated)
 
 
 def test_a_real_kernel_lists_loopback() -> None:

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from core.kernel.policy_objects import PolicyGate
-from datapath import network_policy, policy_gate
+from datapath.bpf import network_policy
+from datapath.firewall import policy_gate
 
 
 class Maps:

@@ -23,7 +23,7 @@ WILDCARDS = ("0.0.0.0", "::")
 
 
 class Table(Protocol):
-    """What the kernel has: `datapath/published_ports.py`."""
+    """What the kernel has: `datapath/firewall/published_ports.py`."""
 
     def observe(self) -> tuple[Listener, ...]:
         """Return the ports. Raises: OSError."""

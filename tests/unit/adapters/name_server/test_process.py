@@ -21,7 +21,7 @@ from adapters.shared.agent_process import is_alive
 from adapters.shared.options.name_server import ServerOptions
 from core.effects import ServeNames
 from core.events import NamesAsked
-from datapath.name_server_port import Namespace
+from datapath.devices.dns_port import Namespace
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.name_server.server import free_port, host_answers
 

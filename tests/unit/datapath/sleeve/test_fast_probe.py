@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from datapath.sleeve import probe
-from datapath.sleeve.probe import FastProbe
+from datapath.probes import probe
+from datapath.probes.probe import FastProbe
 
 KEY = bytes(range(32))
 ONE = FastProbe(probe.HEARS | probe.IS_FULL, b"12345678", 1 << 50, 1376)

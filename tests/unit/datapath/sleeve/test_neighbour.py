@@ -9,10 +9,11 @@ from ipaddress import ip_address
 
 import pytest
 
-from datapath.sleeve import aead, frame, keys, probe
+from datapath.probes import probe
+from datapath.probes.liveness import SILENT_MS
+from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
 from datapath.sleeve.encoder import CAPACITY_MAX
-from datapath.sleeve.liveness import SILENT_MS
 from datapath.sleeve.neighbour import (
     FASTDP,
     SLEEVE,

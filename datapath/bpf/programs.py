@@ -1,0 +1,477 @@
+"""The eBPF programs and their maps: loads them, and reads and writes the maps.
+
+`Programs` is created once per agent. The driver then uses it for routes, broadcast trees, subnets and counters, and
+attaches its programs to interfaces (`datapath.bpf.tc_filters`). The source of the programs is `bpf/weave.bpf.c`; the layout
+of the maps here must match its structs.
+
+Maps survive the agent: the attached programs hold them, so they live as long as the overlay port, and no BPF file
+system is needed. A new agent takes the maps from the programs that it finds attached, loads its own programs with these
+maps, and replaces the old programs in place. It does not take maps of another shape, which another release has left.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import os
+import struct
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+
+from core.kernel.objects import FASTDP, SLEEVE
+from core.kernel.subnets import FREE, Membership
+from core.types import SHORT_ID_MAX, PeerName, ShortId
+from datapath.bpf import elf, mac_maps, policy_maps, syscall, tc_filters, translated_connections
+from datapath.bpf.policy_maps import HOME_SIZE, PolicyMaps
+from datapath.bpf.translated_connections import Usage
+from datapath.bpf.underlay_addresses import ENDS_SIZE, UnderlayAddresses
+from datapath.bpf.vxlan_bypass import DirectNeighbours
+from datapath.devices import interfaces
+from datapath.firewall.nftables_cache import NftablesCache
+
+OUR_ALIASES = ("weave:", "weave-handed:")
+"""How the aliases of containers' interfaces begin."""
+CHILDREN_MAX = 256
+"""Children of a host in one broadcast tree; as in the C source."""
+MAC_SIZE = 6
+KEYS_MAX = 1 << 17
+"""Limit on the steps of an iteration: when a map changes meanwhile, the kernel may begin again with the first key."""
+DROP_REASONS: tuple[str, ...] = (
+    "no_id",
+    "no_hop",
+    "no_tree",
+    "parent",
+    "loop",
+    "ttl",
+    "local",
+    "key",
+    "tags",
+    "no_tap",
+)
+DROP_REASONS += ("stranger", "subnet", "policy", "forged")
+"""In the order of `enum drop` in the C source."""
+RECEIVER = "underlay_in"
+"""Program that is loaded only when it is needed."""
+TRANSPORTS = (FASTDP, SLEEVE)
+"""The index of each is its number in `struct neighbour`."""
+SELF, NEIGHBOUR, TREE = struct.Struct("<III"), struct.Struct("<IHH"), struct.Struct("<III")
+"""`struct self`, `struct neighbour`, and the fields of `struct tree` before its children."""
+HOME = struct.Struct("<II6s2x")
+"""The fields of `struct home` before those of network policy."""
+NAME_SERVER = struct.Struct("<24sI4s")
+"""`struct home`, with the field `names` in the middle."""
+TRAFFIC = struct.Struct("<QQQQ")
+"""`struct traffic`: packets and bytes sent, packets and bytes received. The map has one for each processor."""
+TREE_SIZE = TREE.size + NEIGHBOUR.size * CHILDREN_MAX
+MEMBERSHIPS_MAX = 64
+"""Subnets of one interface; as in the C source."""
+SUBNET, COUNT, PREFIX = struct.Struct("<16s16s"), struct.Struct("<II"), struct.Struct("<I16s")
+"""`struct subnet`, the fields of `struct membership` before its subnets, and `struct prefix`."""
+MEMBERSHIP_SIZE = COUNT.size + SUBNET.size * MEMBERSHIPS_MAX
+IPV4_PREFIX = bytes(10) + b"\xff\xff"
+"""Stands before an IPv4 address in a field of 16 bytes, as in IPv4-mapped addresses (RFC 4291 §2.5.5.2)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Neighbour:
+    """`struct neighbour`: the next hop of a frame."""
+
+    number: ShortId
+    address: str
+    """IP address in the underlay."""
+    by: str = FASTDP
+    """Transport to it: `fastdp` or `sleeve`."""
+
+
+@dataclass(frozen=True, slots=True)
+class TreeValue:
+    """A value of the map `trees`: from whom broadcasts of one source come, and to whom they go on."""
+
+    parent: str | None
+    """IP address of the neighbour from which broadcasts come by VXLAN; None when we are the source."""
+    parent_number: ShortId | None
+    """The parent's short id, by which broadcasts that come through the sleeve are checked."""
+    children: tuple[Neighbour, ...]
+    """At most `CHILDREN_MAX`."""
+
+
+class Programs:
+    """The loaded programs and their maps."""
+
+    def __init__(self, vxlan_ifindex: int | None) -> None:
+        """Load all programs, with the maps that an earlier agent left at the overlay port, if there are any.
+
+        Raises: OSError, BrokenObject.
+        """
+        self._maps: dict[str, int] = {}
+        self.fds: dict[str, int] = {}
+        """Descriptor of each program, by name."""
+        self.direct = DirectNeighbours(self._maps, self.load_receiver)
+        self._address_by_destination: dict[ShortId | PeerName, str] = {}
+        """Of each next hop by short id, and of each tunnel by peer."""
+        self._use_counts: dict[str, int] = {}
+        syscall.raise_memory_limit()
+        try:
+            self._load_all(vxlan_ifindex)
+        except BaseException:
+            # The caller will try again, and a process may have few descriptors.
+            self.close()
+            raise
+
+    def _load_all(self, vxlan_ifindex: int | None) -> None:
+        source = elf.read()
+        left = {} if vxlan_ifindex is None else tc_filters.attached_maps(vxlan_ifindex)
+        left |= _maps_of_containers(mac_maps.NAMES if left else (*mac_maps.NAMES, *policy_maps.NAMES))
+        try:
+            for spec in source.maps:
+                shape = (spec.kind, spec.key_size, spec.value_size, spec.max_entries)
+                if spec.name in left and syscall.map_shape(left[spec.name]) == shape:
+                    self._maps[spec.name] = left.pop(spec.name)
+                else:
+                    self._maps[spec.name] = syscall.map_create(*shape, spec.flags, spec.name)
+        finally:
+            for fd in left.values():
+                os.close(fd)
+        self._addresses = UnderlayAddresses(self._maps, self._items("ipv6_addresses", 4, ENDS_SIZE))
+        self._recount_neighbours()
+        self.policy = PolicyMaps(self._maps)
+        self.mac_owners = mac_maps.MacMaps(self._maps, (key for key, _ in self._items(mac_maps.TAKEN, 8, 4)))
+        for program in source.programs:
+            if program.name != RECEIVER:
+                self.fds[program.name] = self._load(program)
+
+    def load_receiver(self) -> int:
+        """Load the program for the devices that lead to neighbours; return its descriptor. Raises: OSError."""
+        if RECEIVER not in self.fds:
+            self.fds[RECEIVER] = self._load(next(item for item in elf.read().programs if item.name == RECEIVER))
+        return self.fds[RECEIVER]
+
+    def close(self) -> None:
+        """Close all descriptors; attached programs and their maps stay."""
+        self.direct.close()
+        for fd in (*self._maps.values(), *self.fds.values()):
+            os.close(fd)
+
+    # Identity.
+
+    def identity(self) -> ShortId | None:
+        """Return this host's short id; None while it has none."""
+        number = self._read_self()[0]
+        return ShortId(number) if number else None
+
+    def set_identity(self, number: ShortId | None) -> None:
+        """Set this host's short id. Without one, only probes pass the overlay port."""
+        _, port, tap = self._read_self()
+        self._write_self(int(number or 0), port, tap)
+
+    def set_port(self, ifindex: int) -> None:
+        """Set which interface is the overlay port."""
+        number, _, tap = self._read_self()
+        self._write_self(number, ifindex, tap)
+
+    def set_tap(self, ifindex: int | None) -> None:
+        """Set which interface leads to the sleeve; None for none."""
+        number, port, _ = self._read_self()
+        self._write_self(number, port, ifindex or 0)
+
+    def tap(self) -> int | None:
+        """Return the index of the interface that leads to the sleeve; None if there is none."""
+        return self._read_self()[2] or None
+
+    def bridge(self) -> int:
+        """Return the index of the bridge; 0 if the programs do not know it."""
+        ifindex: int = HOME.unpack_from(self._read_home())[0]
+        return ifindex
+
+    def set_bridge(self, ifindex: int, mac: str) -> None:
+        """Set the bridge: the interface through which the programs pass packets to this host's own IP stack."""
+        value = bytearray(self._read_home())
+        HOME.pack_into(value, 0, ifindex, HOME.unpack_from(value)[1], bytes.fromhex(mac.replace(":", "")))
+        syscall.map_update(self._maps["home"], bytes(4), bytes(value))
+
+    def name_server(self) -> int:
+        """Return the index of the name server's port; 0 if the programs know none."""
+        ifindex: int = NAME_SERVER.unpack(self._read_home())[1]
+        return ifindex
+
+    def set_name_server(self, ifindex: int) -> None:
+        """Set the interface to which the programs pass all packets for the name server."""
+        before, _, after = NAME_SERVER.unpack(self._read_home())
+        syscall.map_update(self._maps["home"], bytes(4), NAME_SERVER.pack(before, ifindex, after))
+
+    # Routes.
+
+    def hops(self) -> Iterator[tuple[ShortId, Neighbour]]:
+        """Yield each destination with its next hop."""
+        for key, value in self._items("hops", 4, NEIGHBOUR.size):
+            yield ShortId(struct.unpack("<I", key)[0]), self._unpack(value)
+
+    def set_hop(self, destination: ShortId, next_hop: Neighbour) -> None:
+        """Set the next hop to a peer. From then on, frames from that neighbour are accepted."""
+        syscall.map_update(self._maps["neighbours"], self._key(next_hop.address), bytes(4))
+        syscall.map_update(self._maps["hops"], struct.pack("<I", destination), self._pack(next_hop))
+        self._count_use(destination, next_hop.address)
+
+    def remove_hop(self, destination: ShortId) -> bool:
+        """Remove the next hop to a peer; say whether there was one."""
+        was_known = syscall.map_delete(self._maps["hops"], struct.pack("<I", destination))
+        self._count_use(destination, None)
+        return was_known
+
+    def accept(self, peer: PeerName, address: str | None) -> None:
+        """Accept VXLAN from a neighbour, even if it is no next hop: it may use a direct path earlier or longer than
+        this host. None ends that."""
+        if address is not None:
+            syscall.map_update(self._maps["neighbours"], self._key(address), bytes(4))
+        self._count_use(peer, address)
+
+    def take_talked(self) -> tuple[int, ...]:
+        """Return the short ids to which this host has sent frames of its own since the last call."""
+        flags = syscall.map_lookup(self._maps["talked"], bytes(4), SHORT_ID_MAX + 1) or b""
+        if 1 not in flags:
+            return ()
+        syscall.map_update(self._maps["talked"], bytes(4), bytes(len(flags)))
+        return tuple(number for number, flag in enumerate(flags) if flag)
+
+    def refresh_direct(self, port: int, rules: NftablesCache) -> None:
+        """Decide again which neighbours take the VXLAN device. Raises: OSError."""
+        addresses = dict.fromkeys(hop.address for _, hop in self.hops() if hop.by == FASTDP)
+        self.direct.refresh(port if self.tap() else 0, addresses, rules)
+
+    def neighbours(self) -> Iterator[str]:
+        """Yield the addresses from which VXLAN is accepted."""
+        for key, _ in self._items("neighbours", 4, 4):
+            yield self._addresses.text(struct.unpack("<I", key)[0])
+
+    def trees(self) -> Iterator[tuple[ShortId, TreeValue]]:
+        """Yield the broadcast tree of each source."""
+        for key, value in self._items("trees", 4, TREE_SIZE):
+            parent, number, count = TREE.unpack_from(value)
+            ends = (TREE.size + NEIGHBOUR.size * index for index in range(min(count, CHILDREN_MAX)))
+            children = tuple(self._unpack(value[at : at + NEIGHBOUR.size]) for at in ends)
+            above = self._addresses.text(parent) if parent else None
+            yield (
+                ShortId(struct.unpack("<I", key)[0]),
+                TreeValue(above, ShortId(number) if number else None, children),
+            )
+
+    def set_tree(self, source: ShortId, tree: TreeValue) -> None:
+        """Set the broadcast tree of a source. Raises: ValueError when there are too many children."""
+        if len(tree.children) > CHILDREN_MAX:
+            raise ValueError(f"{len(tree.children)} neighbours in one broadcast tree; {CHILDREN_MAX} are the limit")
+        parent = self._addresses.number(tree.parent) if tree.parent else 0
+        head = TREE.pack(parent, tree.parent_number or 0, len(tree.children))
+        value = (head + b"".join(map(self._pack, tree.children))).ljust(TREE_SIZE, b"\0")
+        syscall.map_update(self._maps["trees"], struct.pack("<I", source), value)
+
+    def remove_tree(self, source: ShortId) -> bool:
+        """Remove the broadcast tree of a source; say whether there was one."""
+        return syscall.map_delete(self._maps["trees"], struct.pack("<I", source))
+
+    def directs_arp(self) -> bool:
+        """Say whether ARP requests go only to the host where their address was last seen."""
+        return any(syscall.map_lookup(self._maps["arp_directed"], bytes(4), 4) or b"")
+
+    def direct_arp(self, *, is_on: bool) -> bool:
+        """Switch that on or off; say whether it has changed."""
+        was_on = self.directs_arp()
+        syscall.map_update(self._maps["arp_directed"], bytes(4), struct.pack("<I", is_on))
+        return was_on != is_on
+
+    # Subnets.
+
+    def subnets(self) -> Iterator[str]:
+        """Yield the isolated subnets: all in which any container of the network is."""
+        for key, _ in self._items("subnets", PREFIX.size, 4):
+            length, address = PREFIX.unpack(key)
+            yield _subnet_text(address, length)
+
+    def add_subnet(self, cidr: str) -> None:
+        """Isolate a subnet: containers of other subnets no longer reach it."""
+        syscall.map_update(self._maps["subnets"], _prefix(cidr), bytes(4))
+
+    def remove_subnet(self, cidr: str) -> bool:
+        """End the isolation of a subnet; say whether it was isolated."""
+        return syscall.map_delete(self._maps["subnets"], _prefix(cidr))
+
+    def membership(self, ifindex: int) -> Membership:
+        """Return the subnets of a container's interface; `ifindex` is that of its outer end."""
+        value = syscall.map_lookup(self._maps["ports"], struct.pack("<I", ifindex), MEMBERSHIP_SIZE)
+        if value is None:
+            return FREE
+        count, is_open = COUNT.unpack_from(value)
+        pairs = (SUBNET.unpack_from(value, COUNT.size + SUBNET.size * index) for index in range(count))
+        subnets = tuple(_subnet_text(base, int.from_bytes(mask, "big").bit_count()) for base, mask in pairs)
+        return Membership(subnets, bool(is_open))
+
+    def set_membership(self, ifindex: int, membership: Membership) -> None:
+        """Set the subnets of a container's interface; `ifindex` is that of its outer end."""
+        key, subnets = struct.pack("<I", ifindex), membership.subnets
+        if not subnets:
+            syscall.map_delete(self._maps["ports"], key)
+            return
+        assert len(subnets) <= MEMBERSHIPS_MAX, "an interface has no more addresses"
+        value = COUNT.pack(len(subnets), membership.is_open)
+        for length, address in (PREFIX.unpack(_prefix(cidr)) for cidr in subnets):
+            value += SUBNET.pack(address, ((1 << length) - 1 << (128 - length)).to_bytes(16, "big"))
+        syscall.map_update(self._maps["ports"], key, value.ljust(MEMBERSHIP_SIZE, b"\0"))
+
+    def forget_removed_interfaces(self) -> None:
+        """Remove the subnets and policies of interfaces that have disappeared together with their containers."""
+        for ifindex in self.policy.interfaces():
+            if not interfaces.is_there(ifindex):
+                self.policy.remove_port(ifindex)
+        for name, size in (("ports", MEMBERSHIP_SIZE), (mac_maps.OWN, 8)):
+            for key, _ in tuple(self._items(name, 4, size)):
+                if not interfaces.is_there(struct.unpack("<I", key)[0]):
+                    syscall.map_delete(self._maps[name], key)
+
+    # Learnt MAC addresses, and counters.
+
+    def forget_interface(self, ifindex: int) -> None:
+        """Remove an interface's subnets and policies and the MAC addresses behind it, before it is deleted: frames
+        redirected to it would be lost."""
+        self.set_membership(ifindex, FREE)
+        for key, value in tuple(self._items("macs", 8, 8)):
+            peer, index = struct.unpack("<II", value)
+            if not peer and index == ifindex:
+                syscall.map_delete(self._maps["macs"], key)
+        self.policy.remove_port(ifindex)
+
+    def macs(self) -> dict[str, tuple[ShortId | None, int]]:
+        """Return where each MAC address was last seen: the peer and 0, or None and the index of a local interface."""
+        found: dict[str, tuple[ShortId | None, int]] = {}
+        for key, value in self._items("macs", 8, 8):
+            peer, ifindex = struct.unpack("<II", value)
+            mac = ":".join(f"{octet:02x}" for octet in key[:MAC_SIZE])
+            found[mac] = (ShortId(peer) if peer else None, ifindex)
+        return found
+
+    def drops(self) -> dict[str, int]:
+        """Return how many frames were dropped since the overlay port was created, by reason."""
+        cpus = _possible_cpus()
+        totals = {}
+        for index, reason in enumerate(DROP_REASONS):
+            value = syscall.map_lookup(self._maps["drops"], struct.pack("<I", index), 8 * cpus) or bytes(8 * cpus)
+            totals[reason] = sum(struct.unpack(f"<{cpus}Q", value))
+        return totals
+
+    def traffic(self, peers: Sequence[ShortId]) -> dict[ShortId, tuple[int, int]]:
+        """Return the bytes sent to and received from each peer, by any transport; takes 10 µs per peer. Raises:
+        OSError."""
+        cpus = _possible_cpus()
+        found = {}
+        for peer in peers:
+            value = syscall.map_lookup(self._maps["stats"], struct.pack("<I", peer), TRAFFIC.size * cpus) or b""
+            each = tuple(TRAFFIC.iter_unpack(value))
+            found[peer] = (sum(item[1] for item in each), sum(item[3] for item in each))
+        return found
+
+    def translated_connections(self) -> Usage:
+        """Return how full the table of translated connections is. Raises: OSError."""
+        return translated_connections.usage(self._maps[translated_connections.NAME])
+
+    def _recount_neighbours(self) -> None:
+        """Make the map `neighbours` match the next hops. Another release, or an agent that died, may have left them
+        different."""
+        left = tuple(self.neighbours())
+        for destination, hop in tuple(self.hops()):
+            syscall.map_update(self._maps["neighbours"], self._key(hop.address), bytes(4))
+            self._count_use(destination, hop.address)
+        for address in left:
+            if address not in self._use_counts:
+                syscall.map_delete(self._maps["neighbours"], self._key(address))
+                self._addresses.forget(address)
+
+    def _count_use(self, destination: ShortId | PeerName, address: str | None) -> None:
+        """Note the address of the next hop to a destination, None for none. An address that no destination uses any
+        longer is removed from the map `neighbours`."""
+        if address is not None:
+            self._use_counts[address] = self._use_counts.get(address, 0) + 1
+        before = self._address_by_destination.pop(destination, None)
+        if address is not None:
+            self._address_by_destination[destination] = address
+        if before is None:
+            return
+        self._use_counts[before] -= 1
+        if not self._use_counts[before]:
+            del self._use_counts[before]
+            self.direct.remove(before)
+            syscall.map_delete(self._maps["neighbours"], self._key(before))
+            self._addresses.forget(before)
+
+    def _key(self, address: str) -> bytes:
+        return struct.pack("<I", self._addresses.number(address))
+
+    def _pack(self, item: Neighbour) -> bytes:
+        return NEIGHBOUR.pack(self._addresses.number(item.address), item.number, TRANSPORTS.index(item.by))
+
+    def _unpack(self, value: bytes) -> Neighbour:
+        number, short_id, by = NEIGHBOUR.unpack(value)
+        return Neighbour(ShortId(short_id), self._addresses.text(number), TRANSPORTS[by])
+
+    def _read_self(self) -> tuple[int, int, int]:
+        value = syscall.map_lookup(self._maps["self"], bytes(4), SELF.size) or bytes(SELF.size)
+        number, port, tap = SELF.unpack(value)
+        return number, port, tap
+
+    def _write_self(self, number: int, port: int, tap: int) -> None:
+        syscall.map_update(self._maps["self"], bytes(4), SELF.pack(number, port, tap))
+
+    def _read_home(self) -> bytes:
+        return syscall.map_lookup(self._maps["home"], bytes(4), HOME_SIZE) or bytes(HOME_SIZE)
+
+    def _items(self, name: str, key_size: int, value_size: int) -> Iterator[tuple[bytes, bytes]]:
+        fd = self._maps[name]
+        key: bytes | None = None
+        for _ in range(KEYS_MAX):
+            key = syscall.map_next_key(fd, key, key_size)
+            if key is None:
+                return
+            value = syscall.map_lookup(fd, key, value_size)
+            if value is not None:
+                yield key, value
+
+    def _load(self, spec: elf.ProgramSpec) -> int:
+        code = bytearray(spec.instructions)
+        for offset, name in spec.uses:
+            # BPF_PSEUDO_MAP_FD in the source register tells the kernel that the immediate is a descriptor of a map.
+            code[offset + 1] = code[offset + 1] & 0x0F | 0x10
+            struct.pack_into("<i", code, offset + 4, self._maps[name])
+        return syscall.prog_load(bytes(code), spec.name)
+
+
+def _maps_of_containers(names: Collection[str]) -> dict[str, int]:
+    """Return descriptors of some maps that the programs of containers hold; the caller closes them.
+
+    No other program holds those of MAC addresses. Those of network policy are needed if the overlay port was deleted
+    while no agent ran, or has no programs yet: with new maps, containers would have no policies for a while.
+    """
+    for link in interfaces.interfaces():
+        if link.kind == "veth" and link.alias.startswith(OUR_ALIASES):
+            found = tc_filters.attached_maps(link.index)
+            for name in tuple(found):
+                if name not in names:
+                    os.close(found.pop(name))
+            if found:
+                return found
+    return {}
+
+
+def _prefix(cidr: str) -> bytes:
+    network = ipaddress.ip_network(cidr)
+    if network.version == 4:
+        return PREFIX.pack(96 + network.prefixlen, IPV4_PREFIX + network.network_address.packed)
+    return PREFIX.pack(network.prefixlen, network.network_address.packed)
+
+
+def _subnet_text(address: bytes, length: int) -> str:
+    if address.startswith(IPV4_PREFIX):
+        return f"{ipaddress.IPv4Address(address[12:])}/{length - 96}"
+    return f"{ipaddress.IPv6Address(address)}/{length}"
+
+
+def _possible_cpus() -> int:
+    """Return how many values a per-CPU map has for each key."""
+    with open("/sys/devices/system/cpu/possible", encoding="ascii") as file:
+        last = file.read().strip().replace(",", "-").split("-")[-1]
+    return int(last) + 1

@@ -1,0 +1,143 @@
+"""Attaches eBPF programs to interfaces, at the clsact hooks of traffic control, and finds out what is attached.
+
+`attach` and `attach_to_container` are called for each device when it is created or repaired, `runs` and
+`run_for_container` when it is observed. Of attached programs, only what matters is read, such as the program's id.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from datapath.bpf import syscall
+from datapath.devices import bridge_ports
+from datapath.netlink import client
+from datapath.netlink.client import attributes
+
+INGRESS, EGRESS = 0xFFFFFFF2, 0xFFFFFFF3
+"""Parents of filters at the two clsact hooks."""
+PRIORITY = 1
+HANDLE = 1
+NAME_PREFIX = "weave:"
+OF_CONTAINERS = ((INGRESS, "from_container"), (EGRESS, "to_container"))
+"""Hooks and programs on the outer end of a container's veth pair."""
+GET_FILTER = 46
+KIND, OPTIONS, BPF_NAME, BPF_ID = 1, 2, 7, 11
+FILTER_SIZE = 20
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """A program of ours that is attached to a hook."""
+
+    name: str
+    """The program's name in the source."""
+    program: int
+    """The program's id in the kernel."""
+
+
+def attach(ifindex: int, parent: int, name: str, prog_fd: int) -> None:
+    """Attach a program to a hook. It replaces an older one of ours atomically, so no packet passes without a program.
+
+    Raises: OSError.
+    """
+    if not runs(ifindex, parent, name, prog_fd):
+        bridge_ports.set_program(ifindex, parent, HANDLE, PRIORITY, NAME_PREFIX + name, prog_fd)
+
+
+def attach_to_container(ifindex: int, programs: Mapping[str, int]) -> None:
+    """Attach the programs to the outer end of a container's veth pair. Raises: OSError."""
+    for parent, name in OF_CONTAINERS:
+        attach(ifindex, parent, name, programs[name])
+
+
+def run_for_container(ifindex: int, programs: Mapping[str, int]) -> bool:
+    """Say whether the outer end of a container's veth pair runs exactly these programs. Raises: OSError."""
+    return all(runs(ifindex, parent, name, programs[name]) for parent, name in OF_CONTAINERS)
+
+
+def runs(ifindex: int, parent: int, name: str, prog_fd: int) -> bool:
+    """Say whether a hook runs exactly this program with the same maps. Raises: OSError."""
+    present = attached(ifindex, parent)
+    return present is not None and _is_same(present, name, prog_fd)
+
+
+def attached(ifindex: int, parent: int) -> Filter | None:
+    """Return our program on a hook; None when there is none. Raises: OSError."""
+    found = _filters(ifindex, parent)
+    ours = [item for item in (_ours(body[FILTER_SIZE:]) for body in found) if item is not None]
+    return ours[-1] if ours else None
+
+
+def has_filters(ifindex: int) -> bool:
+    """Say whether anybody has filters on what comes in at an interface. Raises: OSError."""
+    return bool(_filters(ifindex, INGRESS))
+
+
+def attached_maps(ifindex: int) -> dict[str, int]:
+    """Return descriptors of the maps of all programs of ours on an interface, by name; the caller closes them. Raises:
+    OSError."""
+    found: dict[str, int] = {}
+    try:
+        for parent in (EGRESS, INGRESS):
+            program = attached(ifindex, parent)
+            if program is not None:
+                _add_maps(program, found)
+    except BaseException:
+        for fd in found.values():
+            os.close(fd)
+        raise
+    return found
+
+
+def _filters(ifindex: int, parent: int) -> tuple[bytes, ...]:
+    """Return a message for each filter on a hook. Raises: OSError."""
+    request = struct.pack("<BBHiIII", socket.AF_UNSPEC, 0, 0, ifindex, 0, parent, 0)
+    try:
+        return client.dump(socket.NETLINK_ROUTE, GET_FILTER, request).bodies
+    except OSError as error:
+        if error.errno in (errno.EINVAL, errno.ENODEV, errno.ENOENT):
+            # The interface has no clsact hooks, or does not exist.
+            return ()
+        raise
+
+
+def _add_maps(program: Filter, found: dict[str, int]) -> None:
+    """Add descriptors of the maps of a program that are not in `found` yet. Raises: OSError."""
+    fd = syscall.prog_by_id(program.program)
+    try:
+        for number in syscall.prog_info(fd)[1]:
+            map_fd = syscall.map_by_id(number)
+            name = syscall.map_name(map_fd)
+            if name in found:
+                os.close(map_fd)
+            else:
+                found[name] = map_fd
+    finally:
+        os.close(fd)
+
+
+def _is_same(present: Filter, name: str, prog_fd: int) -> bool:
+    """Say whether an attached program has the same name, instructions and maps as a loaded one."""
+    if present.name != name:
+        return False
+    fd = syscall.prog_by_id(present.program)
+    try:
+        return syscall.prog_info(fd) == syscall.prog_info(prog_fd)
+    finally:
+        os.close(fd)
+
+
+def _ours(data: bytes) -> Filter | None:
+    options = attributes(data).get(OPTIONS)
+    if options is None:
+        return None
+    values = attributes(options)
+    name = values.get(BPF_NAME, b"").split(b"\0")[0].decode(errors="replace")
+    if not name.startswith(NAME_PREFIX) or BPF_ID not in values:
+        return None
+    return Filter(name.removeprefix(NAME_PREFIX), int(struct.unpack("<I", values[BPF_ID])[0]))

@@ -1,0 +1,1 @@
+"""Read-only checks of the kernel and the host's firewalls, for `weave doctor`."""

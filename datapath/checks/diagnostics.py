@@ -1,0 +1,282 @@
+"""The kernel part of `weave doctor`: checks this host's kernel, devices, routes and firewalls, and changes nothing.
+
+It works whether an agent runs or not. A finding is `wrong` if the host lacks something that it needs. It is worth a
+`look` if only the host's owner can tell whether it matters.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from core.diagnostic import LOOK, OK, WRONG, Finding
+from core.types import host_port_of
+from datapath.bpf import tc_filters, translated_connections
+from datapath.checks.foreign_marks import mark_findings
+from datapath.checks.foreign_rules import foreign_findings
+from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
+from datapath.checks.kube_proxy import kube_proxy_findings
+from datapath.checks.policy_routing import routing_findings
+from datapath.devices import host_devices
+from datapath.devices.interfaces import find, interfaces
+from datapath.devices.routes import overlapping_route, underlay_mtu
+from datapath.firewall import conntrack, nat, nftables, overlay_firewall, services
+from datapath.kernel_errors import HINT, HINTS, OPERATING, is_passing, number_of
+
+KERNEL_MIN = (5, 10)
+VXLAN_OVERHEAD, VXLAN_OVERHEAD_IPV6 = 50, 70
+"""Bytes that VXLAN adds to a packet by IPv4 and by IPv6, with the inner Ethernet header."""
+STRICT = "1"
+REVERSE_PATH = "/proc/sys/net/ipv4/conf/{}/rp_filter"
+NEARLY_FULL = 0.8
+"""Share of a table of connections that is in use."""
+WEAVE_NET_DEVICES = ("vethwe-bridge", "vethwe-datapath", "vethwe-pcap", "datapath")
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """The settings of the host that is examined."""
+
+    bridge: str
+    """Name of the bridge."""
+    port: int
+    """UDP port of the overlay device."""
+    mtu: int
+    """MTU of containers' interfaces; 0 if it follows from the links."""
+    overhead: int
+    """Bytes that must stay free on links for the headers that the overlay may add."""
+    ranges: tuple[str, ...]
+    """The address ranges, as CIDRs."""
+    peers: tuple[str, ...]
+    """The peers that were given at launch."""
+    has_password: bool
+    """Whether frames between hosts are encrypted."""
+    is_node: bool = False
+    """Whether the host is a node of Kubernetes."""
+
+
+def kernel_findings(case: Case) -> Iterator[Finding]:
+    """Yield all findings on the kernel, its devices, routes and rules."""
+    yield _version()
+    if os.geteuid() != 0:
+        yield Finding(WRONG, "rights", "not root, so devices and rules cannot be looked at", "run it as root")
+        return
+    checks: tuple[tuple[str, Callable[[], Iterable[Finding]]], ...] = (
+        ("kernel features", lambda: _features(case)),
+        ("devices", lambda: _devices(case)),
+        ("MTU", lambda: (_mtu(case),)),
+        ("address range", lambda: _ranges(case)),
+        ("forwarding", lambda: _forwarding(case)),
+        ("routing", lambda: routing_findings(case.bridge)),
+        ("conntrack", conntrack_findings),
+        ("translated connections", lambda: _translated(case)),
+        ("firewall", lambda: foreign_findings(case.bridge, case.port, _versions(case))),
+        ("firewall", lambda: mark_findings(case.bridge, case.port)),
+        ("kube-proxy", lambda: kube_proxy_findings(case.ranges) if case.is_node else ()),
+    )
+    for what, check in checks:
+        try:
+            yield from check()
+        except OPERATING as error:
+            # One failed check must not hide the results of the others.
+            yield Finding(LOOK, what, f"cannot be looked at: {error}", "run this again, and report it if it persists")
+
+
+def _version() -> Finding:
+    release = os.uname().release
+    numbers = re.match(r"(\d+)\.(\d+)", release)
+    is_new = numbers is not None and tuple(map(int, numbers.groups())) >= KERNEL_MIN
+    wanted = ".".join(map(str, KERNEL_MIN))
+    return Finding(
+        OK if is_new else WRONG, "kernel", f"{release}; {wanted} is needed", "" if is_new else "boot a newer one"
+    )
+
+
+def _features(case: Case) -> Iterator[Finding]:
+    missing = missing_features()
+    for text in missing:
+        what, _, advice = text.partition(": ")
+        yield Finding(WRONG, "kernel features", what, advice)
+    if not missing:
+        yield Finding(OK, "kernel features", "eBPF, clsact, TUN, veth, bridges and VXLAN in external mode")
+    yield from nftables_findings()
+    why = why_no_esp()
+    if case.has_password and (no_guard := overlay_firewall.why_unsupported()):
+        what, _, advice = no_guard.partition(": ")
+        yield Finding(WRONG, "encryption", what, advice)
+    elif why:
+        reason, _, advice = why.partition(": ")
+        text = f"the sleeve encrypts, VXLAN cannot: {reason}"
+        yield Finding(LOOK, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
+    elif has_ipv6() and not has_esp_ipv6():
+        text = "VXLAN can be encrypted by the kernel, but not by IPv6"
+        advice = "load the module esp6 (CONFIG_INET6_ESP) if hosts are connected by IPv6"
+        yield Finding(LOOK, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
+    else:
+        yield Finding(OK, "encryption", "VXLAN can be encrypted by the kernel")
+    needs_ipv6 = 6 in _versions(case)
+    if needs_ipv6 and not has_ipv6():
+        yield Finding(WRONG, "IPv6", "--ipalloc-range has it, the kernel has not", "boot without 'ipv6.disable=1'")
+
+
+def nftables_findings() -> Iterator[Finding]:
+    """Yield whether nft and the kernel accept the tables of exposed hosts and of services."""
+    try:
+        nftables.check(nat.trial_script())
+        yield Finding(OK, "nftables", "filters and source NAT in tables of our own")
+    except OSError as error:
+        advice = _nftables_advice(error, "nf_tables, nft_ct, nft_masq and nf_nat", "weave expose")
+        yield Finding(WRONG, "nftables", error.strerror or str(error), advice)
+    try:
+        nftables.check(services.trial_script())
+        yield Finding(OK, "services", "nftables can forward ports to several endpoints")
+    except OSError as error:
+        advice = _nftables_advice(error, "nft_numgen, nft_fib_inet and nft_nat", "weave service")
+        yield Finding(LOOK, "services", error.strerror or str(error), advice)
+
+
+def _nftables_advice(error: OSError, modules: str, command: str) -> str:
+    """Return what to do about a script that nft has not accepted. It needs `modules`, and `command` needs it."""
+    if error.errno == errno.ENOPKG:
+        return f"{HINTS[errno.ENOPKG]}: '{command}' needs it"
+    if error.errno in nftables.NO_TABLE:
+        return f"load the modules {modules}: '{command}' needs it"
+    if is_passing(error):
+        return "the host is overloaded, or another program is changing many firewall rules; run this again"
+    return HINTS.get(number_of(error), HINT)
+
+
+def _devices(case: Case) -> Iterator[Finding]:
+    bridge, overlay = find(case.bridge), find(f"vxlan-{case.port}")
+    if bridge is not None and not host_devices.is_bridge(bridge):
+        text = f"{case.bridge} is {bridge.kind or 'hardware'}, not a bridge"
+        yield Finding(WRONG, "devices", text, "remove or rename it, or launch with --weave-bridge")
+    if overlay is not None and not host_devices.is_overlay(overlay):
+        text = f"vxlan-{case.port} exists and is not our overlay device"
+        yield Finding(WRONG, "devices", text, "remove it, or launch with another --port")
+    for link in interfaces():
+        is_rival = link.kind == "vxlan" and link.name != f"vxlan-{case.port}"
+        if is_rival and host_devices.vxlan_port(link) == case.port:
+            text = f"{link.name} has UDP port {case.port}, which our overlay device needs"
+            yield Finding(WRONG, "devices", text, "give it another port, or launch with another --port")
+    left = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
+    if left:
+        text = f"{', '.join(left)} of an earlier Weave Net are still there"
+        if left == ["datapath"]:
+            yield Finding(LOOK, "devices", text, "'weave import --clean' removes it after the migration")
+        else:
+            advice = "migrate this host with 'weave import'; a 'weave reset' would disconnect its containers"
+            yield Finding(WRONG, "devices", text, advice)
+    if bridge is None and not left:
+        yield Finding(OK, "devices", f"no bridge {case.bridge} yet, and nothing in its way")
+    elif (
+        bridge is not None and host_devices.is_bridge(bridge) and (overlay is None or host_devices.is_overlay(overlay))
+    ):
+        state = "is up" if bridge.is_up else "is down"
+        yield Finding(OK if bridge.is_up else LOOK, "devices", f"bridge {case.bridge} {state}")
+
+
+def _mtu(case: Case) -> Finding:
+    bridge, link_mtu = find(case.bridge), underlay_mtu(case.peers, ignore_device=case.bridge)
+    mtu = bridge.mtu if bridge is not None and host_devices.is_bridge(bridge) else case.mtu or link_mtu - case.overhead
+    text = f"{mtu} for containers, {link_mtu} on the way to other hosts"
+    is_ipv6 = any(":" in host_port_of(peer).host for peer in case.peers)
+    vxlan_overhead = VXLAN_OVERHEAD_IPV6 if is_ipv6 else VXLAN_OVERHEAD
+    if mtu + vxlan_overhead > link_mtu:
+        return Finding(
+            WRONG,
+            "MTU",
+            f"{text}: VXLAN adds {vxlan_overhead}",
+            f"launch with --mtu {link_mtu - case.overhead} on all hosts, and attach containers again",
+        )
+    if case.has_password and mtu + case.overhead > link_mtu:
+        return Finding(
+            LOOK,
+            "MTU",
+            f"{text}: encrypted VXLAN may add {case.overhead}",
+            f"launch with --mtu {link_mtu - case.overhead}",
+        )
+    return Finding(OK, "MTU", text)
+
+
+def _ranges(case: Case) -> Iterator[Finding]:
+    for each in case.ranges:
+        route = overlapping_route(each, ignore_device=case.bridge)
+        if route:
+            advice = "choose another --ipalloc-range on all hosts, or remove the route"
+            yield Finding(WRONG, "address range", f"{each} overlaps with this host's route {route}", advice)
+        else:
+            yield Finding(OK, "address range", f"{each} overlaps with no route of this host")
+
+
+def _forwarding(case: Case) -> Iterator[Finding]:
+    found = nat.observe()
+    if found is None:
+        yield Finding(OK, "forwarding", "this host is not exposed, so nothing is forwarded for containers")
+        return
+    where = (*found.networks, *found.closed)
+    off = [version for version in _versions_of(where) if not nat.is_forwarding(version)]
+    if off:
+        names = " and ".join(f"IPv{version}" for version in off)
+        yield Finding(
+            WRONG,
+            "forwarding",
+            f"{', '.join(where)} need it, but the host forwards no {names}",
+            "sysctl net.ipv4.ip_forward=1",
+        )
+    elif not found.is_whole:
+        yield Finding(
+            WRONG, "forwarding", "the rules of the exposed host are not whole", "launch weave: it repairs them"
+        )
+    else:
+        yield Finding(OK, "forwarding", f"the host forwards for {', '.join(where)}, and its rules are whole")
+    for device in ("all", case.bridge):
+        file = Path(REVERSE_PATH.format(device))
+        if file.exists() and file.read_text(encoding="ascii").strip() == STRICT:
+            text = (
+                f"rp_filter of {device} is strict: packets of containers that come and go by different hosts are lost"
+            )
+            yield Finding(LOOK, "forwarding", text, f"if there are such, sysctl net.ipv4.conf.{device}.rp_filter=2")
+
+
+def conntrack_findings() -> Iterator[Finding]:
+    """Yield a finding if the host's conntrack table is nearly full. Raises: OSError."""
+    count, limit = conntrack.usage() if conntrack.may_track() else (0, 0)
+    if not limit or count < NEARLY_FULL * limit:
+        return
+    text = f"the conntrack table has {count} of at most {limit} entries; when it is full, new connections are dropped"
+    advice = (
+        f"sysctl net.netfilter.nf_conntrack_max={2 * limit}. VXLAN uses no entries if the firewall accepts its port "
+        "without 'ct state new' and no NAT rule translates it"
+    )
+    yield Finding(WRONG if count >= limit else LOOK, "conntrack", text, advice)
+
+
+def _translated(case: Case) -> Iterator[Finding]:
+    overlay = find(f"vxlan-{case.port}")
+    maps = {} if overlay is None else tc_filters.attached_maps(overlay.index)
+    try:
+        if translated_connections.NAME not in maps:
+            return
+        usage = translated_connections.usage(maps[translated_connections.NAME])
+    finally:
+        for fd in maps.values():
+            os.close(fd)
+    text = f"{usage.count} between containers in the last five minutes; {usage.count_max} can be remembered"
+    if usage.count < NEARLY_FULL * usage.count_max:
+        yield Finding(OK, "translated connections", text)
+        return
+    advice = "spread the containers that call services over more hosts"
+    yield Finding(LOOK, "translated connections", f"{text}, so idle ones may break", advice)
+
+
+def _versions(case: Case) -> tuple[int, ...]:
+    return _versions_of(case.ranges) or (4,)
+
+
+def _versions_of(cidrs: tuple[str, ...]) -> tuple[int, ...]:
+    return tuple(sorted({6 if ":" in each else 4 for each in cidrs}))

@@ -1,0 +1,129 @@
+"""Checks that this kernel has all features that weavenet needs, by trying them.
+
+The agent calls this at its start, and `weave doctor` on demand. For each missing feature there is one line that says
+what to do about it.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable
+
+from datapath.bpf import syscall
+from datapath.devices import bridge_ports, host_devices, interfaces, tap
+from datapath.firewall import overlay_firewall
+from datapath.ipsec import xfrm
+from datapath.ipsec.xfrm import KEY_SIZE, SALT_SIZE, SecurityAssociation, Selector
+from datapath.netlink import changes
+
+TRIAL_PREFIX = "weave-p"
+"""Prefix for the names of trial devices. The process id follows, so that several processes can try at once."""
+TRIAL_MTU = 1_500
+TRIAL_PORT = 65_399
+"""UDP port of the trial device; never opened, because the device stays down."""
+IPV6_FILE = "/proc/net/if_inet6"
+"""Exists exactly when the kernel has IPv6 and it was not disabled at boot."""
+TRIAL_SPI = 0xFFFF_FEED
+"""SPI of the trial association, which is between loopback addresses and is removed at once."""
+
+
+def missing_features() -> tuple[str, ...]:
+    """Return one line for each missing feature, with what to do; empty when nothing is missing."""
+    if os.geteuid() != 0:
+        return ("weave makes network devices and loads eBPF programs: run it as root",)
+    missing = []
+    syscall.raise_memory_limit()
+    try:
+        os.close(syscall.map_create(2, 4, 4, 1, 0, "probe"))
+    except OSError as error:
+        why = os.strerror(error.errno or errno.EIO)
+        advice = "use a kernel of 5.10 or later with CONFIG_BPF_SYSCALL=y"
+        if error.errno == errno.EPERM:
+            advice = "allow CAP_BPF and CAP_NET_ADMIN, or CAP_SYS_ADMIN"
+            if syscall.is_limited(os.uname().release):
+                advice = f"let it lock more memory ('ulimit -l unlimited'), or allow CAP_SYS_RESOURCE; else {advice}"
+        missing.append(f"eBPF cannot be used ({why}): {advice}")
+    if not os.access(tap.DEVICE, os.R_OK | os.W_OK):
+        missing.append(f"there is no {tap.DEVICE}: load the module tun (CONFIG_TUN), and let the container have it")
+    return (*missing, *_missing_devices())
+
+
+def has_ipv6() -> bool:
+    """Say whether this kernel has IPv6; it may still be disabled on an interface."""
+    return os.path.exists(IPV6_FILE)
+
+
+def has_esp() -> bool:
+    """Say whether this kernel can encrypt VXLAN."""
+    return not why_no_esp()
+
+
+def has_esp_ipv6() -> bool:
+    """Say whether a kernel that can encrypt VXLAN can do so by IPv6, too (CONFIG_INET6_ESP)."""
+    try:
+        _try_association("::1", "::2")
+    except OSError:
+        return False
+    return True
+
+
+def why_no_esp() -> str:
+    """Return why this kernel cannot encrypt VXLAN, and what to do; empty when it can."""
+    try:
+        _try_association("127.0.0.1", "127.0.0.2")
+    except OSError as error:
+        return (
+            f"this kernel has no ESP with AES-GCM ({error.strerror}): load the modules esp4 and gcm, "
+            "or enable CONFIG_XFRM_USER, CONFIG_INET_ESP and CONFIG_CRYPTO_GCM"
+        )
+    if not overlay_firewall.can_match_esp(TRIAL_PORT):
+        return "nftables cannot tell ESP from plain packets here: load the module nft_xfrm (CONFIG_NFT_XFRM)"
+    return ""
+
+
+def _try_association(source: str, destination: str) -> None:
+    """Add an ESP association between two addresses and remove it again. Raises: OSError."""
+    selector = Selector(source, None, TRIAL_PORT)
+    trial = SecurityAssociation(selector, source, destination, TRIAL_SPI, overlay_firewall.reqid_of(TRIAL_PORT))
+    xfrm.remove_association(trial)
+    xfrm.add_association(trial, os.urandom(KEY_SIZE + SALT_SIZE))
+    xfrm.remove_association(trial)
+
+
+def _missing_devices() -> list[str]:
+    missing = []
+    name = f"{TRIAL_PREFIX}{os.getpid()}"
+    devices: tuple[tuple[Callable[[], None], str, str], ...] = (
+        (lambda: changes.create(name, "bridge"), "bridges", "CONFIG_BRIDGE"),
+        (lambda: bridge_ports.create_pair(name, f"{name}x", mtu=TRIAL_MTU), "veth pairs", "CONFIG_VETH"),
+        (lambda: host_devices.create_overlay(name, TRIAL_PORT), "VXLAN devices in external mode", "CONFIG_VXLAN"),
+    )
+    for create, what, option in devices:
+        problem = _try_device(name, create, with_clsact=option == "CONFIG_VETH")
+        if problem == "clsact":
+            missing.append("traffic control has no clsact: load the module sch_ingress (CONFIG_NET_SCH_INGRESS)")
+        elif problem:
+            missing.append(f"this kernel cannot make {what} ({problem}): load the module, or enable {option}")
+    return missing
+
+
+def _try_device(name: str, create: Callable[[], None], *, with_clsact: bool) -> str:
+    """Create a device and delete it again; return the problem, empty when there is none."""
+    try:
+        create()
+        link = interfaces.find(name)
+    except OSError as error:
+        return os.strerror(error.errno or errno.EIO)
+    if link is None:
+        # Some other program has deleted the unknown device already. It could be created, so the feature exists.
+        return ""
+    try:
+        if with_clsact:
+            bridge_ports.add_hooks(link.index)
+    except OSError as error:
+        # The device is gone already, as above, or the kernel has no clsact.
+        return "" if error.errno == errno.ENODEV else "clsact"
+    finally:
+        host_devices.delete(link.index)
+    return ""

@@ -1,0 +1,1 @@
+"""Network devices and their settings: bridge, veth, VXLAN, TAP, addresses, routes, neighbours and qdiscs."""

@@ -1,0 +1,86 @@
+"""`weave attach-bridge`: joins our bridge to another bridge of this host by a veth pair.
+
+The agent calls `try_join` when the command asks for it, and `weave reset` removes all such pairs. The replica does not
+know them; `datapath.devices.bridge_loops` blocks one that closes a loop. Our bridge treats frames from the other bridge like
+frames from the host itself.
+"""
+
+from __future__ import annotations
+
+import os
+
+from datapath.devices import bridge_ports
+from datapath.devices.container_interfaces import await_forwarding
+from datapath.devices.host_devices import delete, find_created
+from datapath.devices.interfaces import find, interfaces
+from datapath.kernel_errors import OPERATING, number_of
+from datapath.netlink import changes
+
+OURS, THEIRS = "vethwebl", "vethwebg"
+"""Prefixes for the names of the two ends; the other bridge's name follows. Source: Weave Net."""
+ALIAS = "weave bridge cable"
+"""Identifies our end. Aliases of containers' interfaces begin with `weave:`, so they differ."""
+NAME_SIZE_MAX = 15
+
+
+class BridgeLinkError(Exception):
+    """The bridges cannot be joined; the text says why and what to do."""
+
+
+def try_join(bridge: str, other: str) -> str:
+    """Join two bridges; return why they cannot be joined, empty if they are."""
+    try:
+        join(bridge, other)
+    except BridgeLinkError as error:
+        return str(error)
+    except OPERATING as error:
+        return f"{bridge} and {other} cannot be joined: {os.strerror(number_of(error)).lower()}; try again"
+    return ""
+
+
+def join(bridge: str, other: str) -> None:
+    """Join two bridges; does nothing if they are joined already. Raises: BridgeLinkError, OSError."""
+    if len(OURS + other) > NAME_SIZE_MAX or "/" in other:
+        raise BridgeLinkError(f"{other}: {NAME_SIZE_MAX - len(OURS)} characters are the most that its name may have")
+    if other == bridge:
+        raise BridgeLinkError(f"{bridge} cannot be joined with itself")
+    indices = {}
+    for name in (bridge, other):
+        link = find(name)
+        if link is None or link.kind != "bridge":
+            what = "there is none" if link is None else f"it is of kind {link.kind or 'hardware'}"
+            raise BridgeLinkError(f"{name} is no bridge: {what}; see those there are with 'ip link show type bridge'")
+        indices[name] = (link.index, link.mtu)
+    _create(other, indices[bridge], indices[other])
+
+
+def remove_all() -> None:
+    """Delete all pairs between bridges. Raises: OSError."""
+    for link in interfaces():
+        if link.kind == "veth" and link.alias == ALIAS:
+            delete(link.index)
+
+
+def _create(other: str, ours: tuple[int, int], theirs: tuple[int, int]) -> None:
+    """Create or repair the pair; `ours` and `theirs` are index and MTU of each bridge.
+
+    Raises: BridgeLinkError, OSError.
+    """
+    near, far = OURS + other, THEIRS + other
+    link = find(near)
+    if link is not None and (link.kind != "veth" or link.alias != ALIAS):
+        raise BridgeLinkError(f"{near} exists and is not ours: remove or rename it")
+    if link is not None and find(far) is None:
+        # Somebody has moved the other end to another namespace.
+        delete(link.index)
+        link = None
+    if link is None:
+        # A bridge may lower its MTU to the smallest of its ports, so use the larger MTU of the two bridges.
+        bridge_ports.create_pair(near, far, mtu=max(ours[1], theirs[1]))
+        changes.set_alias(find_created(near).index, ALIAS)
+    for name, master in ((near, ours[0]), (far, theirs[0])):
+        index = find_created(name).index
+        changes.set_master(index, master)
+        changes.set_up(index, is_up=True)
+    for name in (near, far):
+        await_forwarding(find_created(name).index)

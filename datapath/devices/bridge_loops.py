@@ -1,0 +1,134 @@
+"""Finds and cuts loops: if two hosts join the network to one LAN, every broadcast goes round for ever.
+
+The agent calls `LoopGuard.check` once a second. It sends a broadcast probe out of each port that `weave attach-bridge`
+or a person has put into the bridge. A probe that arrives at the bridge again has come in by another port, on any host:
+its own port closes a loop, and is blocked. A blocked port goes on probing, and is opened when its probes stay away.
+
+Hosts agree on nothing, so the other host needs no running agent. If two block at once, each waits for a random time;
+the first to open keeps the other blocked. The kernel holds the state of a port, so it survives the agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from datapath.devices import bridge_link
+from datapath.devices.container_interfaces import FORWARDING
+from datapath.devices.host_devices import is_overlay
+from datapath.devices.interfaces import LINK, PORT_STATE, Interface, find, find_by_index, interfaces
+from datapath.netlink import client
+
+BLOCKED = 1
+"""`BR_STATE_LISTENING`. Without a spanning tree, the kernel undoes `BLOCKING` at once and never sets this one."""
+SET_LINK, PORT_SETTINGS = 19, 12 | 0x8000
+"""`RTM_SETLINK`, and `IFLA_PROTINFO` with nested attributes."""
+ETHERTYPE = 0x9000
+"""Ethernet's loopback test."""
+FRAME_SIZE = 60
+WAIT_S = 0.2
+"""For probes to return. Slower ones count at the next check."""
+LOST_MIN, LOST_MAX = 3, 8
+"""Probes in a row that must stay away before a blocked port is opened."""
+LIST_EVERY = 5
+"""Checks from one search for ports to the next; a host may have thousands of interfaces."""
+
+
+@dataclass(slots=True)
+class _Port:
+    mac: bytes = field(default_factory=lambda: b"\2" + os.urandom(5))
+    """Sender of its probes. The bridge logs a warning for each frame that has the address of a port."""
+    token: bytes = field(default_factory=lambda: os.urandom(16))
+    """Payload of its probes. Containers do not see it unless there is a loop."""
+    patience: int = LOST_MAX
+    """Probes that may still get lost while it is blocked."""
+
+    @property
+    def probe(self) -> bytes:
+        return (b"\xff" * 6 + self.mac + ETHERTYPE.to_bytes(2, "big") + self.token).ljust(FRAME_SIZE, b"\0")
+
+
+class LoopGuard:
+    """Watches the ports of one bridge. Any thread may call it."""
+
+    def __init__(self, bridge: str) -> None:
+        self._bridge = bridge
+        self._lock = threading.Lock()
+        self._ports: dict[int, _Port] = {}
+        self._checks = 0
+        self._socket: socket.socket | None = None
+
+    def close(self) -> None:
+        """Close the socket. Blocked ports stay so."""
+        with self._lock:
+            if self._socket is not None:
+                self._socket.close()
+
+    def check(self, *, has_new_port: bool = False) -> str:
+        """Probe all ports, and block or open them; say which are blocked, empty if none is. Raises: OSError."""
+        with self._lock:
+            if has_new_port or self._checks % LIST_EVERY == 0:
+                self._ports = {index: self._ports.get(index) or _Port() for index in self._outer_ports()}
+            self._checks += 1
+            if links := self._links():
+                self._probe(links)
+            names = [link.name.removeprefix(bridge_link.OURS) for link in self._links() if link.port_state == BLOCKED]
+        if not names:
+            return ""
+        return (
+            f"the link to {', '.join(names)} makes a loop, because another host or link joins the network to the same "
+            "LAN; it is blocked, and takes over if the other one fails"
+        )
+
+    def _outer_ports(self) -> Iterator[int]:
+        bridge = find(self._bridge)
+        for link in interfaces():
+            is_inner = is_overlay(link) or link.name.startswith(("vethwe", "weave"))
+            if bridge is not None and link.master == bridge.index and (link.alias == bridge_link.ALIAS or not is_inner):
+                yield link.index
+
+    def _links(self) -> list[Interface]:
+        found = map(find_by_index, self._ports)
+        return [link for link in found if link is not None and link.port_state in (FORWARDING, BLOCKED)]
+
+    def _probe(self, links: list[Interface]) -> None:
+        """Send a probe by each port, and change at most one port: that outdates what the other probes say."""
+        self._socket = self._socket or socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
+        self._socket.bind((self._bridge, ETHERTYPE))
+        self._socket.settimeout(WAIT_S)
+        sent = {self._ports[link.index].probe: link for link in links}
+        for probe, link in sent.items():
+            # In a loop the port's queue may be full. The next check tries again.
+            with contextlib.suppress(OSError):
+                self._socket.sendto(probe, (link.name, ETHERTYPE))
+                self._ports[link.index].patience -= 1
+        for link in filter(None, map(sent.get, _frames(self._socket))):
+            self._ports[link.index].patience = random.randint(LOST_MIN, LOST_MAX)
+            if link.port_state == FORWARDING:
+                self._set_state(link, BLOCKED)
+                return
+        for link in links:
+            if link.port_state == BLOCKED and self._ports[link.index].patience <= 0:
+                self._set_state(link, FORWARDING)
+                return
+
+    def _set_state(self, link: Interface, state: int) -> None:
+        settings = client.attribute(PORT_SETTINGS, client.attribute(PORT_STATE, bytes((state,))))
+        client.do(socket.NETLINK_ROUTE, SET_LINK, 0, LINK.pack(socket.AF_BRIDGE, 0, link.index, 0, 0) + settings)
+        for port in self._ports.values():
+            port.token = os.urandom(len(port.token))
+
+
+def _frames(source: socket.socket) -> Iterator[bytes]:
+    """Yield the frames that arrive within `WAIT_S`. Raises: OSError."""
+    until = time.monotonic() + WAIT_S
+    with contextlib.suppress(TimeoutError):
+        while (left_s := until - time.monotonic()) > 0:
+            source.settimeout(left_s)
+            yield source.recv(FRAME_SIZE)

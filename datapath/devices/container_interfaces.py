@@ -1,0 +1,325 @@
+"""Containers' interfaces: veth pairs with the outer end in the bridge and the inner end in the container's namespace.
+
+The driver calls `observe` for each outer end, and `ensure` and `remove` for whole pairs. Addresses, routes and the
+state "up" of the inner end are objects of their own, so each has functions of its own.
+
+Setting up a pair goes in this order: create the pair (`_make_pair`), write the alias, set the subnets that the
+interface belongs to, attach the eBPF programs, put the outer end into the bridge, bring it up; then come the addresses,
+and last the inner end comes up and its addresses are announced.
+
+The alias of the outer end contains container, interface name and namespace. By this alias a later agent recognises the
+pair as ours; a pair with another alias is never touched. A pair without any alias is left from an agent that died while
+it created it, and is created again.
+
+Containers may add addresses and routes of their own. Only ours are observed, so only ours are ever removed.
+"""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import socket
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, EndpointUp, KernelObject
+from datapath.bpf import tc_filters
+from datapath.bpf.programs import Programs
+from datapath.devices import address_list, bridge_ports, ipv6
+from datapath.devices.gratuitous_arp import announce
+from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
+from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of, routes
+from datapath.devices.rate_limits import limits_of, set_limits
+from datapath.netlink import changes
+from datapath.netlink.changes import BY_ADMINISTRATOR, OURS
+from datapath.netns import is_own, opened, run_in
+
+ALIAS_PREFIX = "weave:"
+MULTICAST = ipaddress.ip_network("224.0.0.0/4")
+GSO_SIZE_MAX = 59_700
+"""The largest super-frame that a container sends, in bytes. The sleeve can then send each in one call: 44 datagrams of
+1400 bytes by UDP segmentation offload. The default, 64 KB, would need 48 datagrams, and so two calls."""
+PORT_WAIT_S = 0.5
+"""How long to wait for the bridge to forward; usually it takes a millisecond."""
+PORT_POLL_S = 0.001
+FORWARDING = 3
+"""State of a port that passes frames. Source: linux/if_bridge.h."""
+STICKY, NUD_NOARP = 0x04 | 0x40, 0x40
+"""Flags and state of a container's entry in the bridge. With `NTF_MASTER | NTF_STICKY`, a frame that returns through a
+loop does not move it to another port."""
+
+
+@dataclass(frozen=True, slots=True)
+class InnerEnd:
+    """The inner end of a pair, as observed in its namespace."""
+
+    mac: str
+    mtu: int
+    is_up: bool
+    """Whether it was set up; it may still lack a carrier."""
+    addresses: tuple[str, ...]
+    """Ours, in CIDR notation."""
+    has_address_list: bool
+    """Whether it says which addresses are ours (`datapath.devices.address_list`)."""
+    has_multicast_route: bool
+    """Whether our route to 224.0.0.0/4 leads through it."""
+    gateways: tuple[tuple[str, str], ...]
+    """Destination and gateway of each route of ours through it."""
+    limits: tuple[int, ...]
+    """Limits of its bandwidth."""
+
+
+def alias_of(container: str, ifname: str, netns: str) -> str:
+    """Return the alias of the outer end, which identifies a pair."""
+    return f"{ALIAS_PREFIX}{container}/{ifname}@{netns}"
+
+
+def parse_alias(alias: str) -> tuple[str, str, str] | None:
+    """Return container, inner name and namespace; None when the alias is not ours."""
+    if not alias.startswith(ALIAS_PREFIX):
+        return None
+    container, slash, rest = alias.removeprefix(ALIAS_PREFIX).partition("/")
+    ifname, at, netns = rest.partition("@/")
+    return (container, ifname, f"/{netns}") if container and slash and ifname and at else None
+
+
+def observe(link: Interface, bridge_index: int | None, programs: Programs) -> Iterator[KernelObject]:
+    """Yield the objects of a pair, given its outer end; nothing if it is not ours or was moved to another bridge.
+
+    An incomplete pair is reported as well, because it may still have an address that another container is to get.
+    """
+    identity = parse_alias(link.alias)
+    if identity is None or link.kind != "veth" or link.master not in (0, bridge_index):
+        return
+    container, ifname, netns = identity
+    index = link.index
+    inner = _observe_inner_end(netns, ifname, index)
+    if inner is None:
+        return
+    is_plugged = bool(link.master) and link.is_up
+    is_set_up = inner.has_address_list and link.mtu == inner.mtu
+    is_whole = is_plugged and is_set_up and tc_filters.run_for_container(index, programs.fds)
+    inside = programs.membership(index)
+    yield Endpoint(container, ifname, link.name, netns, inner.mac, inner.mtu, is_whole, inside, inner.limits)
+    for cidr in inner.addresses:
+        yield EndpointAddress(container, ifname, netns, cidr)
+    if inner.is_up:
+        yield EndpointUp(container, ifname, netns)
+    if inner.has_multicast_route:
+        yield EndpointRoute(container, ifname, netns, str(MULTICAST))
+    for destination, gateway in inner.gateways:
+        yield EndpointRoute(container, ifname, netns, destination, gateway)
+
+
+def ensure(wanted: Endpoint, bridge: str, programs: Programs) -> None:
+    """Create or repair a pair; its inner end stays down. Raises: ObjectConflict, OSError."""
+    alias = alias_of(wanted.container, wanted.ifname, wanted.netns)
+    master = find_bridge(bridge)
+    link, limits = find(wanted.host_ifname), tuple[int, ...]()
+    if link is not None:
+        if link.alias and parse_alias(link.alias) is None:
+            raise ObjectConflict(f"{wanted.host_ifname} exists and is not ours")
+        inner = _observe_inner_end(wanted.netns, wanted.ifname, link.index)
+        if link.alias != alias or inner is None or inner.mac != wanted.mac:
+            programs.forget_interface(link.index)
+            delete(link.index)
+            link = None
+        else:
+            limits = inner.limits
+    if link is None:
+        _make_pair(wanted)
+        # The namespace may be gone already, and the pair with it.
+        link = find_created(wanted.host_ifname)
+        changes.set_alias(link.index, alias)
+    index = link.index
+    run_in(wanted.netns, lambda: _set_up_inner_end(wanted))
+    if link.mtu != wanted.mtu:
+        changes.set_mtu(index, wanted.mtu)
+    if limits != wanted.limits:
+        run_in(wanted.netns, lambda: set_limits(wanted.ifname, wanted.limits))
+    programs.set_membership(index, wanted.membership)
+    programs.mac_owners.set_own(index, wanted.mac)
+    tc_filters.attach_to_container(index, programs.fds)
+    if link.master != master.index:
+        changes.set_master(index, master.index)
+    # Our programs redirect unicast past the bridge, so the bridge would forget where the container is.
+    bridge_ports.set_bridge_entry(index, wanted.mac, flags=STICKY, state=NUD_NOARP)
+    if not link.is_up:
+        changes.set_up(index, is_up=True)
+
+
+def remove(host_ifname: str, programs: Programs) -> bool:
+    """Delete a pair; say whether it was there. Raises: ObjectConflict, OSError."""
+    link = find(host_ifname)
+    if link is None:
+        return False
+    if parse_alias(link.alias) is None:
+        raise ObjectConflict(f"{host_ifname} exists and is not ours")
+    programs.forget_interface(link.index)
+    delete(link.index)
+    return True
+
+
+def add_address(item: EndpointAddress) -> bool:
+    """Add an address to the inner end; say whether it was missing. Raises: OSError."""
+
+    def add() -> bool:
+        if not item.is_ipv4:
+            ipv6.enable(item.ifname)
+        link, flags = find_created(item.ifname), 0 if item.is_ipv4 else ipv6.NO_DAD
+        address_list.write(link, (*address_list.ours(link), item.cidr))
+        return _unless_error(errno.EEXIST, lambda: changes.add_address(link.index, item.cidr, flags))
+
+    return run_in(item.netns, add)
+
+
+def remove_address(item: EndpointAddress) -> bool:
+    """Remove an address from the inner end; say whether it was there. Raises: OSError."""
+
+    def remove_it() -> bool:
+        link = find(item.ifname)
+        if link is None:
+            return False
+        if item.is_ipv4 and sum(":" not in each.cidr for each in addresses(link.index)) > 1:
+            # Without this, the kernel removes the other addresses of the subnet and all routes with the first one.
+            set_ipv4_sysctl(item.ifname, "promote_secondaries", "1")
+        was_there = _unless_error(errno.EADDRNOTAVAIL, lambda: changes.remove_address(link.index, item.cidr))
+        address_list.write(link, address_list.ours(link))
+        return was_there
+
+    return _in_namespace_if_there(item.netns, remove_it)
+
+
+def bring_up(item: EndpointUp) -> bool:
+    """Bring the inner end up and announce its addresses; say whether it was down. Raises: OSError."""
+
+    def bring() -> Interface:
+        link = find_created(item.ifname)
+        if not link.is_up:
+            changes.set_up(link.index, is_up=True)
+        return link
+
+    before = run_in(item.netns, bring)
+    await_forwarding(before.peer)
+    run_in(item.netns, lambda: announce(item.ifname, before.mac, address_list.ours(before)))
+    return not before.is_up
+
+
+def await_forwarding(index: int) -> None:
+    """Wait until the bridge forwards frames from an outer end.
+
+    The bridge learns a moment late that the other end is up. Frames sent before that, such as gratuitous ARP, are lost.
+    """
+    until = time.monotonic() + PORT_WAIT_S
+    while time.monotonic() < until:
+        port = find_by_index(index)
+        if port is None or port.port_state in (None, FORWARDING):
+            return
+        time.sleep(PORT_POLL_S)
+
+
+def bring_down(item: EndpointUp) -> bool:
+    """Bring the inner end down; say whether it was up. Raises: OSError."""
+
+    def bring() -> bool:
+        link = find(item.ifname)
+        if link is None or not link.is_up:
+            return False
+        changes.set_up(link.index, is_up=False)
+        return True
+
+    return _in_namespace_if_there(item.netns, bring)
+
+
+def add_route(item: EndpointRoute) -> bool:
+    """Add a route through the inner end; say whether it was missing. Raises: OSError."""
+
+    def add() -> bool:
+        index = index_of(item.ifname)
+        if item.gateway:
+            through = lambda: changes.add_route_through(index, item.destination, item.gateway)  # noqa: E731
+            return _unless_error(errno.EEXIST, through)
+        on_link = changes.add_route if item.destination == str(MULTICAST) else changes.append_route
+        return _unless_error(errno.EEXIST, lambda: on_link(index, item.destination))
+
+    return run_in(item.netns, add)
+
+
+def remove_route(item: EndpointRoute) -> bool:
+    """Remove a route; say whether it was there. Raises: OSError."""
+
+    def remove_it() -> bool:
+        link = find(item.ifname)
+        if link is None:
+            return False
+        return _unless_error(errno.ESRCH, lambda: changes.remove_route(link.index, item.destination))
+
+    return _in_namespace_if_there(item.netns, remove_it)
+
+
+def _make_pair(wanted: Endpoint) -> None:
+    with opened(wanted.netns) as fd:
+        if is_own(fd):
+            # No container lives here, whoever asks for it and whatever a peer says.
+            raise ObjectConflict(f"{wanted.netns} is the network namespace of this host itself")
+        bridge_ports.create_pair(
+            wanted.host_ifname, wanted.ifname, fd, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX
+        )
+
+
+def _set_up_inner_end(wanted: Endpoint) -> None:
+    """Set what the inner end needs beside addresses and routes. Runs in its namespace."""
+    link = find_created(wanted.ifname)
+    address_list.write(link, address_list.ours(link))
+    if link.mtu != wanted.mtu:
+        changes.set_mtu(link.index, wanted.mtu)
+    if not link.is_up or link.mtu != wanted.mtu:
+        # IPv6 may be enabled in a container that never asked for it. Below an MTU of 1280 it loses its settings.
+        ipv6.refuse_router_advertisements(wanted.ifname)
+
+
+def _observe_inner_end(netns: str, ifname: str, outer_index: int) -> InnerEnd | None:
+    """Return the inner end of a pair; None when it is gone. Raises: OSError."""
+
+    def look() -> InnerEnd | None:
+        link = find(ifname)
+        if link is None or link.peer != outer_index:
+            return None
+        cidrs, has_list = address_list.ours(link), address_list.is_there(link)
+        families = (socket.AF_INET, socket.AF_INET6) if any(":" in cidr for cidr in cidrs) else (socket.AF_INET,)
+        found = [route for family in families for route in routes(family) if route.index == link.index]
+        ours = tuple((str(route.destination), route.gateway) for route in found if route.protocol == OURS)
+        has_route = any(route.destination == MULTICAST and route.protocol == BY_ADMINISTRATOR for route in found)
+        return InnerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits_of(link))
+
+    try:
+        return run_in(netns, look)
+    except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
+        # The namespace is gone, or something else is at its path: the pair is gone, too. Any other error, such as too
+        # many open files, says nothing about the pair, and a working pair must not be taken for lost.
+        return None
+
+
+def set_ipv4_sysctl(ifname: str, name: str, value: str) -> None:
+    """Set an IPv4 option of an interface in this thread's namespace. Raises: OSError."""
+    with open(f"/proc/sys/net/ipv4/conf/{ifname}/{name}", "w", encoding="ascii") as file:
+        file.write(value)
+
+
+def _unless_error(number: int, action: Callable[[], None]) -> bool:
+    """Run an action; return False when it fails with this error number, which means that there was nothing to do."""
+    try:
+        action()
+    except OSError as error:
+        if error.errno != number:
+            raise
+        return False
+    return True
+
+
+def _in_namespace_if_there(netns: str, action: Callable[[], bool]) -> bool:
+    try:
+        return bool(run_in(netns, action))
+    except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
+        return False

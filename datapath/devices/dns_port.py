@@ -1,0 +1,139 @@
+"""The port at which containers reach the name server: a veth pair into a network namespace of its own.
+
+    container ── from_container ──▶ [ 169.254.53.53, sockets ] ── from_names ──▶ container
+
+Neither the host's firewall nor its port 53 nor Docker's bridge is on that way. The programs lead each packet for these
+addresses to the port of their own host, so all hosts can have the same addresses and the same MAC address. The port
+belongs to the bridge only for the server's own ARP requests, and to hear of addresses that have moved.
+
+The name server's process lives in the host's namespace, from which it asks others. Only its sockets are made here. They
+keep the namespace alive, so it needs no file, and ends with the name server.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import socket
+import threading
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TypeVar
+
+from core.kernel.objects import NameServerPort
+from datapath.bpf import syscall, tc_filters
+from datapath.bpf.programs import Programs
+from datapath.devices import bridge_ports, ipv6
+from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
+from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of
+from datapath.netlink import changes
+from datapath.netns import CLONE_NEWNET, run_in
+
+T = TypeVar("T")
+INNER, MAC = "eth0", "02:77:a9:fe:35:35"
+PROGRAM = "from_names"
+SIOCGSKNS = 0x894C
+"""Returns a descriptor of a socket's network namespace. Source: linux/sockios.h."""
+
+
+class Namespace:
+    """The name server's network namespace, created when it is first needed. Any thread may use it."""
+
+    def __init__(self) -> None:
+        self._fd: int | None = None
+        self._lock = threading.Lock()
+
+    def adopt(self, inside: socket.socket) -> None:
+        """Use the namespace of an earlier name server's socket. Raises: OSError."""
+        assert self._fd is None, "it was not needed yet"
+        self._fd = fcntl.ioctl(inside, SIOCGSKNS)
+
+    def fileno(self) -> int:
+        """Return its descriptor. Raises: OSError."""
+        with self._lock:
+            if self._fd is None:
+                # This thread stays in the new namespace, and ends there.
+                with ThreadPoolExecutor(1, "netns") as helper:
+                    self._fd = helper.submit(_enter_new_namespace).result()
+            return self._fd
+
+    def run(self, action: Callable[[], T]) -> T:
+        """Return the result of `action` in the namespace. Raises: OSError."""
+        return run_in(f"/proc/self/fd/{self.fileno()}", action)
+
+    def close(self) -> None:
+        """Let go of it. It lasts as long as a socket in it."""
+        if self._fd is not None:
+            os.close(self._fd)
+            self._fd = None
+
+
+def observe(link: Interface | None, namespace: Namespace, programs: Programs) -> NameServerPort | None:
+    """Return the port as it is; None if it lacks anything, or leads to another namespace. Raises: OSError."""
+    if link is None or not link.is_up or programs.name_server() != link.index:
+        return None
+    master = find_by_index(link.master) if link.master else None
+    if master is None or not tc_filters.runs(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM]):
+        return None
+    inside = namespace.run(_addresses)
+    return NameServerPort(link.name, master.name, link.mtu, inside) if inside else None
+
+
+def ensure(wanted: NameServerPort, namespace: Namespace, programs: Programs) -> None:
+    """Create or repair the port. Raises: ObjectConflict, OSError."""
+    bridge, link = find_bridge(wanted.bridge), find(wanted.name)
+    if link is not None and not is_port(link):
+        raise ObjectConflict(f"{wanted.name} exists and is not ours")
+    if link is not None and (link.mtu != wanted.mtu or namespace.run(_addresses) != wanted.addresses):
+        delete(link.index)
+        link = None
+    if link is None:
+        bridge_ports.create_pair(wanted.name, INNER, namespace.fileno(), mac=MAC, mtu=wanted.mtu)
+        link = find_created(wanted.name)
+        ipv6.disable(wanted.name)
+        namespace.run(lambda: _set_up(wanted.addresses))
+    namespace.run(_answer_all_arp)
+    tc_filters.attach(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM])
+    changes.set_master(link.index, bridge.index)
+    changes.set_up(link.index, is_up=True)
+    programs.set_name_server(link.index)
+
+
+def is_port(link: Interface) -> bool:
+    """Say whether an interface with the port's name can be ours."""
+    return link.kind == "veth"
+
+
+def _enter_new_namespace() -> int:
+    syscall.unshare(CLONE_NEWNET)
+    # Without any local route, the kernel takes a socket's address for a broadcast one, and does not send from it.
+    changes.set_up(index_of("lo"), is_up=True)
+    return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
+
+
+def _answer_all_arp() -> None:
+    """Reset `arp_ignore`, which a new namespace inherits from the host: no container is in the server's subnet."""
+    for device in ("all", INNER):
+        Path(f"/proc/sys/net/ipv4/conf/{device}/arp_ignore").write_text("0", encoding="ascii")
+
+
+def _addresses() -> tuple[str, ...]:
+    link = find(INNER)
+    return () if link is None else tuple(sorted(item.cidr.partition("/")[0] for item in addresses(link.index)))
+
+
+def _set_up(hosts: tuple[str, ...]) -> None:
+    """Set up the inner end, on whose link the containers of all subnets are. The addresses come last: they show that
+    it is complete."""
+    index, has_ipv6 = index_of(INNER), any(":" in host for host in hosts)
+    if has_ipv6:
+        ipv6.omit_link_local_address(INNER)
+        ipv6.enable(INNER)
+    else:
+        ipv6.disable(INNER)
+    changes.set_up(index, is_up=True)
+    for everything in ("0.0.0.0/0", "::/0") if has_ipv6 else ("0.0.0.0/0",):
+        changes.add_route(index, everything)
+    for host in hosts:
+        changes.add_address(index, host, ipv6.NO_DAD if ":" in host else 0)

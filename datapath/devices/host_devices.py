@@ -1,0 +1,153 @@
+"""The host's two main devices: the bridge `weave`, and the VXLAN device (overlay port) that is a port of it.
+
+The driver calls `observe_…` to read a device, `ensure_…` to create or repair it, and `remove` to delete it. The helpers
+for new interfaces and for deletion serve the other modules of this package as well.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+
+from core.kernel.objects import Bridge, VxlanPort
+from datapath.bpf import tc_filters
+from datapath.bpf.programs import Programs
+from datapath.devices import bridge_ports, ipv6
+from datapath.devices.interfaces import Interface, find, find_by_index
+from datapath.netlink import changes
+
+VXLAN_LEARNING, VXLAN_PORT, VXLAN_EXTERNAL = 7, 15, 25
+BRIDGE_FORWARD_DELAY, BRIDGE_STP, BRIDGE_SNOOPING = 1, 5, 23
+"""Settings of these kinds of interfaces: linux/if_link.h."""
+OFF, ON = b"\0", b"\1"
+
+
+class ObjectConflict(Exception):
+    """An object cannot be created or removed because something that is not ours is in the way; the text says what."""
+
+
+def find_created(name: str) -> Interface:
+    """Return an interface that was just created. Raises: OSError; ENODEV when somebody has deleted it already."""
+    link = find(name)
+    if link is None:
+        raise OSError(errno.ENODEV, f"{name} was deleted by somebody else the moment after it was made")
+    return link
+
+
+def find_bridge(name: str) -> Interface:
+    """Return our bridge. Raises: OSError; ENODEV when there is none."""
+    link = find(name)
+    if link is None or link.kind != "bridge":
+        raise OSError(errno.ENODEV, f"no bridge {name}")
+    return link
+
+
+def observe_bridge(link: Interface | None) -> Bridge | None:
+    """Return our bridge as it is; None while it is down or accepts router advertisements."""
+    if link is None or not is_bridge(link) or not link.is_up or ipv6.accepts_router_advertisements(link.name):
+        return None
+    return Bridge(link.name, link.mac, link.mtu)
+
+
+def ensure_bridge(wanted: Bridge, programs: Programs) -> None:
+    """Create or repair the bridge. Raises: ObjectConflict, OSError."""
+    link = find(wanted.name)
+    if link is not None and not is_bridge(link):
+        raise ObjectConflict(f"{wanted.name} is a device of kind {link.kind or 'hardware'}, not a bridge")
+    if link is None:
+        none = bytes(4)
+        settings = ((BRIDGE_SNOOPING, OFF), (BRIDGE_STP, none), (BRIDGE_FORWARD_DELAY, none))
+        changes.create(wanted.name, "bridge", *settings)
+        link = find_created(wanted.name)
+    index = link.index
+    if link.number(BRIDGE_SNOOPING):
+        # With snooping, the bridge would not send multicast to the overlay for members on other hosts.
+        changes.set_of_kind(index, "bridge", (BRIDGE_SNOOPING, OFF))
+    programs.set_bridge(index, wanted.mac)
+    if link.mac != wanted.mac:
+        changes.set_mac(index, wanted.mac)
+    if link.mtu != wanted.mtu:
+        changes.set_mtu(index, wanted.mtu)
+    ipv6.refuse_router_advertisements(wanted.name)
+    if not link.is_up:
+        changes.set_up(index, is_up=True)
+
+
+def observe_port(link: Interface | None, programs: Programs) -> VxlanPort | None:
+    """Return the overlay port as it is; None while it is down, or lacks a program or knowledge of its bridge."""
+    if link is None or not is_overlay(link) or not link.is_up:
+        return None
+    index = link.index
+    for parent, name in ((tc_filters.EGRESS, "vxlan_out"), (tc_filters.INGRESS, "vxlan_in")):
+        if not tc_filters.runs(index, parent, name, programs.fds[name]):
+            return None
+    if link.master and programs.bridge() != link.master:
+        return None
+    master = find_by_index(link.master) if link.master else None
+    return VxlanPort(link.name, vxlan_port(link), link.mtu, "" if master is None else master.name)
+
+
+def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
+    """Create or repair the overlay port. Its programs are attached before it comes up.
+
+    Raises: ObjectConflict, OSError.
+    """
+    link = find(wanted.name)
+    if link is not None and (not is_overlay(link) or vxlan_port(link) != wanted.port):
+        raise ObjectConflict(f"{wanted.name} exists and is not our overlay device")
+    bridge = find_bridge(wanted.bridge)
+    if link is None:
+        create_overlay(wanted.name, wanted.port)
+        link = find_created(wanted.name)
+    index = link.index
+    if link.mtu != wanted.mtu:
+        changes.set_mtu(index, wanted.mtu)
+    programs.set_port(index)
+    programs.set_bridge(bridge.index, bridge.mac)
+    tc_filters.attach(index, tc_filters.EGRESS, "vxlan_out", programs.fds["vxlan_out"])
+    tc_filters.attach(index, tc_filters.INGRESS, "vxlan_in", programs.fds["vxlan_in"])
+    if link.master != bridge.index:
+        changes.set_master(index, bridge.index)
+    if not link.is_up:
+        changes.set_up(index, is_up=True)
+
+
+def create_overlay(name: str, port: int) -> None:
+    """Create a VXLAN device that takes the remote address from each packet's metadata. Raises: OSError."""
+    settings = ((VXLAN_EXTERNAL, ON), (VXLAN_PORT, port.to_bytes(2, "big")), (VXLAN_LEARNING, OFF))
+    changes.create(name, "vxlan", *settings)
+
+
+def remove(name: str, is_ours: Callable[[Interface], bool]) -> bool:
+    """Delete a device of ours; say whether it was there. Raises: ObjectConflict, OSError."""
+    link = find(name)
+    if link is None:
+        return False
+    if not is_ours(link):
+        raise ObjectConflict(f"{name} exists and is not ours")
+    delete(link.index)
+    return True
+
+
+def delete(index: int) -> None:
+    """Delete an interface. It may be gone already, for example together with its container. Raises: OSError."""
+    try:
+        bridge_ports.delete(index)
+    except OSError as error:
+        if error.errno != errno.ENODEV:
+            raise
+
+
+def is_bridge(link: Interface) -> bool:
+    """Say whether a link is a bridge."""
+    return link.kind == "bridge"
+
+
+def is_overlay(link: Interface) -> bool:
+    """Say whether a link is a VXLAN device such as ours, which takes the remote address from each packet's metadata."""
+    return link.kind == "vxlan" and bool(link.number(VXLAN_EXTERNAL))
+
+
+def vxlan_port(link: Interface) -> int:
+    """Return the UDP port of a VXLAN device."""
+    return int.from_bytes(link.settings.get(VXLAN_PORT, b""), "big")

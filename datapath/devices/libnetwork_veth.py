@@ -1,0 +1,105 @@
+"""Veth pairs for Docker networks: Docker's libnetwork moves the inner end into a container and sets its addresses.
+
+The plugin asks for such pairs (`HandedPair`), and the driver calls `observe`, `ensure` and `remove` for them. Only the
+outer end, in the bridge, is ours. Its alias contains everything that must be known later, because nobody tells where
+the inner end is: it may be in any namespace, or on its way there. When that namespace ends, the kernel deletes the
+pair.
+"""
+
+from __future__ import annotations
+
+import re
+
+from core.kernel.objects import HandedPair
+from datapath.bpf import tc_filters
+from datapath.bpf.programs import Programs
+from datapath.devices import bridge_ports, ipv6
+from datapath.devices.container_interfaces import GSO_SIZE_MAX, NUD_NOARP, STICKY, await_forwarding
+from datapath.devices.gratuitous_arp import announce
+from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
+from datapath.devices.interfaces import Interface, find
+from datapath.netlink import changes
+
+ALIAS = re.compile(r"weave-handed:([^/]+)/([^/@]+)>([^/@]+)@([0-9a-f:]{17})=(\S*)")
+
+
+def observe(link: Interface, bridge_index: int | None, programs: Programs) -> HandedPair | None:
+    """Return the pair of an outer end; None if it is not ours, or was moved to another bridge."""
+    found = ALIAS.fullmatch(link.alias)
+    if found is None or link.kind != "veth" or link.master not in (0, bridge_index):
+        return None
+    container, ifname, inner, mac, addresses = found.groups()
+    is_plugged = bool(link.master) and link.is_up
+    is_whole = is_plugged and tc_filters.run_for_container(link.index, programs.fds)
+    cidrs = tuple(addresses.split(",")) if addresses else ()
+    inside = programs.membership(link.index)
+    return HandedPair(container, ifname, link.name, inner, mac, link.mtu, cidrs, is_whole, inside)
+
+
+def is_ours(link: Interface) -> bool:
+    """Say whether an interface is the outer end of such a pair."""
+    return link.kind == "veth" and ALIAS.fullmatch(link.alias) is not None
+
+
+def ensure(wanted: HandedPair, bridge: str, programs: Programs) -> None:
+    """Create a pair with both ends in this namespace and the inner one down, or repair its outer end.
+
+    Raises: ObjectConflict, OSError.
+    """
+    master = find_bridge(bridge)
+    link = find(wanted.host_ifname)
+    if link is not None and not is_ours(link):
+        if link.alias:
+            raise ObjectConflict(f"{wanted.host_ifname} exists and is not ours")
+        # An agent died while it created this pair, so nobody knows of it yet.
+        delete(link.index)
+        link = None
+    inner: int | None = None
+    if link is None:
+        inner = _create(wanted)
+        link = find_created(wanted.host_ifname)
+    index = link.index
+    addresses = ",".join(wanted.addresses)
+    alias = f"weave-handed:{wanted.container}/{wanted.ifname}>{wanted.inner_ifname}@{wanted.mac}={addresses}"
+    changes.set_alias(index, alias)
+    programs.set_membership(index, wanted.membership)
+    programs.mac_owners.set_own(index, wanted.mac)
+    tc_filters.attach_to_container(index, programs.fds)
+    if link.master != master.index:
+        changes.set_master(index, master.index)
+    # As in `endpoints`: our programs redirect unicast past the bridge, so it would forget where the container is.
+    bridge_ports.set_bridge_entry(index, wanted.mac, flags=STICKY, state=NUD_NOARP)
+    if not link.is_up:
+        changes.set_up(index, is_up=True)
+    if inner is not None:
+        _announce(index, inner, wanted)
+
+
+def remove(host_ifname: str, programs: Programs) -> bool:
+    """Delete a pair; say whether it was there. Raises: ObjectConflict, OSError."""
+    link = find(host_ifname)
+    if link is None:
+        return False
+    if not is_ours(link):
+        raise ObjectConflict(f"{host_ifname} exists and is not ours")
+    programs.forget_interface(link.index)
+    delete(link.index)
+    return True
+
+
+def _create(wanted: HandedPair) -> int:
+    """Create a pair; return the index of its inner end."""
+    bridge_ports.create_pair(
+        wanted.host_ifname, wanted.inner_ifname, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX
+    )
+    return find_created(wanted.inner_ifname).index
+
+
+def _announce(outer: int, inner: int, wanted: HandedPair) -> None:
+    """Announce the addresses from the inner end while it is still in this namespace."""
+    # Disable IPv6 first, or the interface would send packets of its own when it comes up.
+    ipv6.disable(wanted.inner_ifname)
+    changes.set_up(inner, is_up=True)
+    await_forwarding(outer)
+    announce(wanted.inner_ifname, wanted.mac, wanted.addresses)
+    changes.set_up(inner, is_up=False)

@@ -1,0 +1,109 @@
+"""Reads the host's routes: finds overlaps with the containers' address range, and the MTU on the way to other hosts.
+
+The agent calls this at its start and when its neighbours change, and `weave doctor` on demand.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+from collections.abc import Iterable
+
+from core.types import host_port_of
+from datapath.devices.host_devices import is_overlay
+from datapath.devices.interfaces import (
+    IFF_LOOPBACK,
+    SCOPE_UNIVERSE,
+    TABLE_MAIN,
+    Interface,
+    addresses,
+    find_by_index,
+    interfaces,
+    routes,
+    way_to,
+)
+
+ANYWHERE = "198.51.100.1"
+"""An address that nobody has (RFC 5737), so its route is the default route."""
+ETHERNET_MTU = 1500
+OUR_ALIASES = "weave"
+"""Prefix of all our aliases: on containers' interfaces, on the sleeve's device, and on links to other bridges."""
+LOCAL_KINDS = ("bridge", "dummy")
+"""Devices whose addresses are often the same on all hosts, such as `docker0` and `kube-ipvs0`."""
+TEMPORARY = 1
+"""Flag of an IPv6 address that is replaced daily. Source: `IFA_F_TEMPORARY`, linux/if_addr.h."""
+
+
+def overlapping_route(subnet: str, *, ignore_device: str) -> str | None:
+    """Return `destination dev name` of a host route that conflicts with a range; None when there is none.
+
+    A wider route, such as that of a VPN, does not: the range's own route wins. It counts only if this host's address
+    or the gateway is in the range. Raises: OSError.
+    """
+    wanted = ipaddress.ip_network(subnet)
+    names = {link.index: link.name for link in interfaces()}
+    inside = {item.index for item in addresses() if ipaddress.ip_interface(item.cidr).ip in wanted}
+    for route in routes(socket.AF_INET if wanted.version == 4 else socket.AF_INET6):
+        found, device = route.destination, names.get(route.index, "")
+        if route.table != TABLE_MAIN or device == ignore_device or not wanted.overlaps(found):
+            continue
+        if route.gateway and ipaddress.ip_address(route.gateway) in wanted:
+            inside.add(route.index)
+        if found.prefixlen >= wanted.prefixlen or (found.prefixlen and route.index in inside):
+            return f"{found} dev {device}"
+    return None
+
+
+def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ...], int]:
+    """Return the CIDRs by which other machines know this host, and the smallest MTU of the links to its neighbours.
+
+    Addresses on these links come first. The MTU is 0 without a route to any neighbour. Raises: OSError.
+    """
+    used = dict.fromkeys(index_towards(host.partition("%")[0]) for host in neighbours)
+    outward = {*used, index_towards(ANYWHERE)}
+    own = [item for item in addresses() if item.scope == SCOPE_UNIVERSE]
+    own = [item for item in own if not (":" in item.cidr and item.flags & TEMPORARY)]
+    found = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
+    links = [link for link in found if link is not None and _may_lead_to_hosts(link, bridge)]
+    known = [link for link in links if link.index in outward or link.kind not in LOCAL_KINDS]
+    cidrs = tuple(item.cidr for link in known for item in own if item.index == link.index)
+    return cidrs, min((link.mtu for link in links if link.index in used), default=0)
+
+
+def underlay_mtu(peers: Iterable[str], *, ignore_device: str = "weave") -> int:
+    """Return the smallest MTU on the way to peers, in bytes, as far as this host knows it.
+
+    For peers given by name, the default route counts. Without a route to any peer, it is the smallest MTU of all links
+    that have an address, and 1500 if there is none yet. The bridge (`ignore_device`) and our other devices do not
+    count, because their MTU is computed from this one. Raises: OSError.
+    """
+    links = {link.index: link for link in interfaces() if _may_lead_to_hosts(link, ignore_device)}
+    hosts = list(dict.fromkeys(map(_host_of, peers))) or [ANYWHERE]
+    found = [links[index].mtu for index in map(index_towards, hosts) if index in links]
+    if not found:
+        addressed = {item.index: None for item in addresses() if item.scope == SCOPE_UNIVERSE}
+        found = [link.mtu for index, link in links.items() if index in addressed]
+    return min(found, default=ETHERNET_MTU)
+
+
+def _host_of(peer: str) -> str:
+    try:
+        host = host_port_of(peer).host
+        ipaddress.ip_address(host)
+    except ValueError:
+        return ANYWHERE
+    return host.partition("%")[0]
+
+
+def index_towards(host: str) -> int:
+    """Return the index of the link that leads to an address; 0 without a route."""
+    try:
+        return way_to(host)[0]
+    except OSError:
+        return 0
+
+
+def _may_lead_to_hosts(link: Interface, bridge: str) -> bool:
+    """Say whether a link may lead to other hosts: it is up, not loopback, and not ours."""
+    is_ours = link.name == bridge or is_overlay(link) or link.alias.startswith(OUR_ALIASES)
+    return link.is_up and not link.flags & IFF_LOOPBACK and not is_ours

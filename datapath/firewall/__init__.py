@@ -1,0 +1,1 @@
+"""Netfilter: nftables tables, iptables rules, NAT and conntrack."""

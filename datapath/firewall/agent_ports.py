@@ -1,0 +1,142 @@
+"""Keeps containers from the ports at which hosts join the network: the nftables table `weave-agent-ports`.
+
+    input     Drops what containers send to these ports of this host, at any of its addresses.
+    forward   Drops what they send to these ports of known hosts. What stays among containers passes, because hosts may
+              be containers themselves (kind, Docker in Docker).
+
+Both see a packet after its destination was translated, so a service or a published port is no way around them.
+
+Containers are recognised by their bridge: ours, those with the names that Docker and Podman choose, and those that a
+runtime reports (`adapters.agent.runtimes.bridges`). A bridge stays in the table for as long as it exists, so the rules
+hold while its runtime is down.
+
+A bridge over which hosts connect is left out. That is any bridge with a default route. A reported bridge may also be
+one that the administrator created, so it is left out as well if it has a port to the outside or routes to a known host.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import socket
+from collections.abc import Collection, Iterable, Iterator
+from dataclasses import dataclass, replace
+from typing import Any
+
+from core.kernel.container_guards import AgentPorts
+from datapath.devices import interfaces
+from datapath.devices.routes import index_towards
+from datapath.firewall import nftables
+from datapath.firewall.nftables import Command, match
+from datapath.firewall.nftables_cache import NftablesCache
+
+FAMILY, TABLE = "inet", "weave-agent-ports"
+RUNTIME_BRIDGE = re.compile(r"docker\d+|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+")
+RULE_COUNT = 6
+PRIORITY = -20
+
+
+@dataclass(frozen=True, slots=True)
+class ContainerBridges:
+    """Bridges of containers, besides those that are recognised by their names."""
+
+    configured: tuple[str, ...]
+    """Our bridge and Docker's default bridge."""
+    reported: tuple[str, ...] = ()
+    """Those that container runtimes report."""
+
+
+def is_supported() -> bool:
+    """Return False if the tool `nft` is missing, or the kernel does not support these rules."""
+    try:
+        return nftables.is_supported(_script(AgentPorts(1, ()), ()))
+    except OSError:
+        # If the failure persists, writing the table reports it.
+        return True
+
+
+def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPorts, ...]:
+    """Return the rules, if there are any. Raises: OSError."""
+    found = rules.recall(_read, TABLE)
+    if found is None:
+        return ()
+    table, guarded = found
+    return (table if guarded == _to_guard(bridges, guarded, table.peers) else replace(table, is_whole=False),)
+
+
+def ensure(wanted: AgentPorts, bridges: ContainerBridges, rules: NftablesCache) -> None:
+    """Replace the table in one transaction. Raises: OSError."""
+    found = rules.recall(_read, TABLE)
+    nftables.define_table(TABLE, _script(wanted, _to_guard(bridges, found[1] if found else (), wanted.peers)))
+
+
+def remove() -> bool:
+    """Remove the table; return whether it existed. Raises: OSError."""
+    return nftables.remove_table(FAMILY, TABLE)
+
+
+def _to_guard(bridges: ContainerBridges, guarded: Iterable[str], peers: Collection[str]) -> list[str]:
+    """Return the names of all bridges of containers, sorted. `guarded` are those that the table has now."""
+    present = {name: index for index, name in socket.if_nameindex()}
+    routes = (route for family in (socket.AF_INET, socket.AF_INET6) for route in interfaces.routes(family))
+    uplinks = [route.index for route in routes if not route.destination.prefixlen]
+    names = dict.fromkeys((*bridges.configured, *filter(RUNTIME_BRIDGE.fullmatch, present)))
+    others = [name for name in (*bridges.reported, *guarded) if name in present and name not in names]
+    if others:
+        to_hosts = dict.fromkeys(map(index_towards, peers))
+        candidates = (name for name in others if present[name] not in to_hosts)
+        names |= dict.fromkeys(name for name in candidates if _has_only_containers(present[name]))
+    return sorted(name for name in names if name != "lo" and present.get(name) not in uplinks)
+
+
+def _has_only_containers(bridge: int) -> bool:
+    """Return whether all ports of a bridge are veths, so that none is a NIC, a VLAN, a tunnel or a virtual machine."""
+    return all(port.kind == "veth" for port in interfaces.interfaces(master=bridge))
+
+
+def _script(wanted: AgentPorts, bridges: Iterable[str]) -> list[Command]:
+    """Return the commands that replace the table. They are JSON, which can hold any character of a bridge's name."""
+    table = {"table": {"family": FAMILY, "name": TABLE}}
+    drop = ({"counter": {"packets": 0, "bytes": 0}}, {"drop": None})
+    return [
+        *({verb: table} for verb in ("add", "delete", "add")),
+        _set("bridges", "ifname", list(bridges)),
+        _set("peers_ip", "ipv4_addr", [peer for peer in wanted.peers if ":" not in peer]),
+        _set("peers_ip6", "ipv6_addr", [peer for peer in wanted.peers if ":" in peer]),
+        *(_add("chain", name=hook, type="filter", hook=hook, prio=PRIORITY) for hook in ("input", "forward")),
+        *(
+            _add("rule", chain=chain, comment=str(wanted.port), expr=[*conditions, *drop])
+            for chain, conditions in _conditions(wanted.port)
+        ),
+    ]
+
+
+def _conditions(port: int) -> Iterator[tuple[str, tuple[dict[str, Any], ...]]]:
+    """Yield the chain and the conditions of each rule. `Any`: expressions are JSON of nft."""
+    from_container = match({"meta": {"key": "iifname"}}, "@bridges")
+    to_outside = match({"meta": {"key": "oifname"}}, "@bridges", "!=")
+    for protocol, ports in (("tcp", port), ("udp", {"range": [port, port + 1]})):
+        to_agent = match({"payload": {"protocol": protocol, "field": "dport"}}, ports)
+        yield "input", (to_agent, from_container)
+        for ip in ("ip", "ip6"):
+            to_peer = match({"payload": {"protocol": ip, "field": "daddr"}}, f"@peers_{ip}")
+            yield "forward", (to_agent, from_container, to_outside, to_peer)
+
+
+def _set(name: str, kind: str, elements: list[str]) -> Command:
+    return _add("set", name=name, type=kind, **({"elem": elements} if elements else {}))
+
+
+def _add(kind: str, /, **fields: Any) -> Command:
+    return {"add": {kind: {"family": FAMILY, "table": TABLE, **fields}}}
+
+
+def _read() -> tuple[AgentPorts, list[str]] | None:
+    """Return the table and its bridges; None if there is none."""
+    items = nftables.list_table(FAMILY, TABLE)
+    if items is None:
+        return None
+    sets = {item["set"]["name"]: item["set"].get("elem", ()) for item in items if "set" in item}
+    ports = [int(text) for item in items if (text := item.get("rule", {}).get("comment", "")).isdigit()]
+    peers = sorted(str(ipaddress.ip_address(peer)) for name in ("peers_ip", "peers_ip6") for peer in sets.get(name, ()))
+    return AgentPorts(max(ports, default=0), tuple(peers), len(ports) == RULE_COUNT), sorted(sets.get("bridges", ()))

@@ -1,0 +1,106 @@
+"""Leads queries at the host's addresses to the name server: the nftables table `weave-names`.
+
+A socket on port 53 of one address keeps Pi-hole, dnsmasq and their like from starting, because they want all addresses.
+So our sockets have another port.
+
+    input, output   Change the port after all other rules on the way in, and back before them on the way out. Firewalls
+                    and connection tracking see port 53 only.
+    prerouting      A container of Docker that is not attached sends queries for the fixed addresses to its gateway.
+                    They would leave the host. They go to its address instead, or are refused at once if the container
+                    has other servers.
+"""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Iterator
+
+from core.defaults import NAME_SERVER, NAME_SERVER_HOST_PORT, NAMES_ONLY, OTHER_DOCKER_BRIDGES
+from datapath.firewall import nftables
+from datapath.firewall.nftables_cache import NftablesCache
+
+FAMILY, TABLE = "inet", "weave-names"
+CLOSED_PORT = 4
+"""IANA assigns it to nobody."""
+
+
+class RedirectTable:
+    """The table of this host. One method runs at a time."""
+
+    def __init__(self) -> None:
+        self._cache: NftablesCache | None = None
+        self._alarm = ""
+
+    def is_supported(self) -> bool:
+        """Return whether these rules can be written. If a failure of `nft` is the reason why not, that is an alarm."""
+        try:
+            return _is_supported()
+        except OSError as error:
+            self._alarm = f"cannot write the nftables table {TABLE}, so the DNS server binds port 53: {error.strerror}"
+            return False
+
+    def alarm(self) -> str:
+        """Return why the table could not be written last time; empty if it could. Any thread may call this."""
+        return self._alarm
+
+    def ensure(self, hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> None:
+        """Redirect queries for `hosts` to our sockets, and those of Docker's containers to `docker_host`, if it is set.
+
+        Costs little if nothing has changed. Raises: OSError.
+        """
+        if not self.is_supported():
+            return
+        try:
+            self._write("\n".join(_chains(hosts, docker_bridge, docker_host)))
+        except OSError as error:
+            effect = "DNS queries to this host's addresses may go unanswered"
+            self._alarm = f"cannot write the nftables table {TABLE}, so {effect}: {error.strerror}"
+            raise
+        self._alarm = ""
+
+    def _write(self, chains: str) -> None:
+        self._cache = self._cache or NftablesCache()
+        if self._cache.recall(_unknown_chains, TABLE) == chains:
+            return
+        table = f"table {FAMILY} {TABLE}"
+        if chains:
+            nftables.define_table(TABLE, f"add {table}\ndelete {table}\n{table} {{\n{chains}\n}}\n")
+        elif not nftables.remove_table(FAMILY, TABLE):
+            return
+        self._cache.replaced(chains, TABLE)
+
+
+def remove() -> None:
+    """Remove the table, if there is one. Raises: OSError."""
+    nftables.remove_table(FAMILY, TABLE)
+
+
+def _unknown_chains() -> str | None:
+    """Return no chains if there is no table, and None for one that somebody else has written or changed."""
+    return "" if nftables.list_table(FAMILY, TABLE) is None else None
+
+
+@functools.cache
+def _is_supported() -> bool:
+    """Raises: OSError, which is not cached."""
+    chains = "\n".join(_chains((NAME_SERVER,), "lo", NAME_SERVER))
+    return nftables.is_supported(f"table {FAMILY} {TABLE} {{\n{chains}\n}}\n")
+
+
+def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Iterator[str]:
+    places = [("ip6" if ":" in host else "ip", host, protocol) for host in hosts for protocol in ("udp", "tcp")]
+    if places:
+        yield "chain input { type filter hook input priority 1000;"
+        for ip, host, protocol in places:
+            yield f"{ip} daddr {host} {protocol} dport 53 {protocol} dport set {NAME_SERVER_HOST_PORT}"
+        yield "}\nchain output { type filter hook output priority -1000;"
+        for ip, host, protocol in places:
+            yield f"{ip} saddr {host} {protocol} sport {NAME_SERVER_HOST_PORT} {protocol} sport set 53"
+        yield "}"
+    if docker_host:
+        yield "chain prerouting { type nat hook prerouting priority -120;"
+        for bridge in (docker_bridge, *OTHER_DOCKER_BRIDGES):
+            query = f'iifname "{bridge}" meta l4proto {{ tcp, udp }} th dport 53'
+            yield f"ip daddr {NAME_SERVER} {query} dnat ip to {docker_host}"
+            yield f"ip daddr {NAMES_ONLY} {query} dnat ip to {docker_host}:{CLOSED_PORT}"
+        yield "}"

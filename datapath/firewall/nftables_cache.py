@@ -1,0 +1,160 @@
+"""Cache of this network namespace's nftables tables; each entry is valid for as long as its table stays the same.
+
+The driver calls `recall` with a function that reads a table. Reading takes a process and 10 ms, more for large tables.
+Asking whether anything has changed takes some microseconds: the kernel has a counter for the state of all its tables
+(the generation), and notifies subscribers which table each change was about. So nothing must be read again when other
+programs change their own tables.
+
+Invariant: a cached table is up to date, or a notification about it waits to be read. Therefore notifications are read
+before a table, and whenever the generation has changed. The kernel increments the generation a moment before a change
+becomes visible, then sends the notification, and then starts the next change. So after a new generation, this class
+sends an empty transaction and waits for it. Once that is done, the change is visible and its notification has arrived.
+Source: `nf_tables_commit`, `nf_tables_valid_genid` in net/netfilter/nf_tables_api.c.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import struct
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from datapath.firewall.iptables_accept import CHAIN, PROGRAMS, chains, has_legacy
+from datapath.firewall.nftables_netlink import (
+    BATCH_BEGIN,
+    BATCH_END,
+    GENERATION_AT,
+    GET_GENERATION,
+    NETLINK_NETFILTER,
+    NFT_TABLE,
+    NFTABLES,
+    request,
+)
+from datapath.netlink.client import RECEIVE_SIZE, messages, subscribe, text_of
+
+T = TypeVar("T")
+NFT_GROUPS = 1 << 6
+NFT_HEADER_SIZE = 4
+NFT_CHAIN_OF_RULE, NFT_CHAIN_NAME = 2, 3
+FOREIGN_TABLE = "filter"
+"""The table of iptables. Its chain FORWARD may need a rule of ours (`datapath.firewall.iptables_accept`)."""
+NEW_GENERATION = NFTABLES << 8 | 15
+CHAINS = (NFTABLES << 8 | 3, NFTABLES << 8 | 5)
+"""Message types: a chain was created or changed, a chain was deleted."""
+TIMEOUT_S = 1.0
+"""Time limit for an answer; the kernel answers each request before it accepts the next one."""
+
+
+class NftablesCache:
+    """Remembers tables, for the thread and the network namespace in which it was created."""
+
+    def __init__(self) -> None:
+        """Subscribe to notifications. On a kernel without nftables, nothing is cached."""
+        self._generation: int | None = None
+        self._known: dict[tuple[str, ...], Any] = {}
+        """Results of `recall` by the names of the tables. They have any type that its callers read."""
+        self._requests: socket.socket | None = None
+        with contextlib.suppress(OSError):
+            self._notifications = subscribe(NETLINK_NETFILTER, NFT_GROUPS)
+            self._requests = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
+            self._requests.settimeout(TIMEOUT_S)
+
+    def close(self) -> None:
+        """Unsubscribe."""
+        if self._requests is not None:
+            self._requests.close()
+            self._notifications.close()
+
+    def recall(self, read: Callable[[], T], *tables: str) -> T:
+        """Return the result of `read`, from the cache if none of these tables has changed since the last call.
+
+        In the table `filter` of iptables, only changes of the chain `FORWARD` count. Raises: OSError, and whatever
+        `read` raises.
+        """
+        self._update()
+        if tables in self._known:
+            known: T = self._known[tables]
+            return known
+        found = read()
+        if self._generation is not None:
+            # If the table has changed since then, its notification will invalidate this entry.
+            self._known[tables] = found
+        return found
+
+    def replaced(self, value: object, *tables: str) -> None:
+        """Store what a transaction of ours has made of tables, unless others have changed any since `recall`.
+
+        The transaction must have changed something; otherwise somebody else's change could be taken for it. Raises:
+        OSError.
+        """
+        if self._generation is None:
+            return
+        changed = self._read_changed_tables()
+        if self._read_generation() == self._generation + 1:
+            # There was only one change, so all notifications until now are about our own transaction.
+            self._generation += 1
+            self._known[tables] = value
+        else:
+            self._forget(changed)
+
+    def _update(self) -> None:
+        now = self._read_generation()
+        if now is None or now == self._generation:
+            return
+        self._wait_for_commit()
+        self._forget(self._read_changed_tables())
+        self._generation = now
+
+    def _forget(self, changed: dict[str, None] | None) -> None:
+        for tables in tuple(self._known):
+            if changed is None or any(table in changed for table in tables):
+                del self._known[tables]
+
+    def _read_changed_tables(self) -> dict[str, None] | None:
+        """Return the tables with notifications since the last call; None for all, if some notifications were lost."""
+        tables: dict[str, None] = {}
+        is_all = True
+        while True:
+            try:
+                data = self._notifications.recv(RECEIVE_SIZE)
+            except BlockingIOError:
+                return tables if is_all else None
+            except OSError:
+                is_all = False
+                continue
+            tables.update((_table(kind, body[NFT_HEADER_SIZE:]), None) for kind, body in messages(data))
+
+    def _read_generation(self) -> int | None:
+        """Return the current generation; None when the kernel has no nftables. Raises: OSError."""
+        if self._requests is None:
+            return None
+        self._requests.send(request(GET_GENERATION, 0))
+        for kind, body in messages(self._requests.recv(RECEIVE_SIZE)):
+            if kind == NEW_GENERATION:
+                number: int = struct.unpack_from("!I", body, GENERATION_AT)[0]
+                return number
+        return None
+
+    def _wait_for_commit(self) -> None:
+        assert self._requests is not None, "there is a generation"
+        self._requests.send(request(BATCH_BEGIN, NFTABLES) + request(BATCH_END, NFTABLES))
+
+
+def forward_chains(rules: NftablesCache) -> tuple[tuple[str, list[str]], ...]:
+    """Return the chain FORWARD as each iptables tool prints it, see `iptables_accept.chains`. Raises: OSError."""
+
+    def read() -> tuple[tuple[str, list[str]], ...]:
+        return tuple(chains(PROGRAMS))
+
+    # The kernel sends no notification of changes in the legacy backend, so its chains are never cached.
+    return read() if has_legacy() else rules.recall(read, FOREIGN_TABLE)
+
+
+def _table(kind: int, body: bytes) -> str:
+    """Return the table that a notification is about; empty when the change does not matter."""
+    table = text_of(body, NFT_TABLE) if kind != NEW_GENERATION else ""
+    if table != FOREIGN_TABLE:
+        return table
+    attribute = NFT_CHAIN_NAME if kind in CHAINS else NFT_CHAIN_OF_RULE
+    return table if text_of(body, attribute) == CHAIN else ""

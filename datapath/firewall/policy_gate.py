@@ -1,0 +1,295 @@
+"""Network policy for packets that leave the network through this host's stack: the nftables table `weave-policy`.
+
+The driver calls `ensure` with a `PolicyGate` (`core.kernel.policy_objects`), `observe` to read it back, and `remove`.
+Where such a packet really goes is known only after kube-proxy, Docker or rules of the administrator have translated its
+destination. So the eBPF programs cannot judge it. They mark it (`PENDING`) if a policy selects its sender, and this
+table takes the mark away from all that is allowed:
+
+    judge      After the translation (-100) and before routing. Answers, packets for this host, and packets for other
+               containers pass; the programs judge the last ones when they leave the stack.
+    leaving    Judges the same packets once more, when they leave (85, before `weave-edge` and others translate their
+               source). IPVS, which kube-proxy may use, translates only after routing: `judge` sees a packet for this
+               host.
+    set<id>    The rules of one set of policies, for addresses outside.
+    refused    Counts what is dropped, and drops it.
+    answers    Marks answers to containers (`VOUCHED`), because the programs cannot know who began a connection whose
+               addresses were translated.
+
+Cilium and Calico use the same bits, so the first mark counts only on packets from our bridge.
+
+A routing rule drops each packet that keeps the first mark. So if somebody deletes the table, nothing is open that was
+closed: containers with such policies reach nothing through the stack until the agent has put the table back. Only what
+IPVS leads to the outside is open that long.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import socket
+import struct
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+
+from core.kernel.policy_objects import ANY_PROTOCOL, OutsideRule, OutsideRules, PolicyDrop, PolicyGate, SetId
+from datapath.devices.host_devices import ObjectConflict
+from datapath.firewall import nftables
+from datapath.firewall.nat import VOUCHED
+from datapath.firewall.nftables_cache import NftablesCache
+from datapath.firewall.services import PLAIN_NAME
+from datapath.netlink import client
+from datapath.netlink.client import CREATE, attributes
+
+FAMILY, TABLE = "inet", "weave-policy"
+PENDING = 1 << 25
+"""Bit in the mark; as in `bpf/policy.h`."""
+JUDGE_PRIORITY, ANSWERS_PRIORITY, LEAVING_PRIORITY = -90, 80, 85
+CHAINS = {
+    "judge": ("filter", "prerouting", JUDGE_PRIORITY),
+    "answers": ("filter", "postrouting", ANSWERS_PRIORITY),
+    "leaving": ("filter", "postrouting", LEAVING_PRIORITY),
+}
+VERSIONS = {4: "ip", 6: "ip6"}
+WITH_PORTS = "{ tcp, udp, sctp }"
+REFUSED_SECONDS, REFUSED_MAX = 3_600, 4_096
+"""For how long, and how many, refused connections are remembered."""
+RULE = re.compile(r"(allow|deny) (\S+) (\d+) (\d+) (\d+)")
+"""Matches the comment of a rule for the outside: cidr, protocol, first and last port."""
+PROTOCOL_NUMBERS = {"icmp": 1, "tcp": 6, "udp": 17, "ipv6-icmp": 58, "icmpv6": 58, "sctp": 132}
+"""By the names that nft may print."""
+
+NEW_RULE, DEL_RULE, GET_RULE = 32, 33, 34
+RULE_HEAD = struct.Struct("=BBBBBBBBI")
+"""`struct fib_rule_hdr`: family first, action and flags last. Source: linux/fib_rules.h."""
+BLACKHOLE = 6
+RULE_DEVICE, RULE_PRIORITY, RULE_MARK, RULE_MASK = 3, 6, 10, 16
+PREFERENCE = 50
+"""Place of the routing rule: after local destinations, before all other tables."""
+FAMILIES = (socket.AF_INET, socket.AF_INET6)
+
+
+def observe(bridge: str, rules: NftablesCache) -> PolicyGate | None:
+    """Return the gate as it is; None when there is no table. Raises: OSError."""
+    found = rules.recall(lambda: _read(bridge), TABLE)
+    return found if found is None or has_routing_rule() else replace(found, is_whole=False)
+
+
+def ensure(wanted: PolicyGate, bridge: str) -> None:
+    """Replace the table in one transaction. Raises: OSError, ObjectConflict."""
+    if not PLAIN_NAME.fullmatch(bridge):
+        raise ObjectConflict(
+            f"network policy needs a bridge whose name has letters, digits, '.', '_' and '-' only, not {bridge!r}"
+        )
+    ensure_routing_rule(bridge)
+    nftables.define_table(TABLE, _script(wanted, bridge))
+
+
+def remove() -> bool:
+    """Remove the table; say whether it was there. Raises: OSError."""
+    return nftables.remove_table(FAMILY, TABLE)
+
+
+def remove_all() -> None:
+    """Remove the table and the routing rule. Raises: OSError."""
+    remove()
+    remove_routing_rule()
+
+
+def drops() -> Iterator[PolicyDrop]:
+    """Yield what the table has dropped lately. Raises: OSError."""
+    items = nftables.list_table(FAMILY, TABLE) or []
+    sets = dict(source for item in items if "map" in item for source in _sources(item["map"]))
+    for item in items:
+        for element in item.get("set", {}).get("elem", ()):
+            match element:
+                case {
+                    "elem": {
+                        "val": {"concat": [protocol, source, destination, *port]},
+                        "counter": counter,
+                        "expires": int(rest),
+                    }
+                }:
+                    yield PolicyDrop(
+                        set_id=sets.get(source, SetId(0)),
+                        is_into=False,
+                        source=source,
+                        destination=destination,
+                        protocol=PROTOCOL_NUMBERS.get(protocol, 0) if isinstance(protocol, str) else protocol,
+                        port=port[0] if port else 0,
+                        packets=counter["packets"],
+                        age_ms=(REFUSED_SECONDS - rest) * 1000,
+                    )
+
+
+# The routing rule.
+
+
+def ensure_routing_rule(bridge: str) -> None:
+    """Have packets dropped that need leave and did not get it. Raises: OSError."""
+    for family in _families():
+        found = _devices_of_rules(family)
+        if found != [bridge]:
+            # Versions up to 0.4.0 name no device. A new rule comes last, and each deletion takes the first.
+            device = client.attribute(RULE_DEVICE, bridge.encode() + b"\0")
+            client.do(socket.NETLINK_ROUTE, NEW_RULE, CREATE, _routing_rule(family) + device)
+            for _ in found:
+                client.do(socket.NETLINK_ROUTE, DEL_RULE, 0, _routing_rule(family))
+
+
+def remove_routing_rule() -> None:
+    """End that. Raises: OSError."""
+    for family in _families():
+        try:
+            for _ in _devices_of_rules(family):
+                client.do(socket.NETLINK_ROUTE, DEL_RULE, 0, _routing_rule(family))
+        except OSError as error:
+            # A kernel without routing rules (CONFIG_IP_MULTIPLE_TABLES) does not have this one either.
+            if error.errno not in (*nftables.NO_TABLE, errno.EAFNOSUPPORT):
+                raise
+
+
+def has_routing_rule() -> bool:
+    """Say whether such packets are dropped. Raises: OSError."""
+    return all(found and all(found) for found in map(_devices_of_rules, _families()))
+
+
+def is_our_routing_rule(body: bytes) -> bool:
+    """Say whether the kernel speaks of that rule."""
+    return body[7] == BLACKHOLE and attributes(body[RULE_HEAD.size :]).get(RULE_MARK) == struct.pack("=I", PENDING)
+
+
+def _devices_of_rules(family: int) -> list[str]:
+    """Return the device that each routing rule of ours names; empty for one that names none. Raises: OSError."""
+    found = client.dump(socket.NETLINK_ROUTE, GET_RULE, RULE_HEAD.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)).bodies
+    return [client.text_of(body[RULE_HEAD.size :], RULE_DEVICE) for body in found if is_our_routing_rule(body)]
+
+
+def _families() -> tuple[int, ...]:
+    return FAMILIES if os.path.exists("/proc/net/if_inet6") else FAMILIES[:1]
+
+
+def _routing_rule(family: int) -> bytes:
+    values = ((RULE_PRIORITY, PREFERENCE), (RULE_MARK, PENDING), (RULE_MASK, PENDING))
+    head = RULE_HEAD.pack(family, 0, 0, 0, 0, 0, 0, BLACKHOLE, 0)
+    return head + b"".join(struct.pack("=HHI", 8, kind, value) for kind, value in values)
+
+
+# The table.
+
+
+def _script(wanted: PolicyGate, bridge: str) -> str:
+    lines = [f"table {FAMILY} {TABLE}", f"delete table {FAMILY} {TABLE}", f"table {FAMILY} {TABLE} {{"]
+    limits = f"flags dynamic,timeout; timeout {REFUSED_SECONDS}s; size {REFUSED_MAX};"
+    for version in VERSIONS:
+        address = f"ipv{version}_addr"
+        lines.append(f"set refused{version} {{ type inet_proto . {address} . {address} . inet_service; {limits} }}")
+        lines.append(f"set portless{version} {{ type inet_proto . {address} . {address}; {limits} }}")
+    for chain, rules in _rules(wanted, bridge).items():
+        lines.append(f"chain {chain} {{")
+        if chain in CHAINS:
+            kind, hook, priority = CHAINS[chain]
+            lines.append(f"type {kind} hook {hook} priority {priority}; policy accept;")
+        lines += [f'{rule} comment "{comment}"' for comment, rule in rules]
+        lines.append("}")
+    for version in VERSIONS:
+        own = (f"{address} : goto set{set_id}" for address, set_id in wanted.sources if _version(address) == version)
+        elements = ", ".join(own)
+        content = f"elements = {{ {elements} }}" if elements else ""
+        lines.append(f"map sources{version} {{ type ipv{version}_addr : verdict; {content} }}")
+    return "\n".join((*lines, "}", ""))
+
+
+def _rules(wanted: PolicyGate, bridge: str) -> dict[str, list[tuple[str, str]]]:
+    """Return comment and text of each rule, by chain. Chains come before those that lead to them."""
+    allowed, update = "goto allowed", "update @{} {{ meta l4proto . {} saddr . {} daddr{} counter }}"
+    refused = []
+    for version, ip in VERSIONS.items():
+        name = f"refused{version}"
+        refused.append((name, f"meta l4proto {WITH_PORTS} {update.format(name, ip, ip, ' . th dport')}"))
+        name = f"portless{version}"
+        refused.append((name, f"meta l4proto != {WITH_PORTS} {update.format(name, ip, ip, '')}"))
+    chains = {
+        "allowed": [("allowed", f"meta mark set meta mark & {0xFFFF_FFFF ^ PENDING}")],
+        "refused": [*refused, ("drop", "drop")],
+    }
+    for each in wanted.rules:
+        chains[f"set{each.out_of}"] = [*map(_outside_rule, each.rules), ("rest", "goto refused")]
+    networks = [(f"network {cidr}", f"{VERSIONS[_version(cidr)]} daddr {cidr} {allowed}") for cidr in wanted.networks]
+    sources = [(f"sources{version}", f"{ip} saddr vmap @sources{version}") for version, ip in VERSIONS.items()]
+    chains["judge"] = [
+        ("unmarked", f"meta mark & {PENDING} == 0 accept"),
+        ("marked by others", f'iifname != "{bridge}" accept'),
+        ("answers", f"ct direction reply {allowed}"),
+        ("this host", f"fib daddr type local {allowed}"),
+        *networks,
+        *sources,
+        ("unknown", "goto refused"),
+    ]
+    chains["leaving"] = [("to containers", f'oifname "{bridge}" accept'), ("answers", "ct direction reply accept")]
+    chains["leaving"] += [*networks, *sources]
+    vouch = f"meta mark set meta mark | {VOUCHED}"
+    chains["answers"] = [
+        ("answers", f'oifname "{bridge}" ct state established ct direction reply {vouch}'),
+        ("errors", f'oifname "{bridge}" ct state related meta l4proto {{ icmp, icmpv6 }} {vouch}'),
+    ]
+    return chains
+
+
+def _outside_rule(rule: OutsideRule) -> tuple[str, str]:
+    word, target = ("allow", "goto allowed") if rule.is_allowed else ("deny", "goto refused")
+    version = _version(rule.cidr)
+    text = f"meta nfproto ipv{version}"
+    if not rule.cidr.endswith("/0"):
+        text += f" {VERSIONS[version]} daddr {rule.cidr}"
+    if rule.protocol != ANY_PROTOCOL:
+        text += f" meta l4proto {rule.protocol}"
+        if (rule.first_port, rule.last_port) != (0, 65_535):
+            text += f" th dport {rule.first_port}-{rule.last_port}"
+    comment = f"{word} {rule.cidr} {rule.protocol} {rule.first_port} {rule.last_port}"
+    return comment, f"{text} {target}"
+
+
+def _read(bridge: str) -> PolicyGate | None:
+    items = nftables.list_table(FAMILY, TABLE)
+    if items is None:
+        return None
+    chains: dict[str, tuple[str, str, int]] = {}
+    comments: dict[str, list[str]] = {}
+    sources: list[tuple[str, SetId]] = []
+    for item in items:
+        if "chain" in item:
+            chain = item["chain"]
+            comments.setdefault(chain["name"], [])
+            if "hook" in chain:
+                chains[chain["name"]] = (chain["type"], chain["hook"], chain["prio"])
+        elif "rule" in item:
+            comments.setdefault(item["rule"]["chain"], []).append(item["rule"].get("comment", ""))
+        elif "map" in item:
+            sources += _sources(item["map"])
+    judged = comments.get("judge", ())
+    networks = tuple(text.removeprefix("network ") for text in judged if text.startswith("network "))
+    sets = sorted(int(name.removeprefix("set")) for name in comments if re.fullmatch(r"set\d+", name))
+    rules = tuple(OutsideRules(SetId(number), tuple(_parse(comments[f"set{number}"]))) for number in sets)
+    found = PolicyGate(networks, tuple(sorted(sources)), rules)
+    wanted = {chain: [comment for comment, _ in each] for chain, each in _rules(found, bridge).items()}
+    return replace(found, is_whole=chains == CHAINS and comments == wanted)
+
+
+def _sources(table: dict[str, Any]) -> Iterator[tuple[str, SetId]]:
+    """Yield the elements of a map from addresses to sets; `Any`: JSON of nft."""
+    for element in table.get("elem", ()):
+        match element:
+            case [str(address), {"goto": {"target": str(target)}}] if target.startswith("set"):
+                yield address, SetId(int(target.removeprefix("set")))
+
+
+def _parse(comments: list[str]) -> Iterator[OutsideRule]:
+    for found in filter(None, map(RULE.fullmatch, comments)):
+        word, cidr, *numbers = found.groups()
+        yield OutsideRule(word == "allow", cidr, *map(int, numbers))
+
+
+def _version(text: str) -> int:
+    return 6 if ":" in text else 4

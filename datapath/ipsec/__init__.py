@@ -1,0 +1,1 @@
+"""IPsec for VXLAN: XFRM states and policies."""

@@ -1,0 +1,209 @@
+"""Watches the kernel for changes of our objects, so that only the changed part must be observed again.
+
+The agent waits on `Monitor.fileno`, and `read` then returns which part of the kernel's objects has changed.
+
+Our own changes cause notifications, too. While a container's interface is created, it goes through several states;
+until it is complete for the first time, the changes are ours and do not count. The kernel also sends notifications
+about devices in which nothing that matters to us has changed. So the last known state of each device is kept, and
+compared.
+
+What is reported:
+
+- Changes of links, removed IPv4 addresses and those of the bridge, and that IP forwarding was switched off on the host.
+- Deletions from our nftables tables, of our routing rule, and of IPsec policies and associations, if the kernel has
+  these. Additions do not count, because only our own matter, and we make them. New IPsec policies do: they may demand
+  that our packets are encrypted, and some pass without a look at them (`datapath.bpf.vxlan_bypass`).
+
+The legacy backend of iptables causes no notifications; see `iptables_accept.legacy_fingerprint`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+import struct
+from functools import reduce
+from operator import or_
+
+from core.defaults import NAME_SERVER_DEVICE
+from core.kernel.desired import HOST_IFNAME_PREFIX
+from core.kernel.part import EVERYTHING, NOTHING, THE_HOST, Part
+from datapath.devices import interfaces, tap
+from datapath.devices.interfaces import DEL_LINK, IFF_UP, NEW_LINK, Interface
+from datapath.firewall import agent_ports, policy_gate
+from datapath.firewall.iptables_accept import CHAIN
+from datapath.firewall.nat import TABLE as EDGE_TABLE
+from datapath.firewall.nftables_cache import (
+    FOREIGN_TABLE,
+    NFT_CHAIN_NAME,
+    NFT_CHAIN_OF_RULE,
+    NFT_GROUPS,
+    NFT_HEADER_SIZE,
+)
+from datapath.firewall.nftables_netlink import NETLINK_NETFILTER, NFT_TABLE
+from datapath.firewall.overlay_firewall import TABLE as GUARD_TABLE
+from datapath.firewall.services import TABLE as SERVICES_TABLE
+from datapath.netlink.client import RECEIVE_SIZE, messages, subscribe, text_of, value_of
+
+GROUPS = 1 | 0x10 | 0x100 | 0x80 | 1 << 18 | 1 << 23 | 1 << 24
+"""Notifications about links, and about addresses, routing rules and settings of IPv4 and IPv6."""
+DEL_ADDRESS, NEW_SETTINGS = 21, 80
+SETTINGS_SIZE = 4
+SETTINGS_OF, SETTINGS_FORWARDING = 1, 2
+ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
+"""Values of these attributes. Source: linux/netconf.h."""
+IFF_LOWER_UP = 1 << 16
+"""Set if both ends of a veth pair are up."""
+READS_MAX = 64
+"""Datagrams read from a socket in one call; the others wait for the next."""
+OUR_PREFIX = HOST_IFNAME_PREFIX
+OUR_TABLES = (GUARD_TABLE, EDGE_TABLE, SERVICES_TABLE, policy_gate.TABLE, agent_ports.TABLE)
+
+NETLINK_XFRM = 6
+XFRM_GROUPS = 1 << 2 | 1 << 3
+"""Notifications about associations and policies. Those about acquisitions are left out, because the kernel expects
+their subscribers to provide keys."""
+XFRM_CHANGES = (0x11, 0x13, 0x14, 0x1C, 0x1D)
+"""Deletion of one association or policy, or of all, and a new policy. On a host with other IPsec software they may
+concern its objects; that is rare, and costs only a needless observation."""
+NFT_DELETIONS = tuple(10 << 8 | number for number in (2, 5, 8, 11, 14))
+"""Deletion of a table, chain, rule, set or element. Source: linux/netfilter/nf_tables.h."""
+NFT_NEW_CHAIN = 10 << 8 | 3
+"""A new chain, or a new policy of an existing one."""
+NFT_DELETED_RULE = 10 << 8 | 8
+
+LinkProperties = tuple[str, str, str, str, int, int, int]
+"""The properties of an interface that matter to us."""
+
+
+class Monitor:
+    """A subscription to changes in this network namespace."""
+
+    def __init__(self, bridge: str = "weave", port: int = 6784) -> None:
+        """Subscribe. `port` is the UDP port of the overlay. Raises: OSError."""
+        self._names = (bridge, f"vxlan-{port}", tap.NAME, NAME_SERVER_DEVICE)
+        self._sockets = [subscribe(socket.NETLINK_ROUTE, GROUPS)]
+        for family, groups in ((NETLINK_NETFILTER, NFT_GROUPS), (NETLINK_XFRM, XFRM_GROUPS)):
+            try:
+                self._sockets.append(subscribe(family, groups))
+            except OSError:
+                # A kernel without nftables or IPsec has no such objects.
+                continue
+        self._known_links: dict[int, LinkProperties] = {}
+        """Last properties of each of our devices, by index. Containers' interfaces are added once they are complete."""
+        self._read_all()
+        self._epoll = select.epoll()
+        for each in self._sockets:
+            self._epoll.register(each.fileno(), select.EPOLLIN)
+
+    def fileno(self) -> int:
+        """Return a descriptor that is readable when there are notifications."""
+        return self._epoll.fileno()
+
+    def close(self) -> None:
+        """Unsubscribe."""
+        self._epoll.close()
+        for each in self._sockets:
+            each.close()
+
+    def read(self) -> Part:
+        """Read the notifications that have arrived; return the part in which our objects have changed, or may have."""
+        return reduce(or_, [self._read(each) for each in self._sockets], NOTHING)
+
+    def _read(self, source: socket.socket) -> Part:
+        changed = NOTHING
+        for _ in range(READS_MAX):
+            try:
+                data = source.recv(RECEIVE_SIZE)
+                changed = reduce(or_, (self._part_of(source.proto, *message) for message in messages(data)), changed)
+            except BlockingIOError:
+                break
+            except (OSError, struct.error, ValueError, LookupError):
+                # Notifications were lost, or one has an unknown form.
+                self._read_all()
+                return EVERYTHING
+        return changed
+
+    def _part_of(self, family: int, kind: int, body: bytes) -> Part:
+        """Return the part that has changed according to a notification."""
+        if family == socket.NETLINK_ROUTE and kind in (NEW_LINK, DEL_LINK):
+            return self._part_of_link(kind, body)
+        if family == NETLINK_XFRM:
+            is_ours = kind in XFRM_CHANGES
+        elif family == NETLINK_NETFILTER:
+            is_ours = _is_ours_in_nftables(kind, body[NFT_HEADER_SIZE:])
+        elif kind == DEL_ADDRESS:
+            # The host may send to its neighbours from another address now.
+            is_ours = body[0] == socket.AF_INET or self._is_bridge(struct.unpack_from("<I", body, 4)[0])
+        elif kind == policy_gate.DEL_RULE:
+            is_ours = policy_gate.is_our_routing_rule(body)
+        else:
+            settings = body[SETTINGS_SIZE:]
+            is_off = (value_of(settings, SETTINGS_OF), value_of(settings, SETTINGS_FORWARDING)) == (
+                ALL_INTERFACES,
+                DISABLED,
+            )
+            is_ours = kind == NEW_SETTINGS and is_off
+        return THE_HOST if is_ours else NOTHING
+
+    def _read_all(self) -> None:
+        """Read the state of all our devices, complete or not. Without it, only the next full observation would find
+        their changes."""
+        with contextlib.suppress(OSError):
+            found = interfaces.interfaces()
+            ours = (link for link in found if link.name in self._names or link.name.startswith(OUR_PREFIX))
+            self._known_links = {link.index: _properties(link) for link in ours}
+
+    def _part_of_link(self, kind: int, body: bytes) -> Part:
+        """Return the part that has changed according to a notification about an interface."""
+        name = text_of(body[interfaces.LINK.size :], interfaces.NAME)
+        if name in self._names:
+            # All interfaces depend on the bridge. Nothing depends on the other devices.
+            part = EVERYTHING if name == self._names[0] else THE_HOST
+        elif name.startswith(OUR_PREFIX):
+            part = Part((name,))
+        elif agent_ports.RUNTIME_BRIDGE.fullmatch(name):
+            part = THE_HOST
+        else:
+            return NOTHING
+        _, _, index, flags, _ = interfaces.LINK.unpack_from(body)
+        is_new = kind == NEW_LINK and name.startswith(OUR_PREFIX) and index not in self._known_links
+        if is_new and not flags & IFF_LOWER_UP:
+            # A pair brings ten notifications while it is made; only the last one is worth reading.
+            return NOTHING
+        link = interfaces.parse(body)
+        if kind == DEL_LINK:
+            if body[0] != socket.AF_BRIDGE:
+                self._known_links.pop(link.index, None)
+            # With the family AF_BRIDGE, the interface still exists, but has left its bridge.
+            return part
+        if body[0] == socket.AF_BRIDGE:
+            return NOTHING
+        before, now = self._known_links.get(link.index), _properties(link)
+        if before is None and name.startswith(OUR_PREFIX):
+            if link.is_up and link.master and link.flags & IFF_LOWER_UP:
+                self._known_links[link.index] = now
+            return NOTHING
+        self._known_links[link.index] = now
+        return part if now != before else NOTHING
+
+    def _is_bridge(self, index: int) -> bool:
+        try:
+            return socket.if_indextoname(index) == self._names[0]
+        except OSError:
+            # The interface is gone with all its addresses; there is a notification about the link as well.
+            return False
+
+
+def _properties(link: Interface) -> LinkProperties:
+    return (link.name, link.kind, link.alias, link.mac, link.mtu, link.master, link.flags & (IFF_UP | IFF_LOWER_UP))
+
+
+def _is_ours_in_nftables(kind: int, body: bytes) -> bool:
+    """Say whether something was deleted from our tables, or iptables' chain FORWARD may drop more than before."""
+    table = text_of(body, NFT_TABLE)
+    if table != FOREIGN_TABLE:
+        return kind in NFT_DELETIONS and table in OUR_TABLES
+    attribute = {NFT_NEW_CHAIN: NFT_CHAIN_NAME, NFT_DELETED_RULE: NFT_CHAIN_OF_RULE}.get(kind)
+    return attribute is not None and text_of(body, attribute) == CHAIN

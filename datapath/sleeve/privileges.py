@@ -1,0 +1,48 @@
+"""Gives up root's rights, before the worker reads the first datagram. Source: capabilities(7), prctl(2)."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+
+from datapath.bpf.syscall import is_before
+
+USER = 65_530
+"""User and group, from a range that Debian and systemd give to no account. Other programs run as `nobody`, and could
+send signals to a worker of that user."""
+PORTS_OF_ROOT = 1024
+MAPS_FOR_ALL_SINCE = (5, 19)
+"""Older kernels may refuse bpf(2) without CAP_BPF, even for reading a map that is open already."""
+_NET_BIND_SERVICE, _BPF = 1 << 10, 1 << 39
+_PR_SET_DUMPABLE, _PR_SET_KEEPCAPS, _PR_SET_NO_NEW_PRIVS = 4, 8, 38
+_CAPABILITY_VERSION_3 = 0x2008_0522
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def hide_memory() -> None:
+    """Keep this process's memory out of core files and debuggers. Raises: OSError."""
+    _check(_libc.prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0))
+
+
+def give_up_root(port: int) -> None:
+    """Become `USER` for good, with no capability but what the UDP port and this kernel need. Raises: OSError."""
+    needed = _NET_BIND_SERVICE if port < PORTS_OF_ROOT else 0
+    if is_before(os.uname().release, MAPS_FOR_ALL_SINCE):
+        needed |= _BPF
+    _check(_libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
+    _check(_libc.prctl(_PR_SET_KEEPCAPS, 1, 0, 0, 0))
+    os.setgroups([])
+    os.setresgid(USER, USER, USER)
+    os.setresuid(USER, USER, USER)
+    # The sets are effective, permitted and inheritable: first their lower halves, then their upper ones.
+    header, sets = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0), (ctypes.c_uint32 * 6)()
+    _check(_libc.capget(header, sets))
+    low, high = sets[1] & needed, sets[4] & needed >> 32
+    _check(_libc.capset(header, (ctypes.c_uint32 * 6)(low, low, 0, high, high, 0)))
+    # A change of user resets this.
+    hide_memory()
+
+
+def _check(result: int) -> None:
+    if result != 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -1,0 +1,77 @@
+"""Loading programs: signals that come between, and the limit of locked memory on older kernels."""
+
+from __future__ import annotations
+
+import errno
+import resource
+
+import pytest
+
+from datapath.bpf import syscall
+
+
+class Interrupted:
+    """bpf(2) that a signal interrupts some times."""
+
+    def __init__(self, times: int) -> None:
+        self.calls = 0
+        self._times = times
+
+    def __call__(self, command: int, attributes: bytes) -> int:
+        self.calls += 1
+        if self.calls <= self._times:
+            raise BlockingIOError(errno.EAGAIN, "try again")
+        return 7
+
+
+def test_a_program_is_loaded_again_when_a_signal_came_between(monkeypatch: pytest.MonkeyPatch) -> None:
+    kernel = Interrupted(syscall.LOADS_MAX - 1)
+    monkeypatch.setattr(syscall, "call", kernel)
+    assert syscall.prog_load(bytes(8), "trial") == 7
+
+
+def test_a_program_is_not_loaded_again_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
+    kernel = Interrupted(1_000)
+    monkeypatch.setattr(syscall, "call", kernel)
+    with pytest.raises(BlockingIOError):
+        syscall.prog_load(bytes(8), "trial")
+    assert kernel.calls == syscall.LOADS_MAX
+
+
+@pytest.mark.parametrize(
+    ("release", "is_limited"),
+    [
+        *(("5.4.0-90-generic", True), ("5.10.0-28-amd64", True), ("5.11", False), ("5.15.0", False)),
+        *(("6.1.0", False), ("10.0.1", False), ("unknown", False)),
+    ],
+)
+def test_older_kernels_count_maps_against_the_limit_of_locked_memory(release: str, is_limited: bool) -> None:
+    assert syscall.is_limited(release) is is_limited
+
+
+class Limits:
+    """Limits of a process that may raise its own up to the hard one only."""
+
+    def __init__(self, *, may_raise: bool) -> None:
+        self.soft, self.hard = 65_536, 1 << 26
+        self._may_raise = may_raise
+
+    def get(self, _: int) -> tuple[int, int]:
+        return self.soft, self.hard
+
+    def set(self, _: int, limits: tuple[int, int]) -> None:
+        if limits[1] != self.hard and not self._may_raise:
+            raise ValueError("not allowed to raise maximum limit")
+        self.soft, self.hard = limits
+
+
+@pytest.mark.parametrize(("may_raise", "expected"), [(True, resource.RLIM_INFINITY), (False, 1 << 26)])
+def test_the_limit_of_locked_memory_is_raised_as_far_as_permitted(
+    monkeypatch: pytest.MonkeyPatch, may_raise: bool, expected: int
+) -> None:
+    limits = Limits(may_raise=may_raise)
+    monkeypatch.setattr(syscall, "is_limited", lambda _: True)
+    monkeypatch.setattr(resource, "getrlimit", limits.get)
+    monkeypatch.setattr(resource, "setrlimit", limits.set)
+    syscall.raise_memory_limit()
+    assert limits.soft == expected

@@ -1,0 +1,54 @@
+"""Numbers of underlay addresses, with maps of the kernel that are dictionaries here."""
+
+from __future__ import annotations
+
+import socket
+
+import pytest
+
+from datapath.bpf import syscall, underlay_addresses
+from datapath.bpf.underlay_addresses import UnderlayAddresses
+
+NUMBERS, ADDRESSES = 1, 2
+MAPS = {"ipv6_numbers": NUMBERS, "ipv6_addresses": ADDRESSES}
+
+
+@pytest.fixture
+def kernel(monkeypatch: pytest.MonkeyPatch) -> dict[int, dict[bytes, bytes]]:
+    maps: dict[int, dict[bytes, bytes]] = {NUMBERS: {}, ADDRESSES: {}}
+    monkeypatch.setattr(syscall, "map_update", lambda fd, key, value: maps[fd].__setitem__(key, value))
+    monkeypatch.setattr(syscall, "map_delete", lambda fd, key: maps[fd].pop(key, None) is not None)
+    return maps
+
+
+def test_an_ipv4_address_is_its_own_number(kernel: dict[int, dict[bytes, bytes]]) -> None:
+    addresses = UnderlayAddresses(MAPS, ())
+    assert addresses.number("192.0.2.1") == 0xC0000201
+    assert addresses.text(0xC0000201) == "192.0.2.1"
+    assert kernel == {NUMBERS: {}, ADDRESSES: {}}
+
+
+def test_a_later_agent_finds_the_same_numbers(kernel: dict[int, dict[bytes, bytes]]) -> None:
+    number = UnderlayAddresses(MAPS, ()).number("2001:db8::1")
+    later = UnderlayAddresses(MAPS, kernel[ADDRESSES].items())
+    assert later.text(number) == "2001:db8::1"
+    assert later.number("2001:db8::1") == number
+    assert kernel[NUMBERS] == {socket.inet_pton(socket.AF_INET6, "2001:db8::1"): number.to_bytes(4, "little")}
+
+
+def test_a_forgotten_address_is_in_no_map_and_gets_its_number_again(kernel: dict[int, dict[bytes, bytes]]) -> None:
+    addresses = UnderlayAddresses(MAPS, ())
+    number = addresses.number("2001:db8::1")
+    addresses.forget("2001:db8::1")
+    assert kernel == {NUMBERS: {}, ADDRESSES: {}}
+    assert addresses.number("2001:db8::1") == number
+
+
+def test_addresses_with_the_same_hash_get_different_numbers(
+    kernel: dict[int, dict[bytes, bytes]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(underlay_addresses, "HASH_MASK", 3)
+    addresses = UnderlayAddresses(MAPS, ())
+    numbers = [addresses.number(f"2001:db8::{index}") for index in range(3)]
+    assert sorted(numbers) == [0xE0000001, 0xE0000002, 0xE0000003], "224.0.0.0 stands for no address"
+    assert [addresses.text(number) for number in numbers] == [f"2001:db8::{index}" for index in range(3)]

@@ -1,0 +1,13 @@
+"""Names of the devices that limit what containers receive."""
+
+from __future__ import annotations
+
+from datapath.devices.rate_limits import device_name
+
+
+def test_interfaces_with_long_names_have_devices_of_their_own() -> None:
+    assert device_name("eth0", 2) == "in-eth0"
+    names = [
+        device_name(ifname, index) for index, ifname in enumerate(("storage-network", "storage-netwo-2", "é" * 7), 2)
+    ]
+    assert names == ["in-2", "in-3", "in-4"]

@@ -1,0 +1,59 @@
+"""The tool nft may be missing, built without JSON, or print something unexpected."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+import pytest
+
+from datapath.checks import diagnostics
+from datapath.firewall import nftables
+
+WITHOUT_JSON = """#!/bin/sh
+case "$1" in -V) printf 'nftables v1.0.6\\n  cli:\\t\\teditline\\n  json:\\t\\tno\\n  minigmp:\\tno\\n' ;;
+-j) echo 'JSON support not compiled-in' >&2; exit 1 ;; esac
+"""
+
+
+@pytest.fixture
+def tools(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(nftables, "ENVIRONMENT_PATH", "/bin")
+    return tmp_path
+
+
+def install(tools: Path, text: str) -> None:
+    (tools / "nft").write_text(text, encoding="utf-8")
+    (tools / "nft").chmod(0o755)
+
+
+def test_nft_without_json_counts_as_missing_and_the_error_says_what_to_install(tools: Path) -> None:
+    install(tools, WITHOUT_JSON)
+    assert nftables.list_table("inet", "weave-guard") is None
+    assert not nftables.remove_table("inet", "weave-guard")
+    with pytest.raises(OSError, match="without JSON: install a package nftables that has it") as caught:
+        nftables.transact([])
+    assert caught.value.errno == errno.ENOPKG
+    assert nftables.run("-f", "-", script="") == "", "scripts in its own language are no trouble"
+
+
+@pytest.mark.parametrize("answer", ["", "{", "[]", "{}", "null", "7"])
+def test_an_answer_that_is_not_understood_is_an_error_of_one_request(tools: Path, answer: str) -> None:
+    install(tools, f"#!/bin/sh\necho '{answer}'\n")
+    with pytest.raises(OSError, match="not understood") as caught:
+        nftables.list_table("inet", "weave-guard")
+    assert caught.value.errno == errno.EPROTO
+
+
+def test_rules_of_others_may_be_in_another_encoding(tools: Path) -> None:
+    install(tools, '#!/bin/sh\nprintf \'{"nftables": [{"rule": {"comment": "caf\\351"}}]}\'\n')
+    assert nftables.list_table("inet", "weave-guard") == [{"rule": {"comment": "caf\ufffd"}}]
+
+
+def test_a_timeout_of_nft_is_not_blamed_on_missing_modules(tools: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    install(tools, "#!/bin/sh\nexec sleep 60\n")
+    monkeypatch.setattr(nftables, "TIMEOUT_S", 0.05)
+    for finding in diagnostics.nftables_findings():
+        assert finding.result == "nft did not answer within 0.05 s"
+        assert "run this again" in finding.advice

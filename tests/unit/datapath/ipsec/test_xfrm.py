@@ -1,0 +1,152 @@
+"""XFRM's messages, byte by byte, and what is read from answers of any kind."""
+
+from __future__ import annotations
+
+import random
+import socket
+import struct
+import sys
+
+import pytest
+
+from core import key_derivation
+from datapath.ipsec import xfrm
+from datapath.ipsec.xfrm import IN, OUT, FilterPolicy, Policy, SecurityAssociation, Selector
+from datapath.netlink import client
+
+pytestmark = pytest.mark.skipif(sys.byteorder != "little", reason="the bytes are those of a little-endian machine")
+NEIGHBOUR = bytes([10, 1, 2, 3]) + bytes(12)
+NOBODY = bytes(16)
+LIFETIME = b"\xff" * 32 + bytes(32)
+TO_US = NOBODY + NEIGHBOUR + bytes.fromhex("1a80ffff 00000000 0200 00 20 11 000000 00000000 00000000")
+"""Selector: destination, source, ports with masks, AF_INET, prefix lengths, UDP, device, user."""
+TO_THEM = NEIGHBOUR + NOBODY + bytes.fromhex("1a80ffff 00000000 0200 20 00 11 000000 00000000 00000000")
+INBOUND = SecurityAssociation(Selector("10.1.2.3", None, 6784), "10.1.2.3", "10.9.9.9", 0x12345678, 0x77651A80)
+KEY = bytes(range(36))
+
+
+def test_an_association_is_encoded_as_the_kernel_wants_it() -> None:
+    body = xfrm.encode_association(INBOUND, KEY)
+    info = TO_US
+    info += bytes([10, 9, 9, 9]) + bytes(12) + bytes.fromhex("12345678 32 000000")
+    info += NEIGHBOUR + LIFETIME + bytes(32) + bytes(12)
+    # Sequence number, reqid, AF_INET, transport mode, no short window, ESN.
+    info += bytes.fromhex("00000000 801a6577 0200 00 00 80 00000000000000")
+    assert body[:224] == info
+    aead = b"rfc4106(gcm(aes))".ljust(64, b"\0") + struct.pack("<II", 288, 128) + KEY
+    replay = struct.pack("<6I", 32, 0, 0, 0, 0, 1024) + bytes(128)
+    assert body[224:] == struct.pack("<HH", 112, 18) + aead + struct.pack("<HH", 156, 23) + replay
+
+
+def test_an_association_is_removed_by_address_and_spi() -> None:
+    expected = bytes([10, 9, 9, 9]) + bytes(12) + bytes.fromhex("12345678 0200 32 00")
+    assert xfrm.encode_association_id(INBOUND) == expected
+
+
+@pytest.mark.parametrize(
+    ("policy", "selector", "direction"),
+    [
+        (Policy(Selector("10.1.2.3", None, 6784), IN, 0x77651A80), TO_US, "00"),
+        (Policy(Selector(None, "10.1.2.3", 6784), OUT, 0x77651A80, 0x1001), TO_THEM, "01"),
+    ],
+)
+def test_a_policy_demands_esp(policy: Policy, selector: bytes, direction: str) -> None:
+    body = xfrm.encode_policy(policy)
+    # Priority, index, direction, allow, flags, share.
+    info = selector + LIFETIME + bytes(32) + bytes.fromhex(f"00000000 00000000 {direction} 00 00 00 00000000")
+    template = NOBODY + policy.spi.to_bytes(4, "big") + bytes.fromhex("32 000000 0200 0000") + NOBODY
+    template += bytes.fromhex("801a6577 00 00 00 00") + b"\xff" * 12
+    assert body == info + struct.pack("<HH", 68, 5) + template
+    assert xfrm.encode_policy_id(policy) == selector + bytes.fromhex(f"00000000 {direction} 000000")
+
+
+def test_a_filter_policy_is_a_policy_without_esp() -> None:
+    closed = FilterPolicy(Selector(None, None, 6784), IN, 0x7765_0002, is_open=False, family=socket.AF_INET6)
+    selector = NOBODY + NOBODY + bytes.fromhex("1a80ffff 00000000 0a00 00 00 11 000000 00000000 00000000")
+    # Priority, index, direction, block, flags, share.
+    assert xfrm.encode_filter_policy(closed) == selector + LIFETIME + bytes(32) + bytes.fromhex(
+        "02006577 00000000 00010000 00000000"
+    )
+    marked = FilterPolicy(Selector(None, "10.1.2.3", 6784), OUT, 0x7765_0001, is_open=True, mark=1 << 28)
+    assert xfrm.encode_filter_policy(marked).endswith(
+        bytes.fromhex("01006577 00000000 01000000 00000000 0c001500 00000010 00000010")
+    )
+    assert xfrm.encode_filter_policy_id(marked) == TO_THEM + bytes.fromhex(
+        "00000000 01000000 0c001500 00000010 00000010"
+    )
+    for policy in (closed, marked):
+        assert xfrm.decode_filter_policy(xfrm.encode_filter_policy(policy)) == policy
+        assert xfrm.decode_policy(xfrm.encode_filter_policy(policy)) is None
+    assert xfrm.decode_filter_policy(xfrm.encode_policy(Policy(INBOUND.selector, IN, 7))) is None
+
+
+def test_an_association_by_ipv6_says_so_in_selector_and_addresses() -> None:
+    neighbour = socket.inet_pton(socket.AF_INET6, "2001:db8::3")
+    state = SecurityAssociation(Selector("2001:db8::3", None, 6784), "2001:db8::3", "2001:db8::9", 0x12345678, 7)
+    body = xfrm.encode_association(state, KEY)
+    assert body[:56] == NOBODY + neighbour + bytes.fromhex("1a80ffff 00000000 0a00 00 80 11 000000 00000000 00000000")
+    assert body[212:214] == bytes.fromhex("0a00")
+    assert xfrm.encode_association_id(state)[20:22] == bytes.fromhex("0a00")
+
+
+@pytest.mark.parametrize(("far", "near"), [("10.1.2.3", "10.9.9.9"), ("2001:db8::3", "2001:db8::9")])
+def test_objects_are_decoded_as_they_were_encoded(far: str, near: str) -> None:
+    for state in (
+        SecurityAssociation(Selector(far, None, 6784), far, near, 0x12345678, 0x77651A80),
+        SecurityAssociation(Selector(None, far, 6784), None, far, 0x12345678, 0x77651A80),
+    ):
+        assert xfrm.decode_association(xfrm.encode_association(state, KEY)) == state
+    policy = Policy(Selector(None, far, 6784), OUT, 7, 0x1001)
+    assert xfrm.decode_policy(xfrm.encode_policy(policy)) == policy
+
+
+@pytest.mark.parametrize(
+    ("at", "value"),
+    [
+        (35, 0xFE),  # ports under a mask
+        (40, 10),  # IPv6
+        (43, 24),  # a whole network
+        (44, 6),  # TCP
+        (48, 3),  # one device only
+        (76, 51),  # AH
+        (212, 10),  # IPv6 outside
+        (214, 1),  # tunnel mode
+    ],
+)
+def test_associations_with_other_properties_are_ignored(at: int, value: int) -> None:
+    body = bytearray(xfrm.encode_association(INBOUND, KEY))
+    assert body[at] != value
+    body[at] = value
+    assert xfrm.decode_association(bytes(body)) is None
+
+
+def test_any_bytes_are_read_without_harm() -> None:
+    dice = random.Random(4)
+    policy = FilterPolicy(INBOUND.selector, IN, 7, is_open=True, mark=1 << 28)
+    good = [
+        xfrm.encode_association(INBOUND, KEY),
+        xfrm.encode_policy(Policy(INBOUND.selector, IN, 7)),
+        xfrm.encode_filter_policy(policy),
+    ]
+    for _ in range(3000):
+        data = bytearray(dice.choice(good))
+        for _ in range(dice.randrange(4)):
+            data[dice.randrange(len(data))] = dice.randrange(256)
+        cut = bytes(data[: dice.randrange(len(data) + 1)])
+        xfrm.decode_association(cut)
+        xfrm.decode_policy(cut)
+        xfrm.decode_filter_policy(cut)
+        assert len(list(client.messages(cut))) <= len(cut) // 16
+        assert len(client.attributes(cut)) <= len(cut) // 4
+
+
+def test_keys_differ_by_use_direction_and_epoch() -> None:
+    secret = bytes(32)
+    made = [
+        key_derivation.derive(secret, label, direction, epoch)
+        for label in (key_derivation.ESP, key_derivation.SLEEVE)
+        for direction in (key_derivation.FROM_DIALLER, key_derivation.FROM_ACCEPTOR)
+        for epoch in (0, 1)
+    ]
+    assert len(set(made)) == len(made) == 8
+    assert len(key_derivation.derive(secret, key_derivation.ESP, key_derivation.FROM_DIALLER, 0, 36)) == 36

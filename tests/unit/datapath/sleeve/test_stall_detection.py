@@ -1,0 +1,78 @@
+"""A silent process is killed if it hangs, but not while the kernel holds it up."""
+
+from __future__ import annotations
+
+import os
+import select
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.children import handover as children
+from datapath.sleeve import handover, process, stall_detection
+
+BEAT = "import os; from datapath.sleeve.control import Beat, encode; os.write(0, encode(Beat()))"
+HELD_UP = "os.posix_spawn('/bin/true', ['true'], {{}}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, '{}', 0, 0)])"
+"""Waits in state D, as for a lock of the kernel, until somebody opens a named pipe."""
+
+
+@pytest.fixture
+def pipe(tmp_path: Path) -> Iterator[Path]:
+    path = tmp_path / "pipe"
+    os.mkfifo(path)
+    yield path
+    release(path)
+
+
+def release(pipe: Path) -> None:
+    os.close(os.open(pipe, os.O_RDWR))
+
+
+@pytest.mark.parametrize(("code", "deaths"), [(HELD_UP, 0), ("while True: pass", 1), ("os.read(0, 1)", 1)])
+def test_only_a_worker_that_hangs_is_killed(
+    code: str, deaths: int, pipe: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(process, "CHECK_MS", 20)
+    monkeypatch.setattr(process, "REST_MS", 20)
+    monkeypatch.setattr(stall_detection, "SPINNING_S", 0.3)
+    sleeve = process.Sleeve(children.ChildProcess((sys.executable, "-c", f"{BEAT}\n{code.format(pipe)}")), pipe.parent)
+    sleeve.is_over = True
+    sleeve.start("tap", 1)
+    try:
+        for _ in range(3000 if deaths else 20 * process.HUNG_CHECKS):
+            select.select([sleeve], [], [])
+            sleeve.read()
+            if sleeve.deaths:
+                break
+        assert sleeve.deaths == deaths
+    finally:
+        sleeve.close()
+
+
+@pytest.mark.parametrize(
+    ("name", "kind", "take_over"),
+    [
+        (handover.NAME, socket.SOCK_SEQPACKET, handover.take_over),
+        ("proxy-1.sock", socket.SOCK_STREAM, children.find_processes),
+    ],
+)
+def test_the_next_agent_waits_for_a_process_that_is_held_up(
+    name: str, kind: int, take_over: Callable[[Path], object], pipe: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(handover, "ANSWER_S", 0.05)
+    monkeypatch.setattr(children, "GREETING_S", 0.05)
+    listen = f"import socket; s = socket.socket(socket.AF_UNIX, {kind:d}); s.bind('{pipe.parent / name}'); s.listen()"
+    child = children.ChildProcess((sys.executable, "-c", f"{listen}\n{BEAT}\n{HELD_UP.format(pipe)}"))
+    with child.spawn() as connection, ThreadPoolExecutor(1) as pool:
+        assert connection.recv(100)
+        taking_over = pool.submit(take_over, pipe.parent)
+        assert wait([taking_over], 1.5).not_done
+        while not taking_over.done():
+            release(pipe)
+            time.sleep(0.05)
+    child.reap()
