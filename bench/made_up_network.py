@@ -25,7 +25,18 @@ from core.facts.types import (
 )
 from core.ipam.ring_membership import ring_id_of
 from core.ipam.universe import universe_of
-from core.messages import PROTOCOL_MAX, PROTOCOL_MIN, Buckets, Deltas, Digest, Have, Heartbeat, Hello, Message, Need
+from core.protocol.messages import (
+    PROTOCOL_MAX,
+    PROTOCOL_MIN,
+    Buckets,
+    Deltas,
+    Digest,
+    Have,
+    Heartbeat,
+    Hello,
+    Message,
+    Need,
+)
 from core.types import Address, LinkId, PeerName, address_text
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store

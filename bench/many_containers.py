@@ -29,7 +29,7 @@ from bench.made_up_network import LINK, MadeUpNetwork, Neighbour
 from bench.start_up import memory_mb
 from core.defaults import NAME_SERVER
 from core.facts.types import put
-from core.messages import Deltas
+from core.protocol.messages import Deltas
 from core.types import PeerName
 
 HOSTS, CONTAINERS = 1_000, 30_000

@@ -38,9 +38,9 @@ from bench.browser import Browser
 from bench.crowd import BORN, PEERS, Crowd
 from bench.figures import cpu_seconds
 from core.config import Recovered
-from core.drop_counters import Counters
 from core.effects import Persist
 from core.events import Started
+from core.health.drop_counters import Counters
 from core.replica import Replica
 from core.types import ShortId, Ticket
 from crdt.fact import Delta, Origin

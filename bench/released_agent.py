@@ -19,7 +19,7 @@ from core.config import Config, Recovered
 from core.effects import Effect, Persist
 from core.events import Event
 from core.facts.index import FactIndex
-from core.serialization import codec_of
+from core.formats.serialization import codec_of
 from core.types import Instant
 from crdt.store import Joined, Pool, Store
 

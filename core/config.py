@@ -1,7 +1,7 @@
 """The settings that a replica gets at its start, and what the journal held.
 
 The agent makes them from the command line and from disk, the simulator from a scenario. Only the MTU changes while the
-replica runs (`core.underlay`).
+replica runs (`core.mesh.underlay`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from core.version import VERSION
 from crdt.fact import Delta, Origin
 
 WEAVE_NET = PeerName("weave-net")
-"""The placeholder peer that owns the ranges of hosts that still run Weave Net (`core.migration`). It never connects."""
+"""The placeholder peer that owns the ranges of hosts that still run Weave Net (`core.membership.migration`). It never connects."""
 TARGETS_MAX = 4096
 """Hosts that an operator can name to dial: as many as there can be peers."""
 EPHEMERAL_MS = 600_000
@@ -114,7 +114,7 @@ class Config:
     guards_ports: bool = False
     """Containers cannot reach the ports at which hosts join the network. That takes nftables."""
     runs_gateway: bool = False
-    """This host runs the gateway of a migration from Weave Net (`core.migration`)."""
+    """This host runs the gateway of a migration from Weave Net (`core.membership.migration`)."""
     full_mesh_max: int = 32
     """Hosts up to which each is linked to each (`core.mesh.sparse_graph`)."""
     circles: int = 6

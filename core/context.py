@@ -21,10 +21,10 @@ from core.coverage_marks import MARKS
 from core.effects import Answer, Effect, Note, Ok, Refusal, SetTimer
 from core.events import Event
 from core.facts.index import FactIndex
+from core.facts.pod_names import with_pod_names
 from core.kernel.objects import KernelObject
 from core.kernel.plan import AttachmentId
-from core.messages import SpaceAsk, SpaceRefused
-from core.pod_names import with_pod_names
+from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import CLUSTER, NOBODY, Instant, PeerName, RequestId
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, Change, Delta, Origin, size_of
 from crdt.store import Joined, JoinResult, Stale, Store

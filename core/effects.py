@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 from core.kernel.objects import Op
 from core.kernel.part import Part
-from core.messages import Message
 from core.naming.answer_types import NameAnswers
+from core.protocol.messages import Message
 from core.services.health_checks import Check
 from core.types import Address, LinkId, RequestId, Ticket
 from crdt.fact import Delta, Origin

@@ -16,18 +16,18 @@ The parts, in the order in which they first read changed facts:
 | Part | What it decides |
 |---|---|
 | `core/mesh` | whom to connect to, what to tell neighbours, which routes and transports frames take, ESP keys |
-| `core/incarnations.py` | what to write again after this host's journal was lost or rolled back |
+| `core/persistence/incarnations.py` | what to write again after this host's journal was lost or rolled back |
 | `core/naming` | which names this host registers, and what its name server answers |
 | `core/ipam` | which host owns which addresses, and which container gets one |
 | `core/services` | which ports lead to which endpoints |
 | `core/attach` | which interfaces containers have, with which addresses, and whom they may reach |
-| `core/underlay.py` | the MTU of containers; it publishes this host's own addresses |
-| `core/workloads.py` | nothing: it publishes which pod a container belongs to |
+| `core/mesh/underlay.py` | the MTU of containers; it publishes this host's own addresses |
+| `core/policy/workloads.py` | nothing: it publishes which pod a container belongs to |
 | `core/policy` | who may talk to whom |
-| `core/cluster_nodes.py` | on a Kubernetes node: whom to connect to, and whose addresses to take over |
-| `core/ephemeral_hosts.py` | when ephemeral hosts are removed, and when one stops allocating |
+| `core/membership/kubernetes_nodes.py` | on a Kubernetes node: whom to connect to, and whose addresses to take over |
+| `core/membership/ephemeral_hosts.py` | when ephemeral hosts are removed, and when one stops allocating |
 | `core/kernel` | what the kernel should hold, and the operations that lead there |
-| `core/pending_writes.py` | when facts go to the journal, and which effects wait for that |
+| `core/persistence/pending_writes.py` | when facts go to the journal, and which effects wait for that |
 | `core/views` | nothing: it explains the state to people |
 
 Each part is a `Component` (`core/component.py`), which names its own timers. This file keeps the other lists:
@@ -78,12 +78,10 @@ from core.attach.renumbering import Renumbering
 from core.attach.stale_exposure import StaleExposure
 from core.attach.subnet_isolation import SubnetIsolation
 from core.attach.waiting_requests import WaitingRequests
-from core.cluster_nodes import ClusterNodes
 from core.component import Component
 from core.config import Config, Recovered
 from core.context import Context
 from core.effects import Effect
-from core.ephemeral_hosts import EphemeralHosts
 from core.events import (
     AddressesProbed,
     Allocate,
@@ -143,7 +141,6 @@ from core.events import (
     WorkloadIs,
 )
 from core.facts.index import FactIndex
-from core.incarnations import Incarnations
 from core.ipam.absences import Absences
 from core.ipam.address_requests import AddressRequests
 from core.ipam.allocator import Allocator
@@ -155,23 +152,26 @@ from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.policy_objects import PolicyChange
 from core.kernel.reconciler import Reconciler
+from core.membership.ephemeral_hosts import EphemeralHosts
+from core.membership.kubernetes_nodes import ClusterNodes
+from core.membership.migration import Migration
 from core.mesh.encryption_change import EncryptionChange
 from core.mesh.ipsec_rekey import IpsecRekey
 from core.mesh.mesh import Mesh
 from core.mesh.overlay import Overlay
 from core.mesh.peer_addresses import PeerAddresses
-from core.messages import EspOffer, EspTaken, Routed
-from core.migration import Migration
+from core.mesh.underlay import Underlay
 from core.naming.registry import Registry
 from core.naming.zone import Zone
-from core.pending_writes import PendingWrites
+from core.persistence.incarnations import Incarnations
+from core.persistence.pending_writes import PendingWrites
 from core.policy.enforcement import Enforcement
+from core.policy.workloads import Workloads, workload_names
+from core.protocol.messages import EspOffer, EspTaken, Routed
 from core.services.name_conflicts import NameConflicts
 from core.services.services import Services
 from core.types import Instant, PeerName, RequestId
-from core.underlay import Underlay
 from core.views.status import Status
-from core.workloads import Workloads, workload_names
 from crdt.store import Joined, Pool, Store
 
 # Each takes the event, or request and command, of its key. Mypy cannot express that, so the parameter is `Any`.

@@ -20,8 +20,8 @@ from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 from core.defaults import DOCKER_BRIDGE, NAME_SERVER_DEVICE
-from core.drop_counters import Counters
-from core.kernel.container_guards import AgentPorts, TakenMacs
+from core.health.drop_counters import Counters
+from core.kernel.anti_spoofing import AgentPorts, TakenMacs
 from core.kernel.nat_objects import BridgeAddress, Edge, Services
 from core.kernel.objects import (
     FASTDP,

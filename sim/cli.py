@@ -15,8 +15,8 @@ from functools import partial
 from pathlib import Path
 
 from core.coverage_marks import MARKS
-from core.recording import PREFIX as RECORDING
-from core.text_encoding import text_of
+from core.formats.recording import PREFIX as RECORDING
+from core.formats.text_encoding import text_of
 from sim.expected.state import Violation
 from sim.explore.campaign import Engine, explore
 from sim.explore.dask_cluster import Cluster

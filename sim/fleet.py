@@ -30,9 +30,9 @@ from core.facts.types import NAMES, AddressRecord
 from core.ipam.universe import universe_of
 from core.kernel.objects import Op, OpResult
 from core.mesh.topology import read_graphs
-from core.messages import Deltas, Message
+from core.protocol.messages import Deltas, Message
+from core.protocol.wire import encode
 from core.replica import Replica
-from core.wire import encode
 from crdt.fact import Fact
 from crdt.store import Pool, Store
 from sim.world.disk import Disk

@@ -18,10 +18,10 @@ from core.events import AttachAsked, Commanded, FinishMigration, RemovePeers
 from core.ipam.universe import universe_of
 from core.kernel.desired import host_ifname
 from core.kernel.objects import Bridge, Endpoint, EndpointAddress, EndpointUp
-from core.migration import unclaimed
+from core.membership.migration import unclaimed
+from core.protocol.wire import decode, encode
 from core.replica import Replica
 from core.types import Address, address_text
-from core.wire import decode, encode
 from sim.expected.state import Violation
 from sim.run import MakeReplica
 from sim.world.host import Host

@@ -26,9 +26,7 @@ from typing import TextIO
 from core.config import Config, Recovered
 from core.effects import Effect, Note
 from core.events import Event, KernelDumped, OpsDone, Started
-from core.kernel.plan import AttachmentId
-from core.kernel.reconciler import Reconciler
-from core.recording import (
+from core.formats.recording import (
     Begun,
     Decided,
     Decision,
@@ -41,6 +39,8 @@ from core.recording import (
     records_of,
     version_of,
 )
+from core.kernel.plan import AttachmentId
+from core.kernel.reconciler import Reconciler
 from core.replica import Replica
 from core.types import Instant
 from core.version import VERSION

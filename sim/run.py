@@ -21,8 +21,8 @@ from typing import Protocol
 
 from core.config import Config, Recovered
 from core.kernel.objects import FASTDP, SLEEVE
+from core.protocol.wire import decode, encode
 from core.replica import Replica
-from core.wire import decode, encode
 from sim.action import Action
 from sim.checks.expectations import check_expectation
 from sim.checks.invariants import Checks

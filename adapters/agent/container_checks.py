@@ -16,7 +16,7 @@ from adapters.shared.docker.socket_holders import SocketHolders
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.troubles import TIMEOUT_S
-from core.diagnostic import LOOK, Finding
+from core.health.diagnostic import LOOK, Finding
 
 
 def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Finding]:

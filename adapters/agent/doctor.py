@@ -31,8 +31,8 @@ from adapters.shared.name_server.sockets import socket_address
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.troubles import TIMEOUT_S, ask_troubles
-from core.diagnostic import LOOK, OK, WRONG, Finding, Trouble
-from core.views.troubles import ports_text
+from core.health.diagnostic import LOOK, OK, WRONG, Finding, Trouble
+from core.views.problem_list import ports_text
 
 CONFIGURATIONS = (".conf", ".conflist", ".json")
 """Names of network configurations end so, for containerd and CRI-O."""

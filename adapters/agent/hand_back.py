@@ -2,7 +2,7 @@
 
 The agent is stopped in the same way at a shutdown as by `weave stop`, a restart or an upgrade. Only the init system
 knows which it is, so the agent asks it before it stops. If it cannot find out, it hands back nothing, and the other
-hosts take the addresses over later (`core.ephemeral_hosts`).
+hosts take the addresses over later (`core.membership.ephemeral_hosts`).
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 from adapters.agent.part import AgentPart
 from adapters.shared.options.settings import MTU_OVERHEAD
 from core.events import Event, UnderlaySeen
+from core.mesh.underlay import ADDRESSES_MAX
 from core.replica import Replica
-from core.underlay import ADDRESSES_MAX
 
 STEP_S = 0.5
 """The interval at which the set of neighbours is checked; a change triggers a new read of the underlay."""

@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 
 from adapters.agent.http.request_scheduling import Shared
 from adapters.agent.loop import Loop
-from core.drop_counters import Counters
+from core.health.drop_counters import Counters
 from core.kernel.objects import KernelObject
 from core.kernel.part import Part
 from core.types import ShortId

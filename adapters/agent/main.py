@@ -86,7 +86,7 @@ from adapters.shared.weave_net.handover import await_turn
 from adapters.shared.weave_net.paths import gateway_socket
 from core.config import Config
 from core.defaults import MTU_OVERHEAD
-from core.diagnostic import Finding
+from core.health.diagnostic import Finding
 from core.kernel.desired import name_server_addresses
 from core.replica import Replica
 from core.types import IPV6

@@ -1,4 +1,4 @@
-"""The agent's part in a migration from Weave Net (`core.migration`).
+"""The agent's part in a migration from Weave Net (`core.membership.migration`).
 
 On every migrated host it shows which hosts remain. On the host that runs the gateway it also keeps the gateway linked
 to the bridge, copies DNS records in both directions, and publishes the remaining hosts. Copies have a holder of their
@@ -32,7 +32,7 @@ from core.effects import Refusal
 from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, SetRemainingHosts
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
-from core.migration import DnsRecord, RetainedRecords, progress, remaining, unclaimed, usurpers
+from core.membership.migration import DnsRecord, RetainedRecords, progress, remaining, unclaimed, usurpers
 from core.replica import Replica
 from core.types import IPV4, PeerName, address_text, family_of
 

@@ -24,7 +24,7 @@ from adapters.agent.part import AgentPart
 from core.config import Config, Recovered
 from core.effects import Effect
 from core.events import Event
-from core.recording import (
+from core.formats.recording import (
     HEADER_SIZE,
     MAGIC,
     PREFIX,

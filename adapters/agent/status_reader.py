@@ -11,7 +11,7 @@ from adapters.agent.name_server.process import NameServer
 from adapters.agent.part import AgentPart, Entry
 from adapters.shared.clock import now
 from core.replica import Replica
-from core.views import troubles
+from core.views import problem_list
 from core.views.hosts import Item, hosts
 from core.views.shared_names import shared_names
 from core.views.status import Status
@@ -47,7 +47,7 @@ class StatusReader:
         if self._name_server is not None:
             status = replace(status, server=self._name_server.status)
         alarms = (self._journal.history_trouble, *(part.alarm() for part in self._parts))
-        return replace(status, alarms=(*troubles.alarms(status), *filter(None, alarms)))
+        return replace(status, alarms=(*problem_list.alarms(status), *filter(None, alarms)))
 
     async def snapshot(self) -> Snapshot:
         """Return a status that is read after this call. Callers that wait at the same time share it."""

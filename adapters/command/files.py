@@ -10,7 +10,7 @@ import math
 from pathlib import Path
 from typing import Any
 
-from core.text_encoding import text_of
+from core.formats.text_encoding import text_of
 
 
 class FileError(ValueError):

@@ -1,4 +1,4 @@
-"""Asks the agent for its troubles (`core/views/troubles.py`), and writes findings as text for people."""
+"""Asks the agent for its troubles (`core/views/problem_list.py`), and writes findings as text for people."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from pathlib import Path
 from adapters.shared.agent_client import ask
 from adapters.shared.agent_process import MARKER, last_options
 from adapters.shared.command_line import sudo
-from core.diagnostic import PEER_NAME, Finding, Trouble
+from core.health.diagnostic import PEER_NAME, Finding, Trouble
 
 TIMEOUT_S = 20.0
 """An agent that does not answer in this time is a trouble itself."""

@@ -25,6 +25,7 @@ from core.attach.address_conflicts import AddressConflicts
 from core.attach.exposure import Exposure
 from core.attach.gratuitous_arp import GratuitousArp
 from core.attach.interfaces import Interfaces
+from core.attach.kept_for_restart import KeptForRestart
 from core.attach.requests import (
     PendingAttach,
     PendingDetach,
@@ -54,14 +55,13 @@ from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import NAMES, AttachmentRecord, put
 from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import Callback
-from core.kept_for_restart import KeptForRestart
 from core.kernel.objects import HandedPair
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
 from core.naming.registry import Registry
+from core.policy.workloads import Workloads
 from core.types import Address, Cidr, RequestId, cidr_of
-from core.workloads import Workloads
 
 REQUESTS_MAX = 1024
 """The maximum number of concurrent attach requests."""

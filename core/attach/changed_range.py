@@ -23,7 +23,7 @@ from core.facts.keys import address_key, attachment_key, closed_key, decided_key
 from core.facts.types import AddressRecord, AttachmentRecord, ClosedRecord, SeedAccepted, UnmaskedRecord
 from core.ipam.universe import Universe
 from core.kernel.plan import EXPOSED
-from core.previous_incarnations import has_recovered
+from core.persistence.previous_incarnations import has_recovered
 from core.types import NOBODY, Cidr, cidr_of
 
 _EXPOSED_KEY = attachment_key(*EXPOSED)

@@ -14,7 +14,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.keys import attachment_key, peer_key, read_attachment_key
 from core.facts.types import AttachmentRecord, PeerRecord
-from core.kernel.container_guards import TakenMacs
+from core.kernel.anti_spoofing import TakenMacs
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
 from core.types import PeerName

@@ -42,7 +42,7 @@ from core.kernel.nat_objects import BridgeAddress, Edge
 from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, HandedPair, KernelObject
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
-from core.previous_incarnations import has_recovered
+from core.persistence.previous_incarnations import has_recovered
 from core.types import Cidr, cidr_of
 
 WHY = Reason(Cause.ATTACH, (Mark.FOUND,))

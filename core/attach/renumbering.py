@@ -37,7 +37,7 @@ from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import Callback
 from core.ipam.removed_peers import Position, position
 from core.kernel.plan import EXPOSED, AttachmentId
-from core.previous_incarnations import has_recovered
+from core.persistence.previous_incarnations import has_recovered
 from core.types import NOBODY, Address, Cidr, PeerName, address_text
 
 

@@ -65,8 +65,8 @@ from core.ipam.space_requests import SpaceRequests, WantedRange
 from core.ipam.status import IpamStatus, describe
 from core.ipam.takeover import Takeover
 from core.ipam.universe import IS_OFF, why_out_of
-from core.messages import SpaceAsk, SpaceRefused
-from core.previous_incarnations import has_recovered
+from core.persistence.previous_incarnations import has_recovered
+from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, PeerName, RequestId, Subnet
 
 ATTACH = Reason(Cause.ATTACH)
@@ -194,7 +194,7 @@ class Allocator(Component):
             self._parts.decommission.cancel(event.request)
             self._parts.takeover.cancel(event.request)
 
-    # For `core.ephemeral_hosts`.
+    # For `core.membership.ephemeral_hosts`.
 
     def remove_ephemeral(self, lost: Collection[PeerName], due: Mapping[PeerName, Position]) -> None:
         """Take over the addresses of the `due` ones of the `lost` ephemeral peers."""

@@ -14,7 +14,7 @@ from core.facts.types import AddressRecord, HomeRecord, RingClaim, SeedAccepted,
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.leases import Leases
 from core.ipam.space import Space
-from core.previous_incarnations import previous_facts
+from core.persistence.previous_incarnations import previous_facts
 from core.types import Address, Cidr, cidr_of
 
 

@@ -16,7 +16,7 @@ from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
 from core.ipam.space import Range, Space
 from core.ipam.takeover_votes import takeovers
-from core.messages import SpaceAsk
+from core.protocol.messages import SpaceAsk
 from core.types import Address, PeerName, address_text
 
 FIRST_BLOCKS = 64

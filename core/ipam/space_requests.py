@@ -23,7 +23,7 @@ from core.facts.types import NOBODY, LinkRecord
 from core.ipam.ring import Ring, rank_of
 from core.ipam.ring_membership import RingMembership
 from core.ipam.takeover_votes import takeovers
-from core.messages import SpaceAsk, SpaceRefused
+from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, PeerName
 
 TIMER = "ipam/ask"

@@ -44,7 +44,7 @@ from core.facts.types import (
 )
 from core.ipam.quorum import ballot_of, electorate
 from core.ipam.removed_peers import removed_peers
-from core.previous_incarnations import has_recovered
+from core.persistence.previous_incarnations import has_recovered
 from core.types import PeerName
 from crdt.fact import Origin
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 
-from core.kernel.container_guards import AgentPorts, TakenMacs
+from core.kernel.anti_spoofing import AgentPorts, TakenMacs
 from core.kernel.nat_objects import BridgeAddress, Edge, Services
 from core.kernel.policy_objects import PolicyChange, PolicyGate, PolicyPort, PolicyTables
 from core.kernel.stage import Stage

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from core.kernel.container_guards import AgentPorts, TakenMacs
+from core.kernel.anti_spoofing import AgentPorts, TakenMacs
 from core.kernel.nat_objects import BridgeAddress, Edge, Services
 from core.kernel.objects import (
     Again,

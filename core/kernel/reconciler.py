@@ -37,7 +37,7 @@ from core.component import Component
 from core.context import Context
 from core.effects import DumpKernel, Execute, LookAtKernel
 from core.events import KernelChanged, KernelDumped, OpsDone, Started
-from core.kernel.container_guards import AgentPorts
+from core.kernel.anti_spoofing import AgentPorts
 from core.kernel.desired import host_ifname
 from core.kernel.nat_objects import Edge, Services
 from core.kernel.objects import Again, Endpoint, Guard, HandedPair, KernelObject, Op, OpResult, Refused, Trust, Verb

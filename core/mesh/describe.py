@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from core.context import Context
-from core.departed_peers import DepartedPeers
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord
+from core.health.problems import Problem
+from core.membership.departed_peers import DepartedPeers
 from core.mesh.dialler import Dialler, DialTarget
 from core.mesh.named_targets import named_targets
 from core.mesh.session import Session
@@ -16,7 +17,6 @@ from core.mesh.short_ids import ShortIds
 from core.mesh.status import ConnectionStatus, MeshStatus, PeerLink, PeerStatus
 from core.mesh.topology import Topology
 from core.mesh.transport_selection import TransportSelection
-from core.problems import Problem
 from core.types import PeerName, host_port_of
 
 NO_AGENT = (

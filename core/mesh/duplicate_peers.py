@@ -19,9 +19,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.context import Context
+from core.health.problems import Problem
 from core.mesh.status import NameClash
-from core.messages import Hello
-from core.problems import Problem
+from core.protocol.messages import Hello
 from core.types import HostPort, PeerName
 
 RESERVED_MS = 60_000

@@ -26,7 +26,7 @@ from core.mesh.dialler import Dialler
 from core.mesh.pending_requests import ASK_AGAIN_MS, PendingRequests
 from core.mesh.session import Closed
 from core.mesh.sessions import Sessions
-from core.messages import Buckets, Deltas, Digest, Have, Message, Need
+from core.protocol.messages import Buckets, Deltas, Digest, Have, Message, Need
 from core.types import LinkId, PeerName
 from crdt.digest import bucket_of
 from crdt.fact import SEQ_MAX, Delta, Origin, size_of

@@ -34,13 +34,13 @@ from core.kernel.objects import Association, KernelObject, Refused, Seal, Trust,
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import Reconciler
-from core.key_derivation import EPOCH_MAX
 from core.mesh.link_policy import LinkPolicy
 from core.mesh.mesh import Mesh
 from core.mesh.overlay import Overlay
-from core.messages import EspOffer, EspTaken
+from core.protocol.key_derivation import EPOCH_MAX
+from core.protocol.messages import EspOffer, EspTaken
+from core.protocol.wire import SPI_MAX, SPI_MIN
 from core.types import LinkId, PeerName
-from core.wire import SPI_MAX, SPI_MIN
 
 TIMER = "mesh/seal/"
 RETIRE_MS = 5_000

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 
 from core.config import Config
 from core.events import LinkUp
+from core.health.problems import Problem
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
 from core.mesh.session import Session
-from core.messages import Hello
-from core.problems import Problem
+from core.protocol.messages import Hello
 from core.types import HostPort
 
 OFF_HERE = "switched off here"

@@ -21,8 +21,8 @@ from core.mesh.dialler import Dialler
 from core.mesh.gossip import Gossip
 from core.mesh.named_targets import targets_in
 from core.mesh.passwords import password_alarms
+from core.mesh.reauthentication import Renewal
 from core.mesh.relay import Relay
-from core.mesh.renewal import Renewal
 from core.mesh.session import Closed
 from core.mesh.sessions import Sessions
 from core.mesh.short_ids import ShortIds
@@ -31,8 +31,8 @@ from core.mesh.status import MeshStatus
 from core.mesh.topology import TIMER as ROUTES
 from core.mesh.topology import Topology
 from core.mesh.transport_selection import TransportSelection
-from core.messages import SpaceAsk, SpaceRefused
-from core.previous_incarnations import previous_incarnations
+from core.persistence.previous_incarnations import previous_incarnations
+from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import LinkId, PeerName
 
 ALONE = "mesh/alone"

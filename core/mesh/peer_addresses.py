@@ -15,7 +15,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.keys import read_link_key
 from core.facts.types import LinkRecord
-from core.kernel.container_guards import AgentPorts
+from core.kernel.anti_spoofing import AgentPorts
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
 from core.types import PeerName

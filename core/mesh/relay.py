@@ -9,9 +9,9 @@ from core.context import Context
 from core.effects import Send
 from core.mesh.sessions import Sessions
 from core.mesh.topology import Topology
-from core.messages import Routed, SpaceAsk, SpaceRefused
+from core.protocol.messages import Routed, SpaceAsk, SpaceRefused
+from core.protocol.wire import TTL_MAX
 from core.types import PeerName
-from core.wire import TTL_MAX
 
 RoutedMessage = tuple[PeerName, SpaceAsk | SpaceRefused]
 """The sender, and the message."""

@@ -10,8 +10,8 @@ from enum import Enum
 from typing import Protocol
 
 from core.config import Config
-from core.messages import LINK, Hello, Message
-from core.problems import Problem
+from core.health.problems import Problem
+from core.protocol.messages import LINK, Hello, Message
 from core.types import HostPort, LinkId, PeerName
 
 SESSIONS_MAX = 1024
@@ -19,7 +19,7 @@ SESSIONS_MAX = 1024
 NEIGHBOURS_MAX = 256
 """The same for a host with a datapath, which can send so many copies of a broadcast."""
 RENEWALS_MAX = 16
-"""Sessions that are renewed at a time (`core.mesh.renewal`). Their new connections may exceed the limit."""
+"""Sessions that are renewed at a time (`core.mesh.reauthentication`). Their new connections may exceed the limit."""
 RENEWAL_TIMER = "mesh/renewal"
 
 

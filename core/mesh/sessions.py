@@ -11,7 +11,7 @@ A session is up once both sides have said Hello and neither objects. What happen
 | `ACCEPTED` | closed | `NameTaken`: closed; all others: stays | closed after `SILENCE_MS` |
 
 If two sessions with one peer are up, both ends keep the same one: the one that the lower name has dialled, and of
-several such the newest. So the end that has dialled renews a session by dialling again (`core.mesh.renewal`).
+several such the newest. So the end that has dialled renews a session by dialling again (`core.mesh.reauthentication`).
 
 Other hosts see a session as the fact `link/<peer>`. If the neighbour was heard shortly before the connection ended, the
 link is held for `HOLD_MS`: an agent was stopped or killed, its kernel still forwards, and it will be back. So neither
@@ -38,13 +38,13 @@ from core.context import Context
 from core.effects import Hangup, Send
 from core.events import LinkDown, LinkUp, Misbehaved, Received
 from core.facts.types import LinkRecord
+from core.health.problems import Problem
 from core.mesh.duplicate_peers import DuplicatePeers
 from core.mesh.link_policy import addresses_of, is_trusted_host, link_policy_of, transports_of
 from core.mesh.session import RENEWAL_TIMER, RENEWALS_MAX, Closed, Session, SessionListener, SessionState, limit_of
 from core.mesh.status import OURSELF
 from core.mesh.transport_selection import AWAY_TELL_MS, AWAY_TIMER, TransportSelection
-from core.messages import PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
-from core.problems import Problem
+from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
 from core.types import LinkId, PeerName
 from crdt.fact import Origin
 

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from core.context import Context
 from core.facts.keys import short_id_key
 from core.facts.types import ShortIdRecord, put
-from core.previous_incarnations import previous_facts
+from core.persistence.previous_incarnations import previous_facts
 from core.types import SHORT_ID_MAX, PeerName, ShortId
 
 

@@ -31,7 +31,7 @@ from core.mesh.session import Closed, Session, SessionState, limit_of
 from core.mesh.sessions import Sessions
 from core.mesh.short_ids import ShortIds
 from core.mesh.topology import Topology
-from core.messages import LINK, NOTHING, PATH, Heartbeat
+from core.protocol.messages import LINK, NOTHING, PATH, Heartbeat
 from core.types import LinkId, PeerName
 
 TIMER = "mesh/sparse"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from core.problems import Problem
+from core.health.problems import Problem
 from core.types import PeerName, ShortId
 
 OURSELF = "Cannot connect to ourself"

@@ -31,6 +31,7 @@ from core.component import Component
 from core.context import Context
 from core.events import PathDown, PathUp
 from core.facts.types import LinkRecord
+from core.health.problems import Problem
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
 from core.mesh.link_policy import CODES, LinkPolicy
 from core.mesh.own_links import OwnLinks
@@ -42,7 +43,6 @@ from core.mesh.path_state import (
     ProberInput,
     ProberState,
 )
-from core.problems import Problem
 from core.types import PeerName
 
 TRANSPORTS = (FASTDP, SLEEVE, STREAM)

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol
 
+from core.attach.kept_for_restart import DOCKER_ID, ENDED_MAX, KeptForRestart
 from core.component import Component
 from core.context import Context
 from core.effects import Answer, Ok
@@ -20,14 +21,13 @@ from core.events import NameAdd, NameLookup, NameRemove, NamesAre, NamesBack, Re
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import name_key, port_key, text_key
 from core.facts.types import NameRecord, PortRecord, TextRecord, gone, put
-from core.kept_for_restart import DOCKER_ID, ENDED_MAX, KeptForRestart
 from core.kernel.plan import EXPOSED
 from core.naming.fqdn import TTL_MAX_S, BadName, absolute, key_of
 from core.naming.local_names import LocalNames
 from core.naming.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection
 from core.naming.withdrawn import Withdrawn
 from core.naming.zone import Zone
-from core.previous_incarnations import has_recovered
+from core.persistence.previous_incarnations import has_recovered
 from core.types import CONTAINER_SIZE_MAX, Address, RequestId, address_of, address_text
 from crdt.fact import FACT_BODY_SIZE_MAX
 

@@ -11,14 +11,14 @@ from core.context import Context
 from core.facts.keys import ATTACHMENT_PREFIX, node_key, read_attachment_key, read_turn_key, underlay_key
 from core.facts.types import AttachmentRecord, NodeRecord, TurnRecord, UnderlayRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED, AttachmentId
+from core.mesh.underlay import addresses_of
 from core.policy.classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS
 from core.policy.parse import DEFAULT_NAMESPACE
 from core.policy.tables import Tables
 from core.policy.verdicts import NamedPort
+from core.policy.workloads import container_of, workload_of
 from core.types import PeerName, cidr_of
-from core.underlay import addresses_of
-from core.workloads import container_of, workload_of
 
 
 class Containers:

@@ -23,11 +23,11 @@ from core.effects import CheckEndpoints
 from core.events import AttachAsked, DetachAsked, EndpointsChecked, KernelDumped
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, ClosedRecord, NameRecord, TurnRecord
-from core.incarnations import Incarnations
 from core.kernel.nat_objects import Services as KernelServices
 from core.kernel.objects import KernelObject
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
+from core.persistence.incarnations import Incarnations
 from core.services.commands import Commands
 from core.services.describe import SilentEndpoints, describe
 from core.services.listeners import EndpointSelection, HostState, Listeners, compute_listeners

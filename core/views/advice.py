@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from core.defaults import MTU_OVERHEAD
-from core.problems import Problem
+from core.health.problems import Problem
 
 SEE_CONNECTIONS = "see 'weave status connections' on both hosts"
 SAME_PASSWORD = "launch all hosts with the same password or token"

@@ -8,8 +8,8 @@ from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_retired_key
 from core.facts.types import AttachmentRecord, RetiredRecord
 from core.types import PeerName
-from core.views.picture.container_names import ContainerNames
 from core.views.status import Status
+from core.views.topology_map.container_names import ContainerNames
 
 Item = dict[str, Any]  # JSON of any kind
 

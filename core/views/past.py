@@ -30,11 +30,11 @@ from core.mesh.describe import describe_facts
 from core.mesh.short_ids import ShortIds
 from core.mesh.topology import Topology
 from core.naming.zone import Zone
+from core.policy.workloads import workload_names
 from core.services.describe import describe
 from core.services.registry import ServiceRegistry
 from core.types import Instant, PeerName
 from core.views.status import Status
-from core.workloads import workload_names
 from crdt.fact import Delta, Origin
 from crdt.store import Joined, Store
 

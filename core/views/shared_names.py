@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from core.facts.causes import Cause, reason_of
 from core.facts.index import FactIndex
+from core.policy.workloads import workload_of
 from core.views.status import Status
-from core.workloads import workload_of
 
 PROJECT = "com.docker.compose.project="
 

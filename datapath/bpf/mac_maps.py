@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Mapping
 
-from core.kernel.container_guards import TakenMacs
+from core.kernel.anti_spoofing import TakenMacs
 from datapath.bpf import syscall
 
 TAKEN, OWN = NAMES = ("taken_macs", "own_macs")

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from core.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import LOOK, OK, WRONG, Finding
 from core.types import host_port_of
 from datapath.bpf import tc_filters, translated_connections
 from datapath.checks.foreign_marks import mark_findings

@@ -11,7 +11,7 @@ import errno
 import re
 from collections.abc import Iterator
 
-from core.diagnostic import LOOK, Finding
+from core.health.diagnostic import LOOK, Finding
 from datapath.firewall import iptables_accept, nftables
 
 WHOLE_IN_IPTABLES = re.compile(r"-j (MARK --set-xmark \w+/|CONNMARK --restore-mark --nfmask )0xffffffff\b")

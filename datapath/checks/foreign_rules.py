@@ -10,7 +10,7 @@ import subprocess
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from core.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import LOOK, OK, WRONG, Finding
 from datapath.firewall import iptables_accept, nat, nftables
 
 OURS = (nat.TABLE, "weave-guard")

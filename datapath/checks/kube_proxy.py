@@ -17,7 +17,7 @@ import ipaddress
 import re
 from collections.abc import Iterable, Iterator
 
-from core.diagnostic import OK, WRONG, Finding
+from core.health.diagnostic import OK, WRONG, Finding
 from datapath.firewall import nftables
 from datapath.firewall.iptables_accept import PROGRAMS, legacy_tables
 

@@ -11,7 +11,7 @@ import socket
 import struct
 from collections.abc import Iterator
 
-from core.diagnostic import WRONG, Finding
+from core.health.diagnostic import WRONG, Finding
 from datapath.devices import exposed_addresses, interfaces
 from datapath.devices.interfaces import ROUTE, Interface
 from datapath.firewall.policy_gate import RULE_PRIORITY

@@ -23,7 +23,7 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from core.kernel.container_guards import AgentPorts
+from core.kernel.anti_spoofing import AgentPorts
 from datapath.devices import interfaces
 from datapath.devices.routes import index_towards
 from datapath.firewall import nftables

@@ -23,8 +23,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TypeVar
 
-from core import key_derivation
 from core.kernel.objects import Association, Seal
+from core.protocol import key_derivation
 from datapath.devices import interfaces
 from datapath.devices.host_devices import ObjectConflict
 from datapath.firewall import overlay_firewall

@@ -15,7 +15,7 @@ from typing import get_args
 
 import msgpack
 
-from core.problems import Problem
+from core.health.problems import Problem
 from datapath.sleeve.keys import SECRET_SIZE
 
 PACKET_MAX = 8_192

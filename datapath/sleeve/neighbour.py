@@ -15,7 +15,7 @@ import functools
 from ipaddress import ip_address
 from typing import Protocol
 
-from core.problems import Problem
+from core.health.problems import Problem
 from datapath.probes import probe
 from datapath.probes.liveness import (
     EARLY_MS,

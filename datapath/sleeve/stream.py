@@ -22,7 +22,7 @@ import struct
 from collections import deque
 from collections.abc import Iterator
 
-from core.key_derivation import ASKS_FOR_STREAM
+from core.protocol.key_derivation import ASKS_FOR_STREAM
 from datapath.sleeve.buffer import Buffer
 from datapath.sleeve.datagram import SIZE_MIN
 from datapath.sleeve.decoder import IN_SIZE

@@ -44,7 +44,7 @@ from core.ipam.obstacles import Obstacle
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import Endpoint, EndpointAddress, KernelObject, Op, OpResult, Verb
 from core.kernel.plan import EXPOSED
-from core.messages import Deltas, Have, Message
+from core.protocol.messages import Deltas, Have, Message
 from core.replica import Replica
 from core.types import address_of
 from crdt.fact import Delta, Fact, Origin

@@ -48,7 +48,7 @@ from core.facts.types import (
 )
 from core.kernel.objects import Again, AlreadySo, Done, Op, OpResult, Verb
 from core.mesh.named_targets import targets_in
-from core.messages import Deltas, Message, Routed, SpaceAsk
+from core.protocol.messages import Deltas, Message, Routed, SpaceAsk
 from core.types import Address, address_text
 from crdt.fact import Fact, Origin
 from sim.report.run_log import Asked

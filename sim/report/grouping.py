@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from core.kernel.objects import AlreadySo, Done, Verb
-from core.messages import Deltas, Message, Routed
+from core.protocol.messages import Deltas, Message, Routed
 from sim.report.run_log import Fate, Operated, Sent
 
 FEW = 5

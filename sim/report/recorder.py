@@ -25,7 +25,7 @@ from core.events import (
     Received,
 )
 from core.kernel.objects import Op, OpResult
-from core.messages import Message
+from core.protocol.messages import Message
 from core.replica import Replica
 from core.types import LinkId, RequestId, Ticket
 from crdt.fact import Delta

@@ -13,7 +13,7 @@ from typing import TypeVar
 from core.effects import Ok, Refusal
 from core.events import AttachAsked, Commanded, ContainerGone, DetachAsked
 from core.kernel.objects import Op, OpResult
-from core.messages import Message
+from core.protocol.messages import Message
 from crdt.fact import Fact, Origin
 from sim.action import Action
 from sim.run import Report

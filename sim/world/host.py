@@ -14,8 +14,8 @@ from core.events import Event
 from core.facts.index import FactIndex
 from core.kernel.objects import Op, OpResult
 from core.mesh.passwords import Keys
-from core.messages import Message
 from core.naming.answer_types import NameAnswers
+from core.protocol.messages import Message
 from core.types import Instant, LinkId, RequestId, address_of
 from crdt.store import Store
 from sim.world.clocks import Clock

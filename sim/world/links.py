@@ -13,7 +13,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass, field
 
-from core.messages import Buckets, Deltas, Digest, Have, Message, Need, Routed
+from core.protocol.messages import Buckets, Deltas, Digest, Have, Message, Need, Routed
 from crdt.fact import Delta, size_of
 
 STALL_US = 200_000

@@ -20,7 +20,7 @@ from enum import Enum
 from hashlib import blake2b
 from typing import Any, Protocol
 
-from core.messages import Message
+from core.protocol.messages import Message
 from core.types import LinkId
 from sim.world.links import STALL_US, Link, Path, any_path, message_size
 

@@ -16,10 +16,10 @@ from core.config import Config, Recovered
 from core.effects import Effect, Send
 from core.events import Event
 from core.facts.types import KINDS
-from core.messages import PROTOCOL_MAX, Hello, Message
+from core.protocol.messages import PROTOCOL_MAX, Hello, Message
+from core.protocol.wire import decode, encode
 from core.replica import Replica
 from core.types import Instant
-from core.wire import decode, encode
 from crdt.fact import Change, Fact
 from sim.world.host import Codec, Host, MakeReplicaLike
 from sim.world.names import NEXT, TODAY

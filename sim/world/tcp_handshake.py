@@ -12,8 +12,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from core.events import DialFailed, Event, LinkUp
+from core.health.problems import Problem
 from core.mesh.passwords import Keys, answering_key, attempts
-from core.problems import Problem
 from core.types import HostPort, LinkId
 from sim.world.host import Host
 from sim.world.names import address_of, nat_address_of

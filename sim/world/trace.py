@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 from core.effects import Answer, Dial, Effect, Hangup, Persist, Send, SetTimer
 from core.events import Event, KernelDumped, OpsDone, Received
-from core.messages import Buckets, Deltas, Message
+from core.protocol.messages import Buckets, Deltas, Message
 from crdt.fact import Delta
 
 TAIL_LINES = 400

@@ -71,8 +71,8 @@ from core.kernel.objects import (
 )
 from core.kernel.part import EVERYTHING, Part
 from core.kernel.plan import EXPOSED, held_back
-from core.messages import Message
 from core.naming.answer_types import NameAnswers
+from core.protocol.messages import Message
 from core.types import LinkId
 from sim.world.clocks import Clock
 from sim.world.disk import Disk

@@ -13,7 +13,7 @@ import pytest
 
 from adapters.agent import main as agent
 from adapters.shared.options.settings import parse
-from core.diagnostic import WRONG
+from core.health.diagnostic import WRONG
 from core.kernel.objects import Endpoint
 from core.kernel.part import EVERYTHING, Part
 from datapath import netns

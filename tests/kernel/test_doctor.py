@@ -16,7 +16,7 @@ from adapters.agent import main as agent
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared.options.settings import parse as parse_options
-from core.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import LOOK, OK, WRONG, Finding
 from core.kernel.nat_objects import Edge
 from datapath.checks.foreign_marks import mark_findings
 from datapath.firewall import nat

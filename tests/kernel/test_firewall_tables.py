@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from core.kernel.container_guards import AgentPorts
+from core.kernel.anti_spoofing import AgentPorts
 from core.kernel.nat_objects import Edge
 from datapath.firewall import agent_ports, iptables_accept, nat, nftables
 from datapath.firewall.agent_ports import ContainerBridges

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from core.kernel.objects import SLEEVE, STREAM
-from core.key_derivation import ASKS_FOR_STREAM
+from core.protocol.key_derivation import ASKS_FOR_STREAM
 from datapath.sleeve import keys
 from tests.kernel.datapath_world import sh
 from tests.kernel.test_sleeve_handover import Pings

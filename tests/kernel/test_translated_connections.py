@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from core.diagnostic import OK
+from core.health.diagnostic import OK
 from core.kernel.nat_objects import Edge
 from core.kernel.objects import SLEEVE, Hop, Tap, Verb
 from core.mesh.overlay import TAP_NAME

@@ -22,7 +22,7 @@ from core.ipam.address_requests import AddressRequests
 from core.ipam.allocator import Allocator
 from core.ipam.takeover_votes import TakeoverVotes
 from core.ipam.universe import universe_of
-from core.messages import SpaceAsk, SpaceRefused
+from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, Instant, PeerName, RequestId
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store

@@ -18,9 +18,7 @@ from hypothesis import strategies as st
 from core import events
 from core.config import Config
 from core.effects import Effect, Note
-from core.ipam.universe import Universe, universe_of
-from core.messages import Message
-from core.recording import (
+from core.formats.recording import (
     MAGIC,
     Begun,
     Decided,
@@ -35,7 +33,9 @@ from core.recording import (
     decisions_of,
     encode,
 )
-from core.serialization import PlainError, codec_of
+from core.formats.serialization import PlainError, codec_of
+from core.ipam.universe import Universe, universe_of
+from core.protocol.messages import Message
 from core.types import PeerName
 from crdt.fact import Delta, Origin
 from tests.laws.test_wire_laws import DELTAS, MESSAGES, VALUES

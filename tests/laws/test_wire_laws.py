@@ -8,9 +8,9 @@ import msgpack
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from core import wire
 from core.errors import PeerFault
-from core.messages import (
+from core.protocol import wire
+from core.protocol.messages import (
     NEEDS,
     Buckets,
     Deltas,

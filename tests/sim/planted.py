@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest.mock import patch
 
-from core.pending_writes import Commit, PendingWrites
+from core.persistence.pending_writes import Commit, PendingWrites
 
 
 @contextmanager

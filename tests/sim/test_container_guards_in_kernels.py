@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.kernel.container_guards import AgentPorts, TakenMacs
+from core.kernel.anti_spoofing import AgentPorts, TakenMacs
 from sim.actions import Attach, EndContainer, Heal, Kill, Split, Start
 from sim.run import Run
 from sim.scenario import Scenario, Step

@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from core.pending_writes import PendingWrites
+from core.persistence.pending_writes import PendingWrites
 from sim.actions import Attach, Detach, EndContainer, GiveBack, HostIndex, Take
 from sim.crash_points import crash_points, effect_counts
 from sim.run import Report, play

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from core.diagnostic import Trouble
 from core.events import DialFailed, Forget, UnderlaySeen
-from core.problems import Problem
+from core.health.diagnostic import Trouble
+from core.health.problems import Problem
 from core.replica import Replica
 from core.types import Instant
+from core.views.problem_list import troubles
 from core.views.status import Status
-from core.views.troubles import troubles
 from sim.actions import Attach, CutPower, Kill, ResetHost, Start
 from sim.world.names import address_of
 from tests.unit.sim.watched import TWO, A, B, Watched

@@ -10,7 +10,7 @@ import pytest
 from core.config import Config, Recovered
 from core.effects import Effect
 from core.events import Event
-from core.recording import MAGIC, Begun, Found, Told, decisions_of, encode
+from core.formats.recording import MAGIC, Begun, Found, Told, decisions_of, encode
 from core.replica import Replica
 from core.types import Instant
 from sim.explore.campaign import run_seed

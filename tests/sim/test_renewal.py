@@ -74,7 +74,7 @@ def test_a_session_stays_while_no_new_connection_can_be_made(monkeypatch: pytest
 @pytest.mark.parametrize("host", [A, B])
 def test_a_jump_also_replaces_the_keys_with_an_older_version(host: HostIndex, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("core.mesh.sessions.addresses_of", lambda _: "")
-    monkeypatch.delattr("core.mesh.renewal.Renew")
+    monkeypatch.delattr("core.mesh.reauthentication.Renew")
     network = Lossless(TWO, password=True)
     before = secrets(network, host)
     network.perform(StepClock(host, HOUR_MS))

@@ -16,7 +16,7 @@ from core.facts.types import AttachmentRecord, RingClaim, _parse_again
 from core.ipam.pending_allocations import AllocationFailed, Delay
 from core.ipam.status import IpamStatus
 from core.kernel.objects import Again, Refused
-from core.messages import NameTaken, SpaceRefused
+from core.protocol.messages import NameTaken, SpaceRefused
 from core.services.health_checks import CheckResult
 from sim import run_seed
 from sim.run import Report

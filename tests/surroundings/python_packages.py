@@ -15,7 +15,7 @@ from tests.support import download_cache as cache
 CHECKOUT = Path(__file__).parents[2]
 TEST_TOOLS = ("hypothesis", "pytest")
 TESTS = (
-    *("tests/unit/core/test_wire.py", "tests/unit/core/test_recording.py", "tests/unit/crdt"),
+    *("tests/unit/core/protocol/test_wire.py", "tests/unit/core/formats/test_recording.py", "tests/unit/crdt"),
     *("tests/unit/adapters/agent/http/test_http.py", "tests/unit/adapters/agent/http/test_status_text.py"),
     *("tests/unit/adapters/name_server/test_hostile_queries.py", "tests/unit/adapters/agent/page/test_page_routes.py"),
     *("tests/unit/adapters/agent/mesh/test_sealed.py", "tests/unit/adapters/agent/mesh/test_transport_secure.py"),

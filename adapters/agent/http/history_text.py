@@ -22,7 +22,7 @@ from adapters.agent.http.sanitize import lines_of
 from adapters.agent.http.service_text import services_text
 from adapters.agent.http.time_parser import moment
 from core.config import Config
-from core.drop_counters import Counters
+from core.health.drop_counters import Counters
 from core.kernel.plan import EXPOSED
 from core.types import utc_text
 from core.views.past import Past

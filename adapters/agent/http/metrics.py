@@ -9,10 +9,10 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
-from core.drop_counters import Counters
+from core.health.drop_counters import Counters
+from core.health.problems import Problem
 from core.mesh.status import ConnectionStatus
 from core.mesh.transport_selection import TRANSPORTS
-from core.problems import Problem
 from core.views.status import Status
 
 WHOLE = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)

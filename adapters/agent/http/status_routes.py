@@ -19,8 +19,8 @@ from adapters.agent.http.service_text import services_text
 from adapters.agent.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
 from adapters.agent.status_reader import StatusReader
+from core.views.problem_list import troubles
 from core.views.status import Status
-from core.views.troubles import troubles
 
 if TYPE_CHECKING:
     from adapters.agent.http.metrics import Metrics

@@ -15,9 +15,9 @@ from core.config import WEAVE_NET
 from core.ipam.status import OwnerStatus, PartStatus
 from core.ipam.universe import amount
 from core.mesh.status import ConnectionStatus
-from core.messages import PROTOCOL_MAX, PROTOCOL_MIN
 from core.naming.status import NameStatus
 from core.policy.status import PolicyStatus
+from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN
 from core.types import address_text
 from core.views.status import Status
 

@@ -1,6 +1,6 @@
 """What an agent does as a node of a Kubernetes cluster, with the API server of that cluster.
 
-- It reports all nodes to the replica (`NodesListed`), which connects to them (`core/cluster_nodes.py`).
+- It reports all nodes to the replica (`NodesListed`), which connects to them (`core/membership/kubernetes_nodes.py`).
 - It follows the pods of this node, publishes their labels and named ports, and tells the CNI plugin of a new pod.
 - It follows all policies and namespaces (`adapters/agent/kubernetes/policies.py`).
 - It has the server keep how the range of addresses is first divided (`adapters/agent/kubernetes/range_division.py`).
@@ -38,9 +38,9 @@ from adapters.agent.part import AgentPart
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
 from core.events import Command, Event, NodesListed, WorkloadIs
+from core.policy.workloads import workloads_of
 from core.replica import Replica
 from core.types import PeerName
-from core.workloads import workloads_of
 
 WORKLOAD_TIMEOUT_S = 2.0
 """For the question about a pod that is not known yet. The runtime asks again if there is no answer."""

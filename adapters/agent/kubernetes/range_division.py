@@ -6,7 +6,7 @@ which comes with the manifest and goes with it.
 
 `node_agent` runs a `RangeDivision`, which asks until it has an answer. It asks again after every new list of nodes: a
 server that was restored from a backup may have lost the division, and nodes that have one give it back.
-`core.cluster_nodes.ClusterNodes` says what to propose, and `core.ipam.bootstrap` why nodes do not vote.
+`core.membership.kubernetes_nodes.ClusterNodes` says what to propose, and `core.ipam.bootstrap` why nodes do not vote.
 
 Source: kubernetes.io/docs/reference/using-api/api-concepts, "Resource versions"; `kube-utils` of Weave Net.
 """

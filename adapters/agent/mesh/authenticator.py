@@ -22,8 +22,8 @@ from collections.abc import Awaitable, Callable
 
 from adapters.agent.mesh.handshake import TOO_MANY, Agreed, Handshake, Refused, StreamAsked
 from adapters.shared.password import has_line_end, keys_of
+from core.health.problems import Problem, socket_problem
 from core.mesh.passwords import attempts
-from core.problems import Problem, socket_problem
 
 HANDSHAKE_TIMEOUT_S = 10.0
 """For two round trips. Weave Net has the same limit."""

@@ -19,9 +19,9 @@ from nacl.bindings import (
 from nacl.exceptions import CryptoError
 
 from core.errors import PeerFault
-from core.key_derivation import CONTROL, FROM_ACCEPTOR, FROM_DIALLER, derive, next_secret
-from core.messages import Message
-from core.wire import FRAME_SIZE_MAX, decode
+from core.protocol.key_derivation import CONTROL, FROM_ACCEPTOR, FROM_DIALLER, derive, next_secret
+from core.protocol.messages import Message
+from core.protocol.wire import FRAME_SIZE_MAX, decode
 
 LENGTH_SIZE = 4
 OVERHEAD = crypto_aead_chacha20poly1305_ietf_ABYTES + 1

@@ -51,9 +51,9 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Any
 
-from core.key_derivation import ASKS_FOR_STREAM, STREAM_TAG_SIZE
+from core.health.problems import Problem
 from core.mesh.passwords import Keys, answering_key, attempts
-from core.problems import Problem
+from core.protocol.key_derivation import ASKS_FOR_STREAM, STREAM_TAG_SIZE
 
 MAGIC = b"weave"
 VERSION_MIN, VERSION_MAX = 3, 3

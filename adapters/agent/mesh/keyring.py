@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from core.key_derivation import session_of
+from core.protocol.key_derivation import session_of
 
 GRACE_S = 60.0
 """How long a secret is kept after its last connection: as long as neighbours keep the link to an agent that

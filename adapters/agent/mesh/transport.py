@@ -35,10 +35,10 @@ from adapters.shared.peer_address import PORT, parse_target
 from core.effects import Dial, Effect, Hangup, Send
 from core.errors import PeerFault
 from core.events import DialFailed, Event, LinkDown, LinkUp, Misbehaved, Received
-from core.messages import Message
-from core.problems import Problem, socket_problem
+from core.health.problems import Problem, socket_problem
+from core.protocol.messages import Message
+from core.protocol.wire import encode
 from core.types import HostPort, LinkId, host_port_of
-from core.wire import encode
 
 DIAL_TIMEOUT_S = 5.0
 """For the name lookup and the TCP handshake together. TCP repeats a lost SYN after 1 and 3 s."""

@@ -16,9 +16,9 @@ from adapters.agent.journal import HISTORY_FILE
 from adapters.shared.options.settings import Settings
 from core.config import Config
 from core.views.past import Past
-from core.views.picture.draw import draw
-from core.views.picture.news import News, news
-from core.views.picture.picture import Picture
+from core.views.topology_map.draw import draw
+from core.views.topology_map.news import News, news
+from core.views.topology_map.picture import Picture
 
 COLUMNS = 240
 """The number of histogram columns. The chart is a few hundred pixels wide."""

@@ -10,7 +10,7 @@ from adapters.agent import main
 from adapters.shared.command_line import terminal_text
 from adapters.shared.launch_options import last_settings
 from adapters.shared.troubles import finding_text
-from core.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import LOOK, OK, WRONG, Finding
 
 SAME_CHECK_MAX = 10
 """The maximum number of findings printed per check: one firewall may block two hundred peers."""

@@ -11,7 +11,7 @@ from adapters.shared.agent_queries import Peers, ask_peers
 from adapters.shared.command_line import sudo
 from adapters.shared.options.settings import Settings
 from adapters.shared.troubles import TIMEOUT_S, ask_troubles
-from core.diagnostic import WRONG
+from core.health.diagnostic import WRONG
 
 CONNECT_S = 4.0
 """How long to wait for a first connection. The kernel takes three seconds to find that a neighbour is down."""

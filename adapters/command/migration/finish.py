@@ -13,7 +13,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.launch_options import last_settings
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.api import RouterError
-from core.migration import OldPeer, remaining
+from core.membership.migration import OldPeer, remaining
 
 LARGE_MTU = f"""\
 NOTE: Weave Net ran without its fast datapath, so the MTU is {MTU_MAX}. For the best speed, launch each host again

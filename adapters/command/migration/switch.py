@@ -32,7 +32,7 @@ from adapters.shared.password import VARIABLE
 from adapters.shared.saved_config import CONFIG, KEY, TOKEN
 from adapters.shared.weave_net import handover
 from adapters.shared.weave_net.report import parse_report
-from core.kept_for_restart import DOCKER_ID
+from core.attach.kept_for_restart import DOCKER_ID
 from core.kernel.plan import EXPOSED
 
 TABLE = "inet weave-import"

@@ -16,7 +16,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from adapters.shared.options.name_server import DNS_PORT
-from core.text_encoding import text_of
+from core.formats.text_encoding import text_of
 
 CHECK_MS = 1_000
 """How often the file is checked for changes."""

@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 from adapters.shared.http_client import BAD, exchange
 from adapters.shared.weave_net.report import MALFORMED, DnsEntry, OldReport, parse_entries, parse_report
 from core.defaults import COPIED_RECORDS
-from core.migration import DnsRecord
+from core.membership.migration import DnsRecord
 
 TIMEOUT_S = 30.0
 """A claim of an address waits for its owner."""

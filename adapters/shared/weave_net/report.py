@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from core.migration import OldPeer, Range
+from core.membership.migration import OldPeer, Range
 from core.types import address_of
 
 GATEWAY_NICKNAME = "weavenet-gateway"

@@ -26,6 +26,7 @@ from core.facts.keys import (
     service_key,
 )
 from core.facts.types import AddressRecord, AttachmentRecord, PeerRecord, WorkloadRecord
+from core.policy.workloads import title_of
 from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past import Past
 from core.views.why.address import address_steps
@@ -34,7 +35,6 @@ from core.views.why.history import HistoryFact
 from core.views.why.names import absolute, name_steps, names
 from core.views.why.peers import peer_steps
 from core.views.why.services import service_steps, services
-from core.workloads import title_of
 
 QUESTION_SIZE_MAX = 300
 """Characters of a question; nothing that has a name is longer."""

@@ -18,11 +18,11 @@ from core.events import (
     ServiceRemove,
     ServiceSet,
 )
-from core.messages import Deltas, Digest
+from core.protocol.messages import Deltas, Digest
 from core.services.health_checks import CheckResult
 from core.types import Instant
 from core.views.past import Past
-from core.views.picture.draw import draw
+from core.views.topology_map.draw import draw
 from core.views.why.explain import explain
 from crdt.fact import Change, Origin
 from crdt.stream import Stream

@@ -9,7 +9,7 @@ from core.facts.keys import link_key, peer_key
 from core.facts.types import LinkRecord, PeerRecord, ShortIdRecord, put
 from core.kernel.objects import FASTDP, KernelObject
 from core.mesh.status import ConnectionStatus
-from core.messages import Deltas, Digest
+from core.protocol.messages import Deltas, Digest
 from core.types import HostPort, LinkId
 from crdt.fact import Delta, Origin
 from crdt.store import Store

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from core.facts.types import KINDS
-from core.messages import Message
-from core.wire import decode, encode
+from core.protocol.messages import Message
+from core.protocol.wire import decode, encode
 from tests.unit.core.golden.record import plain
 
 GOLDEN = Path(__file__).parent / "golden"

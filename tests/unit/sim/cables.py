@@ -5,7 +5,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable
 
-from core.messages import Digest, Message
+from core.protocol.messages import Digest, Message
 from core.types import LinkId
 from sim.world.links import Path
 from sim.world.network import Connection, End, Network

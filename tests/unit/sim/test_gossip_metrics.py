@@ -6,9 +6,9 @@ from core.events import Received
 from core.facts.causes import reason_of
 from core.facts.keys import address_key
 from core.facts.types import AddressRecord, put
-from core.messages import Deltas, Heartbeat
+from core.protocol.messages import Deltas, Heartbeat
+from core.protocol.wire import encode
 from core.types import Address, LinkId
-from core.wire import encode
 from crdt.fact import Delta, Origin
 from crdt.store import Store
 from sim.fleet import LENGTH_SIZE, Fleet, GossipMetrics

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from core.events import UnderlaySeen
 from core.kernel.objects import Endpoint
-from core.underlay import RISE_MS
+from core.mesh.underlay import RISE_MS
 from sim.actions import Attach, Kill, Start
 from tests.unit.sim.watched import THREE, A, B, C, Watched
 

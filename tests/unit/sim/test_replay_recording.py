@@ -25,8 +25,8 @@ from core.events import (
     Started,
     TimerFired,
 )
+from core.formats.recording import MAGIC, Begun, Ended, Failed, Found, Told, _bodies, decisions_of, encode
 from core.kernel.reconciler import RUN_TIMER
-from core.recording import MAGIC, Begun, Ended, Failed, Found, Told, _bodies, decisions_of, encode
 from core.replica import Replica
 from core.types import HostPort, Instant, LinkId, RequestId, Ticket
 from core.version import VERSION

@@ -1,4 +1,4 @@
-// The picture as the agent sent it last, and what follows from it. Fields of items: see core/views/picture/draw.py.
+// The picture as the agent sent it last, and what follows from it. Fields of items: see core/views/topology_map/draw.py.
 
 import { called, inOrder } from "./words.mjs";
 

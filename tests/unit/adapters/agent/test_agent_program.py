@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.__main__ import main
-from core.diagnostic import WRONG, Finding
+from core.health.diagnostic import WRONG, Finding
 
 
 @pytest.fixture(autouse=True)

@@ -8,7 +8,7 @@ import pytest
 
 from adapters.agent.doctor import network_of_pods
 from adapters.agent.verbs.doctor import summary
-from core.diagnostic import LOOK, OK, WRONG, Finding
+from core.health.diagnostic import LOOK, OK, WRONG, Finding
 
 
 @pytest.mark.parametrize(

@@ -57,7 +57,7 @@ from core.events import (
 )
 from core.ipam.universe import universe_of
 from core.kernel.objects import Again, Bridge, Done, Identity, KernelObject, Op, OpResult, Verb
-from core.messages import Heartbeat
+from core.protocol.messages import Heartbeat
 from core.replica import Replica
 from core.types import Instant, PeerName, RequestId, ShortId, Ticket
 from crdt.fact import Change, Origin

@@ -14,7 +14,7 @@ from adapters.agent.recorder import END_SIZE, RecordedReplica, Recorder
 from core.config import Config, Recovered
 from core.effects import DumpKernel, Effect
 from core.events import Event, KernelChanged, LinkDown, Started
-from core.recording import PREFIX, Decided, Failed, Recording, decisions_of
+from core.formats.recording import PREFIX, Decided, Failed, Recording, decisions_of
 from core.types import Instant, LinkId, PeerName
 from crdt.fact import Change, Origin
 from crdt.stream import Stream

@@ -14,7 +14,7 @@ from adapters.command.migration.router_options import RouterOptions, identity_op
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import parse
 from adapters.shared.weave_net.report import parse_report
-from core.migration import RETAIN_MS, OldPeer, RetainedRecords, remaining, usurpers
+from core.membership.migration import RETAIN_MS, OldPeer, RetainedRecords, remaining, usurpers
 from core.types import address_of
 
 RECORDED = Path(__file__).parents[3] / "docker" / "weave_net"

@@ -12,7 +12,7 @@ from core.facts.types import AttachmentRecord, NameRecord, UnmaskedRecord
 from core.kernel.nat_objects import BridgeAddress, Edge
 from core.kernel.objects import Op, OpResult, Refused, Verb
 from core.kernel.plan import EXPOSED, plan
-from core.messages import Buckets, Deltas, Have
+from core.protocol.messages import Buckets, Deltas, Have
 from core.types import RequestId
 from crdt.fact import Delta
 from sim.world.kernel import FakeKernel

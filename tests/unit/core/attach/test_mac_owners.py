@@ -6,7 +6,7 @@ from core.attach.mac_owners import GATHER_FROM_PEERS, TIMER
 from core.effects import SetTimer
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
-from core.messages import Deltas
+from core.protocol.messages import Deltas
 from crdt.fact import Origin
 from crdt.store import Store
 from sim.world.kernel import FakeKernel

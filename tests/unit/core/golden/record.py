@@ -47,9 +47,9 @@ from core.facts.types import (
     parse,
     put,
 )
-from core.messages import Deltas, EspOffer, EspTaken, Message, NameTaken, Renew
+from core.protocol.messages import Deltas, EspOffer, EspTaken, Message, NameTaken, Renew
+from core.protocol.wire import encode
 from core.types import PeerName, address_of
-from core.wire import encode
 from crdt.fact import Fact, Origin
 from crdt.store import Store
 from sim.generate import draw

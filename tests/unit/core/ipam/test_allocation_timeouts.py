@@ -7,7 +7,7 @@ import pytest
 from core.config import SeedMode
 from core.effects import Answer, Note, Refusal
 from core.events import AttachAsked, Commanded, DetachAsked, Prime
-from core.messages import NameTaken
+from core.protocol.messages import NameTaken
 from core.types import RequestId
 from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import HIGH, LOW, ME, config, hello, of

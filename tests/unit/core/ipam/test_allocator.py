@@ -14,7 +14,7 @@ from core.ipam import space
 from core.ipam.delayed_release import RELEASE_DELAY_MS
 from core.ipam.pending_allocations import PENDING_MAX
 from core.ipam.space_requests import AGAIN_MS, REST_MS, SILENCE_MS
-from core.messages import SpaceAsk, SpaceRefused
+from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Cidr, address_of, cidr_of, subnet_of
 from tests.laws.ipam_cluster import Cluster, Host, cidr_texts
 

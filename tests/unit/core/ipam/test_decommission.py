@@ -5,7 +5,7 @@ from __future__ import annotations
 from core.config import SeedMode
 from core.events import Leave
 from core.facts.types import AttachmentRecord, put
-from core.previous_incarnations import previous_facts
+from core.persistence.previous_incarnations import previous_facts
 from core.types import address_of
 from tests.laws.ipam_cluster import Cluster, Host
 

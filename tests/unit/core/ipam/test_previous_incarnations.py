@@ -23,7 +23,7 @@ from core.facts.types import (
     put,
 )
 from core.naming.registry import ATTACH
-from core.previous_incarnations import ADOPTED, previous_facts
+from core.persistence.previous_incarnations import ADOPTED, previous_facts
 from core.types import address_of
 from crdt.store import Store
 from tests.laws.ipam_cluster import Cluster

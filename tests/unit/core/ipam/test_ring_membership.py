@@ -9,7 +9,7 @@ from core.events import ContainerGone, Leave, RemovePeers
 from core.facts.keys import decided_key, home_key, peer_key
 from core.facts.types import HomeRecord, PeerRecord, RingClaim, SeedAccepted, put
 from core.ipam.universe import hosts_of, universe_of
-from core.messages import SpaceAsk
+from core.protocol.messages import SpaceAsk
 from core.types import PeerName, address_of, subnet_of
 from crdt.store import Store
 from tests.laws.ipam_cluster import Cluster, Host

@@ -17,7 +17,7 @@ from core.mesh.dialler import (
     WAIT_MAX_MS,
     WAIT_MIN_MS,
 )
-from core.messages import Deltas, Have, Need
+from core.protocol.messages import Deltas, Have, Need
 from core.types import HostPort, LinkId, PeerName, RequestId
 from crdt.fact import Change, Origin
 from crdt.store import Store

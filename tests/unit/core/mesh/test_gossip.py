@@ -8,9 +8,9 @@ from core.effects import Effect, Send, SetTimer
 from core.events import Allocate, Commanded
 from core.mesh.gossip import ANNOUNCE, ANNOUNCE_MS, ASK, FIRST_MS, ROUND
 from core.mesh.pending_requests import ASK_AGAIN_MS
-from core.messages import Deltas, Digest, Have, Need
+from core.protocol.messages import Deltas, Digest, Have, Need
+from core.protocol.wire import decode, encode
 from core.types import RequestId
-from core.wire import decode, encode
 from crdt.fact import SEQ_MAX, Change, Delta, Origin
 from crdt.store import Store
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, of, sent

@@ -11,7 +11,7 @@ from core.events import KernelDumped, OpsDone
 from core.kernel.objects import Association, Guard, KernelObject, Refused, Seal, Tunnel, Verb
 from core.kernel.reconciler import RUN_TIMER
 from core.mesh.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
-from core.messages import EspOffer, EspTaken, Hello
+from core.protocol.messages import EspOffer, EspTaken, Hello
 from sim.world.kernel import FakeKernel
 from tests.unit.core.mesh.test_mesh_paths import NEXT, SESSION, Frames, config
 from tests.unit.core.playbook import HIGH, of, sent
@@ -92,7 +92,7 @@ def test_no_frame_leaves_before_there_are_keys() -> None:
 @pytest.fixture(autouse=True)
 def no_jumps(monkeypatch: pytest.MonkeyPatch) -> None:
     """The wall clock of a playbook stands still, which would count as a jump."""
-    monkeypatch.setattr("core.mesh.renewal.JUMP_MS", 1 << 62)
+    monkeypatch.setattr("core.mesh.reauthentication.JUMP_MS", 1 << 62)
 
 
 def test_an_association_is_offered_only_once_it_is_installed() -> None:

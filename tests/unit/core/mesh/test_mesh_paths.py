@@ -23,7 +23,7 @@ from core.mesh.overlay import NOWHERE
 from core.mesh.session import Session
 from core.mesh.sessions import HOLD
 from core.mesh.transport_selection import ASSUMED_MS, TIMER
-from core.messages import Hello
+from core.protocol.messages import Hello
 from core.types import HostPort, LinkId
 from tests.unit.core.frames import FAR_ID, NEXT, SESSION, Frames
 from tests.unit.core.playbook import HIGH, ME, config, hello, of, sent

@@ -6,7 +6,7 @@ from core.effects import SetTimer
 from core.events import KernelDumped
 from core.kernel.objects import FASTDP, SLEEVE, Tunnel
 from core.mesh.transport_selection import ASSUMED_MS, AWAY_MS, AWAY_TELL_MS, AWAY_TIMER, HANDOVER_MS, PROBER, TIMER
-from core.messages import Heartbeat
+from core.protocol.messages import Heartbeat
 from tests.unit.core.frames import NEXT, SESSION, Frames
 from tests.unit.core.playbook import HIGH, of, sent
 

@@ -10,7 +10,7 @@ from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.mesh.duplicate_peers import DISPUTE_MS, RESERVED_MS
 from core.mesh.sessions import CLOSED_SHOWN_MS, HEARTBEAT, QUEUED_MAX
-from core.messages import Buckets, Digest, Heartbeat, Hello, NameTaken
+from core.protocol.messages import Buckets, Digest, Heartbeat, Hello, NameTaken
 from core.types import LinkId, PeerName
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
 

@@ -7,9 +7,9 @@ from core.events import Commanded, ContainerGone, NameAdd, NameRemove, Received,
 from core.facts.causes import reason_of
 from core.facts.keys import name_key, peer_key, text_key
 from core.facts.types import NameRecord, PeerRecord, TextRecord, put
-from core.messages import Buckets, Deltas, Have
 from core.naming.records import Selection
 from core.naming.withdrawn import SELECTIONS_MAX, Withdrawn
+from core.protocol.messages import Buckets, Deltas, Have
 from core.types import Instant, LinkId, RequestId, address_of
 from crdt.fact import Origin
 from crdt.stream import Stream

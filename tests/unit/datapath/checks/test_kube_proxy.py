@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.diagnostic import OK, WRONG
+from core.health.diagnostic import OK, WRONG
 from datapath.checks import kube_proxy
 
 OLD = "-A KUBE-SERVICES ! -s 10.244.0.0/16 -d 10.96.0.1/32 -p tcp -m tcp --dport 443 -j KUBE-MARK-MASQ"

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from core import key_derivation
+from core.protocol import key_derivation
 from datapath.ipsec import xfrm
 from datapath.ipsec.xfrm import IN, OUT, FilterPolicy, Policy, SecurityAssociation, Selector
 from datapath.netlink import client

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
-from core.messages import Deltas
+from core.protocol.messages import Deltas
 from sim.actions import (
     Action,
     Attach,

@@ -25,7 +25,7 @@ from core.facts import types
 from core.facts.causes import reason_of
 from core.facts.types import RingClaim
 from core.kernel.objects import Again, Done, Hop, Op, Refused, Verb
-from core.messages import Deltas, Heartbeat, Routed, SpaceAsk, SpaceRefused
+from core.protocol.messages import Deltas, Heartbeat, Routed, SpaceAsk, SpaceRefused
 from core.types import PeerName, RequestId, ShortId, address_of
 from crdt.fact import Change, Delta, Fact, Origin, StreamHead
 from sim.report.describe import Describer

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.kernel.objects import Again, Bridge, Done, Op, OpResult, Verb
-from core.messages import Deltas, Have, Message
+from core.protocol.messages import Deltas, Have, Message
 from crdt.fact import Delta, Fact, Origin, StreamHead
 from sim.report.grouping import BATCH_US, BURST_US, FEW, WAITING_US, Flight, batches, flights, has_news
 from sim.report.run_log import Fate, Operated, Sent

@@ -6,7 +6,7 @@ import pytest
 
 from core.effects import Send
 from core.events import Received, TimerFired
-from core.messages import Digest
+from core.protocol.messages import Digest
 from sim.actions import Attach, CutPower, Detach, Doom, Heal, HostIndex, Kill, Split, Start
 from sim.explore.campaign import run_seed
 from sim.generate import draw

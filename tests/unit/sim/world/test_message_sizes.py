@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.messages import (
+from core.protocol.messages import (
     Buckets,
     Deltas,
     Digest,
@@ -14,8 +14,8 @@ from core.messages import (
     Routed,
     SpaceAsk,
 )
+from core.protocol.wire import encode
 from core.types import Address, PeerName, subnet_of
-from core.wire import encode
 from crdt.digest import BUCKET_COUNT
 from crdt.fact import Change, Origin
 from crdt.stream import Stream

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.messages import Digest, Have
+from core.protocol.messages import Digest, Have
 from crdt.fact import Origin
 from sim.world.links import STALL_US, Path
 from sim.world.names import peer_name

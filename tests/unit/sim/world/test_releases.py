@@ -7,7 +7,7 @@ import pytest
 from core.events import LinkDown, Received
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, parse
-from core.messages import PROTOCOL_MAX, Hello
+from core.protocol.messages import PROTOCOL_MAX, Hello
 from core.replica import Replica
 from crdt.fact import Fact
 from sim.actions import Attach, Detach, Kill, Split, Start, Take, Upgrade

@@ -17,9 +17,9 @@ from adapters.agent.part import AgentPart
 from adapters.agent.requests import Requests
 from adapters.shared.log import Log
 from adapters.shared.options.settings import parse
-from core.drop_counters import Counters
 from core.effects import Answer, Ok
 from core.events import ContainerGone, Event
+from core.health.drop_counters import Counters
 from tests.unit.core.playbook import Playbook
 
 Get = Callable[[str, str], Awaitable[tuple[int, str]]]

@@ -13,15 +13,15 @@ from adapters.agent.http.report import report
 from adapters.agent.http.service_text import services_text
 from adapters.agent.part import Entry
 from core.config import SeedMode
-from core.drop_counters import Counters
 from core.effects import Answer, Ok
 from core.events import Allocate, Claim, Command, Commanded, Connect, DialFailed, Prime
 from core.facts.keys import endpoint_key, peer_key
 from core.facts.types import EndpointRecord, PeerRecord, put
+from core.health.drop_counters import Counters
+from core.health.problems import Problem
 from core.ipam.status import PendingStatus
 from core.ipam.universe import universe_of
 from core.mesh.status import OURSELF, ConnectionStatus
-from core.problems import Problem
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Instant, RequestId, address_of
 from core.version import VERSION

@@ -19,7 +19,7 @@ from adapters.shared.options.settings import Settings, parse
 from core.effects import Hangup, Persist
 from core.facts.keys import node_key, peer_key
 from core.facts.types import NodeRecord, PeerRecord, put
-from core.problems import Problem
+from core.health.problems import Problem
 from core.types import Ticket
 from crdt.fact import Origin
 from crdt.stream import Stream

@@ -9,8 +9,8 @@ import pytest
 
 from adapters.agent.mesh.framing import LENGTH_SIZE, FrameReader, PlainChannel, packed
 from core.errors import PeerFault
-from core.messages import Deltas, Have, Heartbeat, Message
-from core.wire import FRAME_SIZE_MAX, encode
+from core.protocol.messages import Deltas, Have, Heartbeat, Message
+from core.protocol.wire import FRAME_SIZE_MAX, encode
 from crdt.fact import FACT_BODY_SIZE_MAX, STREAM_SIZE_MAX, Change, Origin
 from crdt.store import Store
 

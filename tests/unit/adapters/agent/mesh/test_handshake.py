@@ -27,7 +27,7 @@ from adapters.agent.mesh.handshake import (
     Refused,
     StreamAsked,
 )
-from core.problems import Problem
+from core.health.problems import Problem
 
 KEY = b"k" * 32
 OTHER = b"o" * 32

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from adapters.agent.mesh import keyring as module
 from adapters.agent.mesh.keyring import GRACE_S, UNUSED_MAX, Keyring
-from core.key_derivation import session_of
+from core.protocol.key_derivation import session_of
 
 
 class Clock:

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from adapters.agent.mesh import framing as module
 from adapters.agent.mesh.framing import OVERHEAD, FrameReader, SealedChannel, packed
 from core.errors import PeerFault
-from core.key_derivation import CONTROL as CONTROL_LABEL
-from core.key_derivation import FROM_ACCEPTOR, FROM_DIALLER, derive
-from core.messages import Heartbeat
-from core.wire import FRAME_SIZE_MAX, encode
+from core.protocol.key_derivation import CONTROL as CONTROL_LABEL
+from core.protocol.key_derivation import FROM_ACCEPTOR, FROM_DIALLER, derive
+from core.protocol.messages import Heartbeat
+from core.protocol.wire import FRAME_SIZE_MAX, encode
 
 CONTROL = b"c" * 32
 

@@ -16,9 +16,9 @@ from adapters.agent.mesh.framing import packed
 from adapters.agent.mesh.transport import Transport, TransportError
 from adapters.shared.peer_address import parse_target
 from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
-from core.messages import Deltas, Have, Heartbeat, Message
+from core.protocol.messages import Deltas, Have, Heartbeat, Message
+from core.protocol.wire import FRAME_SIZE_MAX, encode
 from core.types import HostPort, LinkId
-from core.wire import FRAME_SIZE_MAX, encode
 from crdt.fact import FACT_BODY_SIZE_MAX, Change, Origin
 from crdt.store import Store
 from tests.support.timeouts import UNIT_TIMEOUT_S

@@ -28,10 +28,10 @@ from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
 from adapters.shared.password import LINE_END, NO_KEY, keys_of
 from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
-from core.key_derivation import ASKS_FOR_STREAM, session_of
-from core.messages import Have, Heartbeat
-from core.problems import Problem
-from core.wire import encode
+from core.health.problems import Problem
+from core.protocol.key_derivation import ASKS_FOR_STREAM, session_of
+from core.protocol.messages import Have, Heartbeat
+from core.protocol.wire import encode
 from crdt.fact import Origin
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.agent.mesh.greeting import LOOPBACK, greet, greeted

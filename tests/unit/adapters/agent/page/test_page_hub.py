@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from adapters.agent.page import event_stream as hubs
 from adapters.agent.page.event_stream import CLIENTS_MAX, QUEUE_MAX, SHARE_MAX, Client, EventStream
-from core.views.picture.picture import Section
+from core.views.topology_map.picture import Section
 
 
 class Scene:

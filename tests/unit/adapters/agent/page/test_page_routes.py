@@ -17,7 +17,7 @@ from adapters.agent.page.past import PictureHistory
 from adapters.agent.page.routes import PageRoutes
 from core.config import Config
 from core.types import PeerName
-from core.views.picture.picture import Section
+from core.views.topology_map.picture import Section
 
 Test = Callable[[ClientSession, "Scene", PageRoutes], Awaitable[None]]
 

@@ -2,7 +2,7 @@
 
 from adapters.shared.docker.workload import SIZE_MAX, workload_form
 from core.events import WorkloadIs
-from core.workloads import problem_of
+from core.policy.workloads import problem_of
 
 
 def form(labels: dict[str, str] | None) -> dict[str, list[str]]:

@@ -1,0 +1,1 @@
+"""File formats: recordings, the serialization of typed values, and text encodings."""

@@ -1,0 +1,1 @@
+"""Hosts that join and leave: Kubernetes nodes, ephemeral hosts, departed peers, and migration from Weave Net."""

@@ -1,0 +1,58 @@
+"""Finds out whether the host at a dial target has left the network: it ran `weave reset`, or was removed.
+
+Every member publishes `home/self`, and deletes it in a reset. The result follows from facts alone, so it survives a
+restart of this agent, and ends when the host publishes facts again. It only affects the status: a target that the
+operator has named is still dialled, because a host that is launched there again without peers has no other way back.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+
+from core.context import Context
+from core.facts.keys import home_key, peer_key
+from core.facts.types import HomeRecord, PeerRecord
+from core.ipam.removed_peers import removed_peers
+from core.mesh.underlay import addresses_of
+from core.types import HostPort, PeerName, address_text
+
+
+class DepartedPeers:
+    """A view of the current facts, for one status. The first query costs O(peers), further ones O(1)."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+
+    def describe(self, target: HostPort, last_peer: PeerName | None) -> str:
+        """Return which host has left a target, and how; empty if a member may be there.
+
+        `last_peer` is the peer that this agent last found at the target.
+        """
+        peers = [*filter(None, (last_peer,)), *self._peers_by_address.get(target, ())]
+        departures = [self._departure(peer) for peer in peers]
+        return departures[0] if departures and all(departures) else ""
+
+    def _departure(self, peer: PeerName) -> str:
+        facts = self._context.facts
+        record = facts.get(peer, peer_key(), PeerRecord)
+        if record is None:
+            return ""
+        if peer in self._removed:
+            return f"{record.nickname or peer} was removed from the network"
+        if facts.get(peer, home_key(), HomeRecord) is None:
+            return f"{record.nickname or peer} has left the network with 'weave reset'"
+        return ""
+
+    @cached_property
+    def _removed(self) -> dict[PeerName, None]:
+        return removed_peers(self._context)
+
+    @cached_property
+    def _peers_by_address(self) -> dict[HostPort, list[PeerName]]:
+        """The peers by their underlay addresses and by their nicknames, which default to the host name."""
+        facts = self._context.facts
+        peers: dict[HostPort, list[PeerName]] = {}
+        for peer, _, record in facts.all(PeerRecord):
+            for host in (record.nickname, *map(address_text, addresses_of(facts, peer))):
+                peers.setdefault(HostPort(host, record.port), []).append(peer)
+        return peers

@@ -1,0 +1,147 @@
+"""Recovers this host's state after its journal was lost or rolled back.
+
+An incarnation is one lifetime of a host's fact stream. A new one starts in two cases:
+
+- The journal is lost. The agent starts with an empty stream, while its neighbours still have the old one.
+- The journal is rolled back, for example from a snapshot or backup. Neighbours then have newer facts than the host
+  itself, which must not reuse their sequence numbers. `start_new_if_rolled_back` handles this case.
+
+In both cases, `facts_changed` republishes the facts of previous incarnations once the neighbours have sent them. Until
+they are on disk, `is_complete` is False and nothing may be removed from the kernel, because the fact that justifies an
+object may still be missing.
+
+`Replica.apply` calls these methods after every event. They write their changes to the context.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from core.attach.attachments import Attachments
+from core.attach.requests import is_attachment
+from core.component import Component
+from core.context import Context
+from core.facts.keys import peer_key
+from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetList, TargetRecord, put
+from core.ipam.allocator import Allocator
+from core.mesh.mesh import Mesh
+from core.naming.registry import Registry
+from core.persistence.pending_writes import PendingWrites
+from core.persistence.previous_incarnations import ADOPTED, previous_facts, previous_incarnations
+from core.policy.workloads import Workloads
+from crdt.fact import Change, Origin
+
+ROLLBACKS_SUSPECT = 2
+"""A rollback is detected once after startup. A second one in the same run means that another host uses our peer
+name."""
+
+
+class Incarnations(Component):
+    """Starts new incarnations of this host, and adopts the facts of previous ones."""
+
+    def __init__(
+        self,
+        context: Context,
+        pending_writes: PendingWrites,
+        mesh: Mesh,
+        allocator: Allocator,
+        attachments: Attachments,
+        names: Registry,
+        workloads: Workloads,
+    ) -> None:
+        self._context = context
+        self._pending_writes = pending_writes
+        self._mesh = mesh
+        self._allocator = allocator
+        self._attachments = attachments
+        self._names = names
+        self._workloads = workloads
+        self._journal_seq = pending_writes.own.head.seq
+        """Our facts up to this sequence number come from the journal. Later ones were written in this run."""
+        self._rollbacks = 0
+        self._is_writing = False
+        """True while the recovered facts have no sequence numbers yet."""
+        self._recovered_seq = 0
+        """The sequence number of the last recovered fact."""
+
+    @property
+    def is_settled(self) -> bool:
+        """Return whether everything that was recovered is on disk."""
+        return not self._is_writing and self._pending_writes.durable_seq >= self._recovered_seq
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether our facts are complete, so that kernel objects without a fact may be removed.
+
+        This is False until the host is in sync, and while facts of previous incarnations are being recovered.
+        """
+        return self._context.in_sync and self.is_settled
+
+    @property
+    def alarm(self) -> str:
+        """Return an alarm if another host seems to use our peer name, or an empty string."""
+        if self._rollbacks < ROLLBACKS_SUSPECT:
+            return ""
+        return (
+            f"others have heard under our name {self._context.me} what we never said, {self._rollbacks} times since we "
+            "started: another host has it, maybe a copy of this disk. Stop that one, and there run 'weave reset "
+            "--force' and 'weave launch' with another --name"
+        )
+
+    def start_new_if_rolled_back(self) -> None:
+        """Start a new incarnation if neighbours have a newer version of our stream than we do.
+
+        The journal's contents are stale, and neighbours will send their newest version as a previous incarnation. The
+        new stream therefore starts with only the facts written in this run and those that describe the host's current
+        state.
+        """
+        seen = self._mesh.gossip.rolled_back_to
+        if seen is None:
+            return
+        context = self._context
+        me = Origin(context.me, max(seen, context.facts.me.incarnation) + 1)
+        context.mark("replica.reborn")
+        context.note(
+            "WARN",
+            f"peers know more of us than our journal does: it was rolled back; we go on as life {me.incarnation}",
+        )
+        present = tuple(NAMES[kind] for kind in (PeerRecord, LinkRecord, TargetRecord, TargetList))
+        facts = [
+            Change(fact.key, fact.kind, fact.body)
+            for fact in self._pending_writes.own.live()
+            if fact.seq > self._journal_seq or fact.kind in present
+        ]
+        self._journal_seq = 0
+        self._rollbacks += 1
+        pending, context.changes = context.changes, []
+        context.facts.new_incarnation(me)
+        self._pending_writes.start_over(me, [*facts, *pending])
+        self._is_writing = True
+        self._mesh.new_incarnation()
+
+    def facts_changed(self) -> None:
+        """Republish the facts of previous incarnations once this host is in sync and has therefore received them."""
+        context = self._context
+        lives = previous_incarnations(context) if context.in_sync else ()
+        if not lives:
+            return
+        for key, body in tuple(previous_facts(context)):
+            if isinstance(body, AttachmentRecord) and not is_attachment(key, body):
+                continue
+            is_missing = context.facts.get(context.me, key, type(body)) is None and not self._workloads.has_gone(key)
+            if isinstance(body, AttachmentRecord) and not is_missing:
+                self._attachments.adopt(key, body)
+            elif isinstance(body, ADOPTED) and is_missing and context.room and not self._names.has_withdrawn(body):
+                context.write(put(key, body))
+        if not self._allocator.adopt():
+            return
+        record = context.facts.get(context.me, peer_key(), PeerRecord)
+        assert record is not None, "our first fact"
+        context.write(put(peer_key(), replace(record, adopts=lives[-1].incarnation)))
+        context.forget_superseded(context.me)
+        self._is_writing = True
+
+    def flushed(self) -> None:
+        """Record the last recovered sequence number, once all recovered facts have been assigned one."""
+        if self._is_writing and not self._context.changes:
+            self._is_writing, self._recovered_seq = False, self._pending_writes.own.head.seq

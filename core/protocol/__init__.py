@@ -1,0 +1,1 @@
+"""The control protocol between agents: its messages, their wire format, and key derivation."""

@@ -1,0 +1,161 @@
+"""Lists the problems in the status of a host, each with a code (`core.health.problems`) and with advice. Pure.
+
+The alarms, `weave doctor`, `weave ls` and the messages of `weave launch` all start from this list. A problem with the
+verdict `wrong` is an alarm, unless the status has a section for it. One that may be intended or transient has the
+verdict `look`. Verdict and advice depend on codes only, never on the wording of a message.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from dataclasses import replace
+
+from core.defaults import NAME_SERVER
+from core.health.diagnostic import LOOK, PEER_NAME, WRONG, Trouble
+from core.health.problems import Problem
+from core.mesh.status import ConnectionStatus, NameClash, PeerLink
+from core.views.advice import advice_for
+from core.views.advice import ports_text as ports_text
+from core.views.status import Status
+
+NOT_LISTED = (Problem.OWN_ADDRESS, Problem.NAME_IN_USE, Problem.NAME_CONFLICT)
+"""Failed connections that are harmless, or that an alarm reports already."""
+
+
+def alarms(status: Status) -> tuple[str, ...]:
+    """Return the alarms of a status, and those that follow from its links and its DNS server."""
+    problems = (one for one in (*_name_server(status), *_connections(status)) if one.verdict == WRONG)
+    tables = (f"{item.what}: {item.why}" for item in status.kernel if item.is_alarm)
+    return tuple(dict.fromkeys((*status.alarms, *tables, *(one.result for one in problems))))
+
+
+def troubles(status: Status) -> tuple[Trouble, ...]:
+    """Return all problems, those with the verdict `wrong` first."""
+    problems = [*_name_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
+    known = {one.result: None for one in problems}
+    known |= {f"{item.what}: {item.why}": None for item in status.kernel}
+    clashes = {clash.alarm: clash for clash in status.mesh.name_clashes}
+    problems[:0] = [
+        *(_alarm(status, text, clashes.get(text)) for text in status.alarms if text not in known),
+        *(
+            Trouble(WRONG, "agent", f"{item.what}: {item.why}", item.hint, code=Problem.KERNEL_OPERATION)
+            for item in status.kernel
+        ),
+    ]
+    return tuple(sorted(problems, key=lambda one: one.verdict != WRONG))
+
+
+def _alarm(status: Status, text: str, clash: NameClash | None) -> Trouble:
+    if clash is None or status.config.is_node:
+        return Trouble(WRONG, "agent", text, code=Problem.ALARM if clash is None else clash.code)
+    if clash.code is Problem.NAME_CONFLICT:
+        advice = "'weave doctor' on the refused host prints the command that renames it"
+        return Trouble(WRONG, "agent", clash.summary, advice, code=clash.code)
+    advice = "with its --join or --password added" * status.config.has_password
+    return Trouble(WRONG, PEER_NAME, clash.summary, advice, code=clash.code)
+
+
+def _name_server(status: Status) -> Iterator[Trouble]:
+    if status.server is None or not (status.server.has_failed or status.server.trouble):
+        return
+    text = f"name server: {status.server.trouble}"
+    if status.server.has_failed:
+        yield Trouble(WRONG, "names", text, "see the agent's log", code=Problem.DNS_SERVER_FAILED)
+    else:
+        advice = f"containers that ask {NAME_SERVER} do not depend on the host's addresses"
+        yield Trouble(LOOK, "names", text, advice, code=Problem.DNS_LISTENER)
+
+
+def _connections(status: Status) -> Iterator[Trouble]:
+    lines = [line for line in status.mesh.connections if line.code not in NOT_LISTED]
+    if status.config.seed.is_imported:
+        # During a migration, the routers of Weave Net and the migrated hosts keep dialling each other.
+        lines = [line for line in lines if line.code is not Problem.WEAVE_NET_PEER]
+    # A host whose inbound connections were refused is listed once, and not at all if it has connected since.
+    seen = {_host(line): None for line in lines if line.peer is not None}
+    peers = status.mesh.peers if any(line.peer is None for line in lines) else ()
+    peer_at = {_host(link): link.peer for peer in peers for link in peer.links}
+    for line in lines:
+        if line.peer is not None:
+            yield from _link(status, line)
+        elif line.code is Problem.PEER_DEPARTED:
+            yield from _departed(line)
+        elif line.state != "pending" and (line.outbound or _host(line) not in seen):
+            seen[_host(line)] = None
+            yield replace(_no_connection(line, status.config.port), peer=peer_at.get(_host(line), ""))
+
+
+def _link(status: Status, line: ConnectionStatus) -> Iterator[Trouble]:
+    """Yield why container traffic to a neighbour does not pass, or takes a slower transport than was configured."""
+    assert line.peer is not None, "its Hello has arrived"
+    attributes, name = dict(line.attributes), line.nickname or line.peer
+    causes = [code for code in line.path_codes if code not in (Problem.TRANSPORT_DISABLED, Problem.NOT_PROBED)]
+    is_probing = not line.path_codes or Problem.NOT_PROBED in line.path_codes
+    verdict = LOOK
+    if Problem.ENCRYPTION_CHANGING in causes:
+        text = f"{name}: {line.why}"
+    elif line.state != "established":
+        text = f"{name} is connected, but packets of containers do not pass ({line.why or 'not probed yet'})"
+        verdict = LOOK if is_probing or line.peer in dict(status.mesh.next_hops) else WRONG
+    elif any(code is not Problem.TRANSPORT_DISABLED for code in line.path_codes):
+        text = f"packets to {name} take the slower {attributes['name']}, with MTU {attributes['mtu']} ({line.why})"
+    else:
+        return
+    causes = causes or [Problem.NOT_PROBED if is_probing else Problem.TRANSPORT_DISABLED]
+    yield Trouble(
+        verdict, "peers", text, advice_for(causes, _host(line), status.config.port), line.peer, code=causes[0]
+    )
+
+
+def _departed(line: ConnectionStatus) -> Iterator[Trouble]:
+    """Yield a departed host that the operator has named. Other targets disappear without any action."""
+    if line.named_as:
+        advice = f"run 'weave forget {shlex.quote(line.named_as)}', unless a host will be launched there again"
+        yield Trouble(LOOK, "peers", f"{line.address} has departed: {line.info}", advice, code=line.code)
+
+
+def _no_connection(line: ConnectionStatus, own_port: int) -> Trouble:
+    host, _, port = line.address.rpartition(":")
+    host = host.strip("[]")
+    advice = advice_for((line.code,), host, int(port) if line.outbound and port.isdecimal() else own_port)
+    if not line.outbound:
+        return Trouble(LOOK, "peers", f"a connection from {host} has failed: {line.info}", advice, code=line.code)
+    reason = line.info.partition(": ")[2] if line.info.startswith("dial tcp ") else line.info
+    text = f"no connection to {line.address}: {reason or 'no answer yet'}"
+    host_to_ping = host if line.code is Problem.HOST_UNREACHABLE else ""
+    return Trouble(LOOK, "peers", text, advice, host_to_ping=host_to_ping, code=line.code)
+
+
+def _containers(status: Status) -> Iterator[Trouble]:
+    for text in () if status.ipam is None else status.ipam.warnings:
+        yield Trouble(LOOK, "addresses", text, code=Problem.ADDRESS_SPACE)
+    waiting = () if status.ipam is None else status.ipam.pending
+    for wait in waiting:
+        text = f"{wait.ident} waits for an address: {wait.why}"
+        yield Trouble(LOOK, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING)
+    known = {wait.ident: None for wait in waiting}
+    for item in status.attachments:
+        if item.waits_for and item.container not in known:
+            text = f"the interface of {item.container} is not up: {item.waits_for}"
+            yield Trouble(LOOK, "containers", text, code=Problem.INTERFACE_DOWN)
+
+
+def _services_and_policies(status: Status) -> Iterator[Trouble]:
+    for service in status.services:
+        if service.trouble:
+            text = f"{service.name}: {service.trouble}"
+            yield Trouble(LOOK, "services", text, "see 'weave service ls'", code=Problem.SERVICE)
+    if status.policy is None:
+        return
+    for policy in status.policy.policies:
+        if policy.problem:
+            text = f"{policy.name}: {policy.problem}"
+            yield Trouble(LOOK, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID)
+    if status.policy.trouble:
+        text = f"this host is stricter than the policies: {status.policy.trouble}"
+        yield Trouble(LOOK, "policy", text, code=Problem.POLICY_STRICTER)
+
+
+def _host(line: ConnectionStatus | PeerLink) -> str:
+    return line.address.rpartition(":")[0].strip("[]")

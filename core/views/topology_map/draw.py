@@ -1,0 +1,300 @@
+"""Turns a status, and the facts that it was made from, into a picture. Pure, so it works for any time.
+
+| Section | Id | Fields |
+|---|---|---|
+| `host` | `me` | `peer nickname version universe domain in_sync has_password ring_state disk` |
+| `peers` | name | `nickname version short_id is_reachable is_me via born_ms facts addresses active parts` |
+| `links` | `one\ttwo`, ascending | `one two state transport encrypted mtu why outbound ends` |
+| `tries` | direction and address | `address outbound state info peer retry_at_ms` |
+| `containers` | `peer\tcontainer\tifname` | as below |
+| `names` | `peer\tcontainer\tname\taddress` | `name address peer container is_present why at_ms` |
+| `services` | name | `name kind protocol port hosts targets endpoints trouble at_ms` |
+| `policies` | name | `name kind selects receives_from sends_to problem author at_ms` |
+| `ranges` | first address | `lo hi size peer generation epoch part start end` |
+| `alarms` | the text | `text hint` |
+
+A container has `peer container name namespace ports workload ifname mac addresses netns why at_ms is_up waits_for`.
+`name` is what people call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
+itself, if it has an address in the network, is among them as `weave:expose`.
+
+The `state` of a link is `established` (packets take it), `half` (only one end says so) or `pending` (a connection
+without a transport). `encrypted`, `mtu` and `why` are known only of our own links, `is_up` only of our own containers
+at present; otherwise they are null. `start` and `end` of a range are fractions of its `part`. Numbers beyond 2^53 are
+text, because many JSON readers turn all numbers into floating point.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from core.facts.index import FactIndex
+from core.facts.keys import read_attachment_key, read_link_key
+from core.facts.types import AttachmentRecord, LinkRecord
+from core.ipam.status import IpamStatus
+from core.mesh.status import ConnectionStatus
+from core.types import EXACT_MAX, Address, PeerName, address_of, address_text
+from core.views.past import NOT_KNOWN
+from core.views.status import Status
+from core.views.topology_map.container_names import ContainerNames
+from core.views.topology_map.picture import Item, Section, Value
+
+ITEMS_MAX = 40_000
+"""Items of one section: enough for the containers of 1,000 hosts. More would cost hundreds of megabytes."""
+BORN_MAX = 253_402_300_799
+"""Seconds; the end of the year 9999. An incarnation beyond it is no time of birth."""
+
+Items = Iterable[tuple[str, Item]]
+
+
+def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
+    """Return the picture. `facts` holds the facts that the status was made from. O(all facts)."""
+    sections: dict[str, Items] = {
+        "host": [("me", _host(status))],
+        "peers": _peers(status),
+        "links": _links(status, facts),
+        "tries": _tries(status),
+        "containers": _containers(status, facts),
+        "names": _names(status),
+        "services": _services(status),
+        "policies": _policies(status),
+        "ranges": () if status.ipam is None else _ranges(status.ipam),
+        "alarms": _alarms(status),
+    }
+    picture: dict[str, Section] = {}
+    cut: dict[str, Item] = {}
+    for name, items in sections.items():
+        rest = iter(items)
+        picture[name] = dict(islice(rest, ITEMS_MAX))
+        if next(rest, None) is not None:
+            text = f"there are more than {ITEMS_MAX} {name}: the others are not shown"
+            cut[text] = {"text": text, "hint": "see 'weave report'"}
+    return {**picture, "alarms": {**picture["alarms"], **cut}} if cut else picture
+
+
+def link_id(one: str, other: str) -> str:
+    """Return the id of the link between two peers."""
+    return "\t".join(sorted((one, other)))
+
+
+def _host(status: Status) -> Item:
+    config = status.config
+    return {
+        "peer": config.peer,
+        "nickname": config.nickname,
+        "version": config.version,
+        "universe": str(config.universe or ""),
+        "domain": config.domain if config.dns else "",
+        "in_sync": status.mesh.in_sync,
+        "has_password": config.has_password,
+        "ring_state": "" if status.ipam is None else status.ipam.state,
+        "disk": status.disk,
+    }
+
+
+def _peers(status: Status) -> Iterator[tuple[str, Item]]:
+    owners = {owner.peer: owner for owner in (() if status.ipam is None else status.ipam.owners)}
+    hops = dict(status.mesh.next_hops)
+    for peer in status.mesh.peers:
+        owner = owners.get(peer.peer)
+        yield (
+            peer.peer,
+            {
+                "nickname": peer.nickname,
+                "version": peer.version,
+                "short_id": peer.short_id,
+                "is_reachable": peer.is_reachable,
+                "is_me": peer.peer == status.config.peer,
+                "via": hops.get(peer.peer, ""),
+                "born_ms": peer.incarnation * 1000 if 0 < peer.incarnation <= BORN_MAX else None,
+                "facts": _number(peer.seq),
+                "addresses": 0 if owner is None else _number(owner.addresses),
+                "active": 0 if owner is None else owner.active,
+                "parts": () if owner is None else tuple(_number(size) for size, _ in owner.parts),
+            },
+        )
+
+
+def _links(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
+    """Yield each link with what its two ends say; of our own links, also what only we know."""
+    standing = {(peer.peer, link.peer): None for peer in status.mesh.peers for link in peer.links if link.established}
+    ours = {
+        connection.peer: connection
+        for connection in status.mesh.connections
+        if connection.peer is not None and connection.state != "failed"
+    }
+    ends: dict[str, dict[str, LinkRecord]] = {}
+    for writer, key, record in facts.all(LinkRecord):
+        other = read_link_key(key)
+        if other != writer:
+            ends.setdefault(link_id(writer, other), {})[writer] = record
+    me = status.config.peer
+    for key, said in ends.items():
+        one, two = key.split("\t", 1)
+        is_standing = (one, two) in standing or (two, one) in standing
+        other = PeerName(two if one == me else one)
+        connection = ours.get(other) if me in (one, two) else None
+        transport = next((record.transport for record in said.values() if record.transport), "")
+        state = "established" if is_standing else "half" if transport else "pending"
+        yield key, _link(one, two, state, transport, said, connection)
+
+
+def _link(
+    one: str, two: str, state: str, transport: str, said: dict[str, LinkRecord], connection: ConnectionStatus | None
+) -> Item:
+    known = {} if connection is None else dict(connection.attributes)
+    ends: dict[str, Value] = {
+        writer: {"address": record.address, "outbound": record.outbound, "transport": record.transport}
+        for writer, record in said.items()
+    }
+    return {
+        "one": one,
+        "two": two,
+        "state": state,
+        "transport": transport,
+        "encrypted": bool(known["encrypted"]) if "encrypted" in known else None,
+        "mtu": known.get("mtu"),
+        "why": "" if connection is None else connection.why,
+        "ends": ends,
+    }
+
+
+def _tries(status: Status) -> Iterator[tuple[str, Item]]:
+    """Yield our connections that carry no frames."""
+    for connection in status.mesh.connections:
+        if connection.state != "established":
+            yield (
+                f"{'->' if connection.outbound else '<-'} {connection.address}",
+                {
+                    "address": connection.address,
+                    "outbound": connection.outbound,
+                    "state": connection.state,
+                    # The text says how long ago it was, which would change the item every second.
+                    "info": connection.info.partition(" (")[0] if connection.state == "failed" else connection.info,
+                    "peer": connection.peer or "",
+                    # Rounded to the second: it is computed from two clocks each time.
+                    "retry_at_ms": None if connection.retry_at_ms is None else connection.retry_at_ms // 1000 * 1000,
+                },
+            )
+
+
+def _containers(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
+    ours = {(item.container, item.ifname): item for item in status.attachments}
+    me = status.config.peer
+    names = ContainerNames(status, facts)
+    for peer, key, record in facts.all(AttachmentRecord):
+        container, ifname = read_attachment_key(key)
+        here = ours.get((container, ifname)) if peer == me else None
+        yield (
+            f"{peer}\t{container}\t{ifname}",
+            {
+                "peer": peer,
+                "container": container,
+                "name": names.name_of(peer, container),
+                "namespace": names.namespace_of(peer, container),
+                "ports": names.ports_of(peer, container),
+                "workload": status.workloads.get(container, ""),
+                "ifname": ifname,
+                "mac": record.mac,
+                "addresses": record.addresses,
+                "netns": record.netns,
+                "why": record.why,
+                "at_ms": _number(record.at_ms),
+                "is_up": None if here is None or here.waits_for == NOT_KNOWN else here.is_up,
+                "waits_for": "" if here is None else here.waits_for,
+            },
+        )
+
+
+def _names(status: Status) -> Iterator[tuple[str, Item]]:
+    for entry in status.names:
+        address = address_text(entry.address)
+        yield (
+            f"{entry.peer}\t{entry.container}\t{entry.name}\t{address}",
+            {
+                "name": entry.name,
+                "address": address,
+                "peer": entry.peer,
+                "container": entry.container,
+                "is_present": entry.is_present,
+                "why": entry.why,
+                "at_ms": _number(entry.at_ms),
+            },
+        )
+
+
+def _policies(status: Status) -> Iterator[tuple[str, Item]]:
+    """Yield who may reach whom: lists of containers, `peer\\tcontainer`; null for anybody, or for too many."""
+    for policy in status.policy.policies if status.policy else ():
+        ends = {
+            "selects": policy.selects,
+            "receives_from": policy.receives_from,
+            "sends_to": policy.sends_to,
+        }
+        yield (
+            policy.name,
+            {
+                "name": policy.name,
+                "kind": policy.kind,
+                **{name: None if them is None else tuple(map("\t".join, them)) for name, them in ends.items()},
+                "problem": policy.problem,
+                "author": policy.author,
+                "at_ms": _number(policy.at_ms),
+            },
+        )
+
+
+def _services(status: Status) -> Iterator[tuple[str, Item]]:
+    for service in status.services:
+        endpoints: tuple[Value, ...] = tuple(
+            {"address": address_text(one.address), "port": one.port, "peer": one.peer, "trouble": one.trouble}
+            for one in service.endpoints
+        )
+        yield (
+            service.name,
+            {
+                "name": service.name,
+                "kind": service.kind,
+                "protocol": service.protocol,
+                "port": service.port,
+                "hosts": service.hosts,
+                "targets": service.targets,
+                "endpoints": endpoints,
+                "trouble": service.trouble,
+                "at_ms": _number(service.at_ms),
+            },
+        )
+
+
+def _ranges(ipam: IpamStatus) -> Iterator[tuple[str, Item]]:
+    parts = [(part, address_of(part.cidr.partition("/")[0])) for part in ipam.parts]
+    for entry in ipam.entries:
+        part, lo = next((pair for pair in parts if 0 <= entry.lo - pair[1] < pair[0].size), (None, 0))
+        start = 0 if part is None else entry.lo - lo
+        size = 1 if part is None else part.size
+        yield (
+            address_text(entry.lo),
+            {
+                "lo": address_text(entry.lo),
+                "hi": address_text(Address(entry.lo + entry.size - 1)),
+                "size": _number(entry.size),
+                "peer": entry.peer,
+                "generation": entry.generation,
+                "epoch": entry.epoch,
+                "part": "" if part is None else part.cidr,
+                "start": start / size,
+                "end": (start + entry.size) / size,
+            },
+        )
+
+
+def _alarms(status: Status) -> Iterator[tuple[str, Item]]:
+    for text in status.alarms:
+        yield text, {"text": text, "hint": ""}
+    for trouble in status.kernel:
+        text = f"{trouble.what}: {trouble.why}"
+        yield text, {"text": text, "hint": trouble.hint}
+
+
+def _number(count: int) -> int | str:
+    return count if -EXACT_MAX <= count <= EXACT_MAX else str(count)

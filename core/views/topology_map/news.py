@@ -1,0 +1,169 @@
+"""Describes in words what has changed between two pictures: the lines of the event stream."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import islice
+
+from core.kernel.plan import EXPOSED
+from core.views.topology_map.picture import Item, Picture, Section
+
+NEWS_MAX = 100
+"""Lines of one comparison. When a network starts, thousands of things happen at once, and nobody reads them all."""
+SHOWN_MAX = 80
+"""Characters of a name in a line."""
+
+
+@dataclass(frozen=True, slots=True)
+class News:
+    """One line of news."""
+
+    section: str
+    """The section that the line is about."""
+    key: str
+    """The id of the item, which may be gone."""
+    text: str
+
+
+def news(before: Picture, after: Picture) -> tuple[News, ...]:
+    """Return what has changed, at most `NEWS_MAX` lines and one that says that there are more. O(items)."""
+    lines = islice(_all(before, after), NEWS_MAX + 1)
+    found = tuple(lines)
+    if len(found) > NEWS_MAX:
+        found = (*found[:NEWS_MAX], News("host", "me", "and more at the same time"))
+    return found
+
+
+def _all(before: Picture, after: Picture) -> Iterator[News]:
+    names = _Names(before.get("peers", {}), after.get("peers", {}))
+    parts = {"alarms": _alarm, "peers": _peer, "links": _link, "containers": _container, "services": _service}
+    for section, tell in parts.items():
+        old, new = before.get(section, {}), after.get(section, {})
+        for key in dict.fromkeys((*old, *new)):
+            was, item = old.get(key), new.get(key)
+            if was != item:
+                for text in tell(names, key, was, item):
+                    yield News(section, key, text)
+    for section in ("names", "ranges"):
+        old, new = before.get(section, {}), after.get(section, {})
+        if old != new:
+            tell_of = _name if section == "names" else _range
+            for key in dict.fromkeys((*old, *new)):
+                was, item = old.get(key), new.get(key)
+                if was != item:
+                    yield from (News(section, key, text) for text in tell_of(names, was, item))
+
+
+class _Names:
+    """Nicknames of peers."""
+
+    def __init__(self, before: Section, after: Section) -> None:
+        self._before = before
+        self._after = after
+
+    def of(self, peer: object) -> str:
+        item = self._after.get(str(peer)) or self._before.get(str(peer)) or {}
+        return _short(item.get("nickname") or peer)
+
+
+def _short(text: object) -> str:
+    return str(text)[:SHOWN_MAX]
+
+
+def _alarm(_names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:
+    if was is None:
+        yield f"alarm: {key}"
+    elif item is None:
+        yield f"resolved: {key}"
+
+
+def _peer(names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:
+    who = names.of(key)
+    if item is None:
+        yield f"{who} has left"
+    elif was is None:
+        yield f"{who} has joined"
+    else:
+        if was["born_ms"] != item["born_ms"]:
+            yield f"{who} has lost its journal and started a new incarnation"
+        if was["is_reachable"] != item["is_reachable"]:
+            yield f"{who} is {'reachable again' if item['is_reachable'] else 'unreachable'}"
+        elif was["via"] != item["via"] and item["via"]:
+            way = "directly" if item["via"] == key else f"via {names.of(item['via'])}"
+            yield f"{who} is now reachable {way}"
+        if was["version"] != item["version"]:
+            yield f"{who} runs version {_short(item['version'])}"
+
+
+def _link(names: _Names, _key: str, was: Item | None, item: Item | None) -> Iterator[str]:
+    known = item or was
+    assert known is not None, "one of the two is there"
+    pair = f"{names.of(known['one'])} – {names.of(known['two'])}"
+    if item is None:
+        yield f"{pair}: disconnected"
+    elif was is None or (was["state"], was["transport"]) != (item["state"], item["transport"]):
+        states = {
+            "established": f"using {_short(item['transport'] or 'no transport')}",
+            "half": "only one end reports the link as established",
+            "pending": "connected, but no traffic passes yet",
+        }
+        yield f"{pair}: {states[str(item['state'])]}"
+
+
+def _container(names: _Names, _key: str, was: Item | None, item: Item | None) -> Iterator[str]:
+    known = item or was
+    assert known is not None, "one of the two is there"
+    host = names.of(known["peer"])
+    if known["container"] == EXPOSED[0]:
+        yield from _exposed(host, was, item)
+        return
+    who = f"{_short(known.get('workload') or known.get('name') or 'a container')} on {host}"
+    if item is None:
+        yield f"{who} is detached"
+    elif was is None or was["addresses"] != item["addresses"]:
+        addresses = item["addresses"]
+        assert isinstance(addresses, tuple), "drawn so"
+        listed = ", ".join(map(str, addresses)) or "no address"
+        yield f"{who} {'is attached with' if was is None else 'now has'} {listed}"
+    elif was["is_up"] != item["is_up"]:
+        yield f"{who} is up" if item["is_up"] else f"{who} is not ready: {_short(item['waits_for'])}"
+
+
+def _exposed(host: str, was: Item | None, item: Item | None) -> Iterator[str]:
+    if item is None:
+        yield f"{host} is no longer exposed"
+    elif was is None or was["addresses"] != item["addresses"]:
+        addresses = item["addresses"]
+        assert isinstance(addresses, tuple), "drawn so"
+        yield f"{host} is exposed with {', '.join(map(str, addresses)) or 'no address'}"
+
+
+def _service(_names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:
+    if item is None:
+        yield f"service {key} was removed"
+        return
+    targets = item["targets"]
+    assert isinstance(targets, tuple), "drawn so"
+    if was is None or (was["port"], was["targets"]) != (item["port"], targets):
+        port = f"{item['port']}/{item['protocol']}"
+        yield f"service {key}: port {port} forwards to {_short(', '.join(map(str, targets)))}"
+    if was is not None and was["trouble"] != item["trouble"]:
+        yield f"service {key}: {item['trouble'] or 'healthy'}"
+
+
+def _name(names: _Names, was: Item | None, item: Item | None) -> Iterator[str]:
+    known = item or was
+    assert known is not None, "one of the two is there"
+    name, address = _short(known["name"]), known["address"]
+    if item is None:
+        yield f"{name} no longer resolves to {address}"
+    elif was is None:
+        yield f"{name} resolves to {address}"
+    elif was["is_present"] != item["is_present"]:
+        yield f"{name} at {address} is {'served again' if item['is_present'] else 'withheld: its host is unreachable'}"
+
+
+def _range(names: _Names, was: Item | None, item: Item | None) -> Iterator[str]:
+    if item is not None and (was is None or was["peer"] != item["peer"]):
+        yield f"{item['lo']}-{item['hi']} belongs to {names.of(item['peer'])}"

@@ -1,0 +1,254 @@
+"""A Docker container gets back at its next start what people gave it, unless they took it away or another has it."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.attach.kept_for_restart import ENDED_MAX
+from core.effects import Answer, Ok
+from core.events import (
+    AttachAsked,
+    Command,
+    Commanded,
+    ContainerGone,
+    DetachAsked,
+    KeptLookup,
+    Leave,
+    NameAdd,
+    NameLookup,
+    NameRemove,
+    NamesBack,
+    RequestCancelled,
+)
+from core.facts.types import KeptRecord
+from core.types import Instant, RequestId
+from tests.unit.core.playbook import ME, Playbook, config, of
+
+WEB, OTHER = "ab" * 32, "cd" * 32
+
+
+class Host(Playbook):
+    """A host whose containers Docker starts again."""
+
+    def __init__(self) -> None:
+        super().__init__(config())
+        self.start()
+        self._last = 0
+
+    def ask(self, command: Command) -> str:
+        self._last += 1
+        return self._answered(Commanded(RequestId(self._last), command))
+
+    def attach(
+        self,
+        *addresses: str,
+        container: str = WEB,
+        mac: str = "",
+        names: tuple[str, ...] = (),
+        is_by_hand: bool = True,
+    ) -> str:
+        self._last += 1
+        netns = f"/run/{self._last}"
+        request = RequestId(self._last)
+        asked = AttachAsked(request, container, "ethwe", netns, addresses, True, names, mac)
+        return self._answered(replace(asked, is_by_hand=is_by_hand))
+
+    def detach(self, *addresses: str) -> str:
+        self._last += 1
+        return self._answered(DetachAsked(RequestId(self._last), WEB, "ethwe", addresses))
+
+    def ends(self, container: str = WEB, *, is_removed: bool = False) -> None:
+        self.wall_ms += 1
+        self.happens(ContainerGone(container, is_removed))
+
+    def kept(self, container: str = WEB) -> str:
+        return self.ask(KeptLookup(container, "/run/next"))
+
+    def back(self, container: str = WEB) -> None:
+        self.ask(NamesBack(container, ()))
+
+    def kept_addresses(self) -> tuple[str, ...]:
+        """Return the effects although the disk may be full."""
+        record = self.replica.attachments.kept.interface((WEB, "ethwe"))
+        return () if record is None else record.addresses
+
+    def facts(self) -> int:
+        return len(self.replica.facts.of(ME, KeptRecord))
+
+    def _answered(self, event: Commanded | AttachAsked | DetachAsked) -> str:
+        (answer,) = of(self.happens(event), Answer)
+        return answer.reply.text if isinstance(answer.reply, Ok) else f"refused: {answer.reply.why}"
+
+
+def test_addresses_given_by_hand_are_kept_and_those_that_a_container_gets_by_itself_are_not() -> None:
+    host = Host()
+    host.attach(is_by_hand=False)
+    assert host.kept() == ""
+    host.attach("10.9.9.1/24")
+    host.attach("10.9.8.1/24", "fd00::1/64")
+    host.attach("10.32.0.1/24")
+    assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 fd00::1/64", "it had the last one already"
+    host.ends()
+    assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 fd00::1/64"
+
+
+def test_a_mac_address_is_kept_if_somebody_asked_for_it() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24", mac="02:00:00:00:00:77")
+    host.attach("10.9.8.1/24")
+    host.ends()
+    assert host.kept() == "02:00:00:00:00:77 true 10.9.9.1/24 10.9.8.1/24"
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_an_address_that_was_detached_by_hand_does_not_come_back(is_running: bool) -> None:
+    host = Host()
+    host.attach("10.9.9.1/24", "10.9.8.1/24")
+    host.ask(NameAdd(WEB, "www", ("10.9.9.1",)))
+    host.ask(NameAdd(WEB, "shop", ("10.9.8.1",)))
+    if not is_running:
+        host.ends()
+    assert host.detach("10.9.9.1/24") == "10.9.9.1/24"
+    host.ask(NameRemove(WEB, "shop", ()))
+    if is_running:
+        host.ends()
+    assert host.kept() == "- true 10.9.8.1/24"
+    host.attach("10.9.8.1/24")
+    host.back()
+    assert host.ask(NameLookup("shop")) == host.ask(NameLookup("www")) == ""
+    assert host.detach("10.9.9.1/24").startswith("refused: "), "it has no such address"
+    host.detach("10.9.8.1/24")
+    assert host.facts() == 0, "nothing is left to come back"
+
+
+def test_names_given_by_hand_come_back_with_the_container_and_not_before() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24", names=("web.weave.local.",))
+    host.ask(NameAdd(WEB, "www", ("10.9.9.1", "192.0.2.1"), 7, ("_http._tcp=80",), ("a text",)))
+    before = host.replica.zone.describe()
+    host.ends()
+    assert host.ask(NameLookup("www")) == host.ask(NameLookup("web")) == ""
+    host.attach("10.9.9.1/24")
+    host.back()
+    assert host.replica.zone.describe() == before
+    assert host.facts() == 1, "only the address may be needed again"
+
+
+def test_names_follow_when_a_container_gets_another_address_of_the_same_subnet() -> None:
+    host = Host()
+    host.attach("10.32.0.7/24")
+    host.ask(NameAdd(WEB, "www", ("10.32.0.7",)))
+    host.ends()
+    host.fires(f"ipam/gone/{WEB}")
+    host.attach("10.32.0.7/24", container=OTHER)
+    assert host.attach("10.32.0.7/24").startswith("refused: ")
+    got = host.attach("net:10.32.0.0/24")
+    host.back()
+    assert host.ask(NameLookup("www")) == got.partition("/")[0]
+    assert host.kept() == f"- true {got}", "the other one is not missed any more"
+
+
+def test_an_address_that_was_not_available_is_tried_again_at_the_next_start() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24", "10.9.8.1/24")
+    host.ask(NameAdd(WEB, "www", ("10.9.9.1",)))
+    host.ends()
+    host.attach("10.9.8.1/24")
+    host.back()
+    assert host.ask(NameLookup("www")) == ""
+    host.ends()
+    assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24"
+    host.attach("10.9.9.1/24")
+    host.back()
+    assert host.ask(NameLookup("www")) == "10.9.9.1"
+
+
+def test_a_failed_request_does_not_change_what_is_kept() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24")
+    host.ends()
+    host.is_disk_well = False
+    for ending in (RequestCancelled(RequestId(99)), ContainerGone(WEB)):
+        host.happens(AttachAsked(RequestId(99), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
+        assert host.kept_addresses() == ("10.9.9.1/24", "10.9.7.1/24")
+        host.happens(ending)
+        assert host.kept_addresses() == ("10.9.9.1/24",)
+
+
+def test_a_removed_container_and_a_reset_leave_nothing() -> None:
+    host = Host()
+    for container in (WEB, OTHER):
+        host.attach(f"10.9.9.{container.count('c') + 1}/24", container=container)
+        host.ask(NameAdd(container, "www", ("192.0.2.1",)))
+    host.ends(is_removed=True)
+    assert host.kept() == ""
+    host.ends(OTHER)
+    assert host.replica.describe(Instant(host.now_ms, host.wall_ms)).kept == (OTHER,)
+    host.ends(OTHER, is_removed=True)
+    assert host.facts() == 0
+    host.attach("10.9.9.1/24")
+    host.is_disk_well = False
+    host.happens(AttachAsked(RequestId(98), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
+    host.happens(Commanded(RequestId(99), Leave()))
+    assert host.facts() == 0, "nor does a request under way"
+
+
+def test_a_container_with_thousands_of_names_does_not_fill_the_journal() -> None:
+    host = Host()
+    for number in range(0, ENDED_MAX * 4, 64):
+        host.ask(NameAdd(WEB, f"n{number}", tuple(f"192.0.2.{last}" for last in range(64))))
+    before = host.replica.store.fact_count()
+    host.ends()
+    assert host.facts() == ENDED_MAX
+    assert host.replica.store.fact_count() < before
+
+
+def test_nothing_is_kept_of_namespaces_that_are_no_docker_containers() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24", container="c1")
+    host.ask(NameAdd("c1", "www", ("10.9.9.1",)))
+    host.ends("c1")
+    assert host.facts() == 0
+
+
+def test_only_facts_of_the_containers_that_ended_last_are_kept() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24")
+    for number in range(ENDED_MAX):
+        container = f"{number:064x}"
+        host.ask(NameAdd(container, f"n{number}", ("192.0.2.1",)))
+        host.ends(container)
+    host.ends()
+    assert host.kept() == "- true 10.9.9.1/24"
+    assert host.kept(f"{0:064x}") == ""
+    assert host.kept(f"{1:064x}") == "- true"
+    assert host.facts() == ENDED_MAX
+
+
+def test_an_address_that_another_container_has_meanwhile_is_not_asked_for_again() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24", "10.9.8.1/24", "10.32.0.7/24")
+    host.ends()
+    host.fires(f"ipam/gone/{WEB}")
+    host.attach("10.9.9.1/24", "10.32.0.7/24", container=OTHER)
+    assert host.kept() == "- true 10.9.8.1/24 10.32.0.7/24", "for the last one it gets another of the subnet"
+    host.ends(OTHER)
+    assert host.kept() == "- true 10.9.9.1/24 10.9.8.1/24 10.32.0.7/24"
+
+
+def test_nothing_is_missing_in_a_namespace_that_has_all_addresses() -> None:
+    host = Host()
+    host.attach("10.9.9.1/24")
+    assert host.ask(KeptLookup(WEB, "/run/1")) == ""
+    assert host.ask(KeptLookup(WEB, "/run/2")) == "- true 10.9.9.1/24", "nobody saw that it was started again"
+
+
+def test_a_name_of_an_address_from_a_network_of_docker_s_comes_back_only_with_that() -> None:
+    host = Host()
+    host.ask(NameAdd(WEB, "www", ("10.32.0.9",)))
+    for addresses, found in (((), ""), (("10.32.0.8",), ""), (("172.17.0.2", "10.32.0.9"), "10.32.0.9")):
+        host.ends()
+        host.ask(NamesBack(WEB, addresses))
+        assert host.ask(NameLookup("www")) == found

@@ -1,0 +1,210 @@
+"""A node of a Kubernetes cluster connects to the others, and takes over what belonged to deleted ones."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.config import SeedMode
+from core.effects import Dial, Effect, Note
+from core.events import Allocate, ClusterNode, Commanded, Connect, NodesListed
+from core.facts.keys import link_key, node_key, peer_key, takeover_key
+from core.facts.types import LinkRecord, NodeRecord, PeerRecord, TakeoverRecord, TargetRecord, put
+from core.membership.kubernetes_nodes import CHECK_MS, CUT_OFF_MS, GATHER_MS, GONE_MS, OLD_MS, TIMER, TURN_MS
+from core.protocol.messages import Deltas, Digest
+from core.types import PeerName, RequestId
+from crdt.fact import Origin
+from crdt.stream import Stream
+from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, of
+
+MINE = ClusterNode("me", "u-me", ("10.0.0.5",))
+LEFT = ClusterNode("left", "u-left", ("fd00::1", "10.0.0.1"))
+RIGHT = ClusterNode("right", "u-right", ("10.0.0.9",))
+LIST = NodesListed("cluster", "me", 10, (LEFT, MINE, RIGHT), is_fresh=True)
+WITHOUT_RIGHT = replace(LIST, version=20, nodes=(LEFT, MINE))
+
+
+class Node(Playbook):
+    """A node with a neighbour, LOW, and a node that is out of reach, HIGH."""
+
+    def __init__(self, **changes: object) -> None:
+        super().__init__(config(is_node=True, **changes))
+        self.start()
+        self.session(1, LOW, host="10.0.0.1")
+        self.says(LOW, "left", put(link_key(ME), LinkRecord("10.0.0.5:6783", False, True, "fastdp")))
+        self.says(HIGH, "right")
+        self.hears(1, Digest(self.replica.store.digest.root))
+
+    def says(self, peer: PeerName, node: str, *more: object, **changes: object) -> None:
+        """Let a peer say which node it is."""
+        values: dict[str, object] = {"cluster": "cluster", "name": node, "uid": f"u-{node}", "version": 5, **changes}
+        record = NodeRecord(**values)  # type: ignore[arg-type]  # checked by the tests that pass them
+        stream = self.replica.store.stream(Origin(peer, 1)) or Stream.empty(Origin(peer, 1))
+        about = PeerRecord(f"n{peer[-1]}", "1", 6783, 0)
+        after = stream.append([put(peer_key(), about), put(node_key(), record), *more])  # type: ignore[list-item]  # as above
+        self.hears(1, Deltas((after.delta(stream.head.seq),)))
+
+    def waits(self, ms: int) -> list[Effect]:
+        self.passes(ms)
+        return self.fires(TIMER)
+
+    def removes(self) -> tuple[str, ...]:
+        record = self.replica.facts.get(ME, takeover_key(), TakeoverRecord)
+        return () if record is None else record.targets
+
+
+def dialled(effects: list[Effect]) -> list[str]:
+    return [dial.target for dial in of(effects, Dial)]
+
+
+def test_a_node_connects_to_all_others_and_says_which_one_it_is() -> None:
+    host = Playbook(config(is_node=True))
+    host.start()
+    assert dialled(host.happens(LIST)) == ["10.0.0.1:6783", "10.0.0.9:6783"], "IPv4, if there is any"
+    assert not host.replica.mesh.in_sync, "somebody may still answer"
+    assert host.replica.facts.get(ME, node_key(), NodeRecord) == NodeRecord("cluster", "me", "u-me", 10)
+    only_six = replace(RIGHT, addresses=("fd00::9",))
+    assert dialled(host.happens(replace(LIST, nodes=(MINE, only_six)))) == ["[fd00::9]:6783"]
+
+
+def test_targets_of_people_stay_when_a_node_of_that_address_goes() -> None:
+    host = Node()
+    host.happens(LIST)
+    host.happens(Commanded(RequestId(1), Connect(("10.0.0.9:6783",), replace=False)))
+    host.happens(WITHOUT_RIGHT)
+    assert [record.name for _, record in host.replica.facts.of(ME, TargetRecord)] == ["10.0.0.9:6783"]
+    assert "10.0.0.9:6783" in host.replica.mesh.describe().targets
+
+
+def test_yesterdays_list_changes_nothing() -> None:
+    host = Node()
+    host.happens(LIST)
+    assert host.happens(replace(LIST, version=9, nodes=(MINE,))) == []
+    assert host.replica.marks["cluster.old-list"] == 1
+
+
+def test_an_older_list_counts_when_the_server_has_lost_the_newer_ones() -> None:
+    host = Node()
+    host.happens(LIST)
+    host.passes(OLD_MS)
+    restored = replace(LIST, version=9, nodes=(MINE, replace(RIGHT, addresses=("10.0.0.77",))))
+    assert dialled(host.happens(restored)) == ["10.0.0.77:6783"]
+
+
+def test_a_deleted_node_that_stays_away_is_removed_after_another_look_at_the_list() -> None:
+    host = Node()
+    host.happens(WITHOUT_RIGHT)
+    host.waits(GONE_MS)
+    assert not host.replica.cluster_nodes.wants_list, "it is the turn of the lowest name"
+    host.waits(TURN_MS)
+    assert host.replica.cluster_nodes.wants_list
+    host.happens(replace(WITHOUT_RIGHT, is_fresh=False))
+    assert host.removes() == ()
+    host.happens(WITHOUT_RIGHT)
+    assert host.removes() == (HIGH,)
+
+
+def test_a_removal_that_came_to_nothing_is_tried_again_later() -> None:
+    host = Node()
+    host.happens(WITHOUT_RIGHT)
+    host.waits(GONE_MS + TURN_MS)
+    host.happens(WITHOUT_RIGHT)
+    host.passes(30_000)
+    host.fires("ipam/takeover")
+    assert host.removes() == ()
+    host.waits(CHECK_MS)
+    assert not host.replica.cluster_nodes.wants_list
+    host.waits(GONE_MS)
+    assert host.replica.cluster_nodes.wants_list
+
+
+@pytest.mark.parametrize(
+    ("seen", "because"),
+    [
+        (LIST, "it is there"),
+        (replace(WITHOUT_RIGHT, version=4), "the list is older than the node"),
+        (replace(WITHOUT_RIGHT, cluster="other"), "it is of another cluster"),
+        (replace(WITHOUT_RIGHT, nodes=(LEFT,)), "a list without us proves nothing"),
+        (replace(WITHOUT_RIGHT, nodes=()), "nor does an empty one"),
+        (replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))), "it may have been added again"),
+    ],
+)
+def test_a_node_is_not_removed_because(seen: NodesListed, because: str) -> None:
+    host = Node()
+    for _ in range(3):
+        host.happens(seen)
+        host.waits(GONE_MS + TURN_MS)
+    assert not host.replica.cluster_nodes.wants_list, because
+    assert host.removes() == (), because
+
+
+def test_a_machine_is_removed_when_another_has_got_the_name_of_its_node() -> None:
+    host = Node()
+    host.says(PeerName("02:00:00:00:00:08"), "right", uid="new", version=15)
+    host.happens(replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))))
+    (alarm,) = host.replica.cluster_nodes.alarms()
+    assert "the nodes of n9 were deleted, but their addresses cannot be taken over before n8 has answered" in alarm
+
+
+def test_a_deleted_node_that_can_be_reached_keeps_its_addresses() -> None:
+    host = Node()
+    host.happens(replace(LIST, nodes=(MINE, RIGHT), version=20))
+    host.waits(GONE_MS)
+    host.happens(replace(LIST, nodes=(MINE, RIGHT), version=21))
+    assert host.removes() == ()
+
+
+def test_a_host_that_the_server_does_not_list_says_so() -> None:
+    host = Node()
+    host.happens(replace(LIST, node="typo"))
+    (alarm,) = host.replica.cluster_nodes.alarms()
+    assert alarm.startswith("the API server lists no node called typo: set HOSTNAME")
+
+
+def test_no_address_is_given_before_the_api_server_has_said_who_shares_them() -> None:
+    host = Node(seed=SeedMode("consensus"))
+    nodes, there = host.replica.cluster_nodes, (LOW, ME)
+    host.happens(LIST)
+    assert nodes.division() == (), "nobody needs it"
+    host.happens(Commanded(RequestId(1), Allocate("c1", "")))
+    assert nodes.division() == (), "the third node may come"
+    host.waits(GATHER_MS)
+    assert nodes.division() == there
+    assert host.replica.allocator.ring is None
+    assert host.replica.allocator.describe().state.startswith("awaiting the API server")
+    host.happens(replace(LIST, divided_among=(HIGH,)))
+    assert nodes.division() == (HIGH,), "who was faster decides"
+    assert host.replica.allocator.ring is not None
+
+
+def test_a_node_that_may_be_cut_off_waits_longer_for_the_others() -> None:
+    host = Playbook(config(is_node=True, seed=SeedMode("consensus")))
+    host.start()
+    host.happens(LIST)
+    host.fires("mesh/alone")
+    host.happens(Commanded(RequestId(1), Allocate("c1", "")))
+    host.passes(GATHER_MS)
+    host.fires(TIMER)
+    assert host.replica.cluster_nodes.division() == ()
+    host.passes(CUT_OFF_MS)
+    host.fires(TIMER)
+    assert host.replica.cluster_nodes.division() == (ME,)
+
+
+def test_an_alarm_is_logged_once() -> None:
+    host = Node()
+    host.happens(replace(LIST, node="typo"))
+    (alarm,) = host.replica.cluster_nodes.alarms()
+    assert [note.text for note in of(host.fires(TIMER), Note)] == [alarm]
+    assert of(host.fires(TIMER), Note) == []
+
+
+def test_nodes_with_one_address_are_named_until_they_have_their_own() -> None:
+    host = Node()
+    host.happens(replace(LIST, nodes=(LEFT, MINE, replace(RIGHT, addresses=MINE.addresses))))
+    (alarm,) = host.replica.cluster_nodes.alarms()
+    assert "the nodes me, right report the same address, 10.0.0.5" in alarm
+    assert "--node-ip" in alarm
+    host.happens(LIST)
+    assert not host.replica.cluster_nodes.alarms()

@@ -1,0 +1,79 @@
+"""The MTU of containers follows the links of all hosts."""
+
+from __future__ import annotations
+
+from core.events import AttachAsked, UnderlaySeen
+from core.facts.keys import link_key, peer_key, underlay_key
+from core.facts.types import LinkRecord, PeerRecord, UnderlayRecord, put
+from core.kernel.objects import Op, Verb
+from core.mesh.underlay import RISE_TIMER
+from crdt.fact import Origin
+from tests.unit.core.busy_host import LIFE, BusyHost
+from tests.unit.core.playbook import LOW, ME, Playbook, config
+
+LEARNS = config(datapath=True, learns_mtu=True)
+
+
+class Host(BusyHost):
+    def sees(self, mtu_max: int) -> None:
+        self.take(self.book.happens(UnderlaySeen(("192.0.2.1/24",), mtu_max)))
+        self.settle()
+
+    def is_told(self, mtu_max: int) -> None:
+        link = put(link_key(ME), LinkRecord("192.0.2.1:6783", True, True, "fastdp"))
+        peer = put(peer_key(), PeerRecord("low", "0.5.0", 6783, 0))
+        self.hears(Origin(LOW, 1), [link, peer, put(underlay_key(), UnderlayRecord((), mtu_max, mtu_max))])
+
+    def waits(self) -> None:
+        self.take(self.book.fires(RISE_TIMER))
+        self.settle()
+
+    def mtus(self) -> set[int]:
+        return {item.mtu for item in self.kernel.observe() if hasattr(item, "mtu")}
+
+
+def test_it_falls_at_once_and_in_place_and_rises_later() -> None:
+    host, done = Host(LEARNS), list[Op]()
+    host.kernel.fail = done.append
+    host.sees(1296)
+    assert host.mtus() == {1296}
+    assert {op.verb for op in done} == {Verb.CHANGE}
+    host.sees(1376)
+    assert host.mtus() == {1296}
+    host.waits()
+    assert host.mtus() == {1376}
+
+
+def test_the_narrowest_link_of_any_host_counts_also_after_a_restart() -> None:
+    host = Host(LEARNS)
+    host.sees(1376)
+    host.is_told(1156)
+    assert host.mtus() == {1156}
+    store = host.book.replica.store
+    journal = tuple(store.delta_for(origin, 0) for origin in store.origins())
+    assert Playbook(LEARNS, journal, LIFE).replica.config.mtu == 1156
+
+
+def test_jumbo_frames_need_all_hosts() -> None:
+    host = Host(LEARNS)
+    host.sees(8876)
+    for told, mtu in ((0, 1376), (8876, 8876)):
+        host.is_told(told)
+        host.waits()
+        assert host.mtus() == {mtu}
+
+
+def test_an_mtu_that_was_set_stays() -> None:
+    host = Host()
+    host.sees(1296)
+    host.is_told(1156)
+    assert host.mtus() == {1376}
+
+
+def test_it_never_gets_too_small_for_the_addresses_of_containers() -> None:
+    host = Host(LEARNS)
+    host.sees(1376)
+    host.is_told(-5)
+    assert host.mtus() == {576}
+    host.asks(lambda request: AttachAsked(request, "c2", "ethwe", "/run/netns/c2", ("fd00::7/64",), True))
+    assert host.mtus() == {1280}

@@ -1,0 +1,180 @@
+"""What runs in containers is published beside their attachments, and goes with them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.config import Config
+from core.effects import Answer, Ok, Persist, Refusal
+from core.events import Commanded, ContainerGone, WorkloadIs
+from core.facts.keys import workload_key
+from core.facts.pod_names import with_pod_names
+from core.facts.types import WorkloadRecord, put
+from core.policy.workloads import TEXT_SIZE_MAX, workload_names, workload_of
+from core.protocol.messages import Deltas, Digest
+from core.types import RequestId
+from crdt.fact import Origin
+from crdt.stream import Stream
+from tests.unit.core.playbook import LOW, ME, Playbook, config, of
+
+POD = WorkloadIs("c1", "default", "web-0", "u1", ("tier=front", "app=web"), ("http=80/tcp", "dns=53/udp"))
+
+
+class Host(Playbook):
+    """A host whose commands are answered at once."""
+
+    def __init__(self, wanted: Config | None = None) -> None:
+        super().__init__(wanted)
+        self.start()
+
+    def publishes(self, command: WorkloadIs) -> Ok | Refusal:
+        (answer,) = of(self.happens(Commanded(RequestId(1), command)), Answer)
+        return answer.reply
+
+    def published(self) -> WorkloadRecord | None:
+        return workload_of(self.replica.facts, ME, "c1")
+
+
+def test_a_pod_is_published_in_order_once_and_again_when_its_labels_change() -> None:
+    host = Host()
+    assert host.publishes(POD) == Ok("")
+    assert host.published() == WorkloadRecord(
+        "default", "web-0", "u1", ("app=web", "tier=front"), ("dns=53/udp", "http=80/tcp"), 0
+    )
+    host.wall_ms = 5
+    again = host.happens(Commanded(RequestId(2), replace(POD, labels=POD.labels[::-1])))
+    assert of(again, Answer)
+    assert not of(again, Persist), "nothing has changed"
+    host.publishes(replace(POD, labels=("app=api",)))
+    found = host.published()
+    assert found is not None
+    assert (found.labels, found.at_ms) == (("app=api",), 5)
+    assert workload_names(host.replica.facts) == {"c1": "default/web-0"}
+
+
+def test_containers_of_docker_go_by_their_own_names() -> None:
+    host = Host()
+    assert host.publishes(WorkloadIs("c2", "shop", "db", "c2", ("app=db",))) == Ok("")
+    assert workload_names(host.replica.facts) == {}
+
+
+def test_news_of_a_pod_change_what_is_said_of_its_containers_here() -> None:
+    host = Host()
+    assert host.publishes(replace(POD, container="")) == Ok(""), "none of them is here"
+    assert host.published() is None
+    host.publishes(POD)
+    host.publishes(replace(POD, container="", labels=("app=api",)))
+    found = host.published()
+    assert found is not None
+    assert found.labels == ("app=api",)
+
+
+@pytest.mark.parametrize("other", [{"namespace": "evil"}, {"name": "web-1"}])
+@pytest.mark.parametrize("container", ["", "c1", "c2"])
+def test_no_pod_passes_for_another_one(other: dict[str, str], container: str) -> None:
+    host = Host()
+    host.publishes(POD)
+    before = host.published()
+    reply = host.publishes(replace(POD, container=container, labels=("app=admin",), **other))
+    assert isinstance(reply, Refusal)
+    assert "has the identity of default/web-0" in reply.why
+    assert host.published() == before
+    assert len(list(host.replica.facts.of(ME, WorkloadRecord))) == 1
+    host.happens(ContainerGone("c1", is_removed=True))
+    assert host.publishes(replace(POD, container="c2", **other)) == Ok(""), "nobody has it any more"
+
+
+def test_a_container_of_docker_may_get_another_name() -> None:
+    host = Host()
+    host.publishes(WorkloadIs("c1", "shop", "db", "c1"))
+    assert host.publishes(WorkloadIs("c1", "shop", "old-db", "c1")) == Ok("")
+    found = host.published()
+    assert found is not None
+    assert found.name == "old-db"
+
+
+def test_it_is_answered_once_it_is_on_disk() -> None:
+    host = Host()
+    host.is_disk_well = False
+    assert not of(host.happens(Commanded(RequestId(1), POD)), Answer)
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+def test_what_is_published_goes_with_the_container(is_removed: bool) -> None:
+    host = Host()
+    host.publishes(POD)
+    host.happens(ContainerGone("c2", is_removed=is_removed))
+    assert host.published() is not None
+    host.happens(ContainerGone("c1", is_removed=is_removed))
+    assert host.published() is None
+
+
+@pytest.mark.parametrize(
+    ("wrong", "says"),
+    [
+        (replace(POD, labels=("a=" + "x" * TEXT_SIZE_MAX,)), "more than 512 bytes"),
+        (replace(POD, labels=("app",)), "'app' is neither a label"),
+        (replace(POD, ports=("http=0/tcp",)), "nor a port"),
+        (replace(POD, ports=("http=65536/tcp",)), "nor a port"),
+        (replace(POD, ports=("http=80",)), "nor a port"),
+        (replace(POD, name="a\ud800"), "cannot be printed"),
+        (replace(POD, labels=("a=\n",)), "cannot be printed"),
+        (replace(POD, container="a/b"), "no '/'"),
+        (replace(POD, container="", uid=""), "no name or identity"),
+        (replace(POD, container="c" * 129), "at most 128 bytes"),
+        (replace(POD, name=""), "has no name"),
+    ],
+)
+def test_a_workload_that_fits_no_fact_is_refused(wrong: WorkloadIs, says: str) -> None:
+    host = Host()
+    reply = host.publishes(wrong)
+    assert isinstance(reply, Refusal)
+    assert says in reply.why
+    assert not host.replica.facts.of(ME, WorkloadRecord)
+
+
+@pytest.mark.parametrize("has_gone", [True, False])
+def test_a_host_that_lost_its_disk_gets_back_what_runs_in_containers_that_are_still_there(has_gone: bool) -> None:
+    host = Playbook(config(), incarnation=2)
+    host.start()
+    host.session(1, LOW, uid=7)
+    if has_gone:
+        host.happens(ContainerGone("c1", is_removed=True))
+    record = WorkloadRecord("default", "web-0", "u1", (), (), 1)
+    stream = Stream.empty(Origin(ME, 1)).append([put(workload_key("c1"), record)])
+    host.hears(1, Deltas((stream.delta(0),)))
+    host.hears(1, Digest(host.replica.store.digest.root))
+    assert host.replica.mesh.in_sync
+    assert host.replica.facts.get(ME, workload_key("c1"), WorkloadRecord) == (None if has_gone else record)
+
+
+def large(count: int, value: str = "x") -> WorkloadIs:
+    labels = tuple(f"label{number:05}={value * 60}" for number in range(count))
+    return replace(POD, labels=labels, ports=tuple(f"p{number:05}=80/tcp" for number in range(count)))
+
+
+def test_a_pod_has_all_its_labels_and_ports_however_many_facts_they_need() -> None:
+    host = Host()
+    for pod in (large(129), large(8_000), large(8_000, "y"), large(300)):
+        assert host.publishes(pod) == Ok("")
+        found = host.published()
+        assert (found.labels, found.ports) == (pod.labels, pod.ports)
+    assert workload_names(host.replica.facts) == {"c1": "default/web-0"}
+    host.happens(ContainerGone("c1"))
+    assert not host.replica.facts.of(ME, WorkloadRecord)
+
+
+def test_large_pods_leave_room_for_usual_ones() -> None:
+    host = Host()
+    host.publishes(large(8_000))
+    assert "left for large pods" in host.publishes(replace(large(1_000), container="c2", uid="u2")).why
+    for number in range(110):
+        assert host.publishes(replace(large(10), container=f"d{number}", uid=f"v{number}")) == Ok("")
+
+
+def test_texts_call_pods_by_their_names() -> None:
+    host, pod, other = Host(), "a" * 64, "b" * 64
+    host.publishes(replace(POD, container=pod))
+    assert with_pod_names(f"{pod} and {other} wait", host.replica.facts) == f"default/web-0 and {other} wait"

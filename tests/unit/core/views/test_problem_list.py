@@ -1,0 +1,129 @@
+"""Which states of links are troubles, and which of these are alarms."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from core.config import WEAVE_NET, SeedMode
+from core.health.diagnostic import LOOK, WRONG
+from core.health.problems import Problem
+from core.mesh.status import OURSELF, ConnectionStatus
+from core.naming.status import ServerStatus
+from core.types import Instant
+from core.views.problem_list import alarms, troubles
+from core.views.status import Status
+from tests.unit.core.playbook import HIGH, Playbook
+
+
+def status_with(*lines: ConnectionStatus) -> Status:
+    book = Playbook()
+    book.start()
+    status = book.replica.describe(Instant(book.now_ms, 0))
+    return replace(status, mesh=replace(status.mesh, connections=lines))
+
+
+def failed(reason: str, code: Problem, port: int = 6783) -> ConnectionStatus:
+    return ConnectionStatus(f"10.0.0.5:{port}", port < 32768, "failed", None, "", reason, (), None, code=code)
+
+
+def link(transport: str, why: str, *codes: Problem) -> ConnectionStatus:
+    state, attributes = "established" if transport else "pending", (("mtu", 1300), ("name", transport))
+    return ConnectionStatus("10.0.0.5:6783", True, state, HIGH, "host2", "", attributes, None, why, path_codes=codes)
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        [failed(f"{OURSELF}, will not retry", Problem.OWN_ADDRESS)],
+        [link("fastdp", "")],
+        [link("sleeve", "fastdp: switched off here", Problem.TRANSPORT_DISABLED)],
+        [failed("its password is another one", Problem.WRONG_PASSWORD, 40000), link("fastdp", "")],
+    ],
+)
+def test_what_is_intended_or_mended_is_no_trouble(lines: list[ConnectionStatus]) -> None:
+    assert troubles(status_with(*lines)) == ()
+
+
+@pytest.mark.parametrize(
+    ("lines", "verdict", "words"),
+    [
+        (
+            [failed("dial tcp 10.0.0.5: no route to host", Problem.HOST_UNREACHABLE)],
+            LOOK,
+            "6783: no route to host; if that host answers pings",
+        ),
+        (
+            [failed("its password is another one", Problem.WRONG_PASSWORD, port) for port in (40000, 40001)],
+            LOOK,
+            "the same password",
+        ),
+        (
+            [link("sleeve", "fastdp: no VXLAN arrives", Problem.VXLAN_BLOCKED)],
+            LOOK,
+            "slower sleeve, with MTU 1300 (fastdp: no VXLAN arrives)",
+        ),
+        ([link("", "fastdp: no answer to probes yet", Problem.NOT_PROBED)], LOOK, "do not pass"),
+        (
+            [
+                link(
+                    "",
+                    "fastdp: no VXLAN arrives; sleeve: nothing arrives",
+                    Problem.VXLAN_BLOCKED,
+                    Problem.SLEEVE_BLOCKED,
+                )
+            ],
+            WRONG,
+            "do not pass",
+        ),
+    ],
+)
+def test_a_trouble_is_named_once_and_is_an_alarm_if_wrong(
+    lines: list[ConnectionStatus], verdict: str, words: str
+) -> None:
+    status = status_with(*lines)
+    (found,) = troubles(replace(status, alarms=alarms(status)))
+    assert found.verdict == verdict
+    assert words in f"{found.result}; {found.advice}"
+    assert alarms(status) == ((found.result,) if verdict == WRONG else ())
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_the_name_server_is_an_alarm_only_if_its_process_fails(has_failed: bool) -> None:
+    status = replace(status_with(), server=ServerStatus((), (), "why", has_failed))
+    assert [one.result for one in troubles(status)] == ["name server: why"]
+    assert bool(alarms(status)) == has_failed
+
+
+MISLEADING = "connection refused, i/o timeout, password, no route to host"
+
+
+@pytest.mark.parametrize(
+    ("line", "expected", "unexpected"),
+    [
+        (link("sleeve", MISLEADING, Problem.ESP_BLOCKED), "IP protocol 50", "UDP"),
+        (link("sleeve", MISLEADING, Problem.PATH_MTU), "--mtu", "UDP"),
+        (link("sleeve", MISLEADING, Problem.BEHIND_NAT), "NAT", "UDP"),
+        (link("sleeve", MISLEADING, Problem.VXLAN_BLOCKED), "UDP 6784", "6783"),
+        (link("sleeve", MISLEADING, Problem.ESP_UNSUPPORTED), "encrypted all the same", "UDP"),
+        (link("stream", MISLEADING, Problem.TRANSPORT_DISABLED, Problem.SLEEVE_BLOCKED), "UDP 6783", "6784"),
+        (link("", MISLEADING, Problem.ESP_BLOCKED, Problem.SLEEVE_BLOCKED, Problem.NOT_PROBED), "UDP 6783", "wait"),
+        (failed(MISLEADING, Problem.CONNECTION_STALLED), "ping -M do -s SIZE 10.0.0.5", "UDP"),
+        (failed(MISLEADING, Problem.THROTTLED), "wait", "password"),
+        (failed(MISLEADING, Problem.LOOKUP_FAILED), "DNS", "UDP"),
+        (failed(MISLEADING, Problem.CONNECT_TIMEOUT, 7000), "TCP 7000, UDP 7000 and UDP 7001", "6783"),
+        (failed(MISLEADING, Problem.UNKNOWN), "weave status connections", "UDP"),
+    ],
+)
+def test_advice_follows_the_code_and_not_the_message(line: ConnectionStatus, expected: str, unexpected: str) -> None:
+    (problem,) = troubles(status_with(line))
+    assert problem.code in (line.code, *line.path_codes)
+    assert expected in problem.advice
+    assert unexpected not in problem.advice
+
+
+def test_a_weave_net_router_is_a_problem_except_during_a_migration() -> None:
+    status = status_with(failed("the peer runs Weave Net", Problem.WEAVE_NET_PEER))
+    assert ["weave import" in one.advice for one in troubles(status)] == [True]
+    assert troubles(replace(status, config=replace(status.config, seed=SeedMode("seed", (WEAVE_NET,))))) == ()

@@ -1,0 +1,74 @@
+"""What the picture calls a container: its name, and never a hash."""
+
+from __future__ import annotations
+
+import pytest
+
+from core.facts.causes import reason_of
+from core.facts.keys import attachment_key, name_key, workload_key
+from core.facts.types import AttachmentRecord, NameRecord, WorkloadRecord, put
+from core.types import address_of
+from core.views.topology_map.picture import Item
+from tests.unit.core.views.topology_map.facts import ANN, BOB, Hosts
+
+HASH = "6af0" * 16
+ADDRESS = address_of("10.32.0.7")
+
+
+def drawn(container: str, *names: str, workload: WorkloadRecord | None = None) -> Item:
+    """Return a container on bob's host as ann's picture has it."""
+    hosts = Hosts()
+    record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
+    hosts.say(BOB, put(attachment_key(container, "ethwe"), record))
+    for name in names:
+        known = NameRecord(container, name, ADDRESS, -1, reason_of("attach"), 8)
+        hosts.say(BOB, put(name_key(name, container, ADDRESS), known))
+    if workload is not None:
+        hosts.say(BOB, put(workload_key(container), workload))
+    (item,) = hosts.picture()["containers"].values()
+    return item
+
+
+@pytest.mark.parametrize(
+    ("host_names", "given", "expected"),
+    [
+        (["shop-web-1.weave.local.", "web.weave.local."], "shop-web-1", "shop-web-1"),
+        (["Front.weave.local."], "c1", "Front"),
+        (["6af06af06af0.weave.local."], "c1", "c1"),
+        ([], "c1", "c1"),
+        (["api.shop.weave.local."], "", "api.shop"),
+        ([], "", ""),
+        ([], "6af06af06af0", ""),
+    ],
+)
+def test_a_container_goes_by_its_host_name_or_its_name_in_docker(
+    host_names: list[str], given: str, expected: str
+) -> None:
+    workload = WorkloadRecord("shop", given, HASH, (), (), 9) if given else None
+    item = drawn(HASH, *host_names, workload=workload)
+    assert item["name"] == expected
+    assert item["namespace"] == ("shop" if given else "")
+
+
+def test_a_pod_goes_by_its_own_name_and_has_its_namespace_and_ports() -> None:
+    workload = WorkloadRecord("shop", "web-5d78c9869d-x2x9k", "uid-1", (), ("http=8080/tcp",), 9)
+    item = drawn(HASH, "other.weave.local.", workload=workload)
+    assert (item["name"], item["namespace"]) == ("web-5d78c9869d-x2x9k", "shop")
+    assert item["ports"] == ("8080/tcp http",)
+
+
+def test_a_container_that_was_attached_by_a_name_keeps_it() -> None:
+    assert drawn("lab-web")["name"] == "lab-web"
+    assert drawn("wnlab-try-bob.web")["name"] == "web"
+
+
+def test_names_that_nobody_can_read_are_none() -> None:
+    assert drawn(HASH, workload=WorkloadRecord("a b", "x\n<b>", "uid-1", (), (), 9))["name"] == ""
+
+
+def test_what_another_host_says_of_a_container_is_not_believed() -> None:
+    hosts = Hosts()
+    hosts.attach(BOB, HASH, "10.32.0.7")
+    hosts.say(ANN, put(workload_key(HASH), WorkloadRecord("shop", "stolen", "uid-1", (), (), 9)))
+    (item,) = hosts.picture()["containers"].values()
+    assert item["name"] == ""

@@ -1,0 +1,93 @@
+"""The picture of a status and its facts."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from core.facts.keys import attachment_key, link_key
+from core.facts.types import AttachmentRecord, LinkRecord, gone, put
+from core.views.topology_map import draw as drawing
+from core.views.topology_map.draw import link_id
+from crdt.fact import Change
+from tests.unit.core.views.topology_map.facts import ANN, BOB, BORN, CAT, Hosts
+
+AB, BC = link_id(ANN, BOB), link_id(CAT, BOB)
+
+
+@pytest.fixture
+def hosts() -> Hosts:
+    return Hosts()
+
+
+def test_hosts_are_shown_with_the_way_to_them_and_what_they_own(hosts: Hosts) -> None:
+    peers = hosts.picture()["peers"]
+    assert list(peers) == [ANN, BOB, CAT]
+    assert [peers[peer]["via"] for peer in (BOB, CAT)] == [BOB, BOB], "cat is relayed by bob"
+    assert [peers[peer]["is_me"] for peer in peers] == [True, False, False]
+    assert [peers[peer]["addresses"] for peer in peers] == [128, 128, 0]
+    assert peers[BOB]["born_ms"] == BORN * 1000
+
+
+def test_a_link_has_the_transport_of_its_ends_and_one_id_from_both(hosts: Hosts) -> None:
+    links = hosts.picture()["links"]
+    assert list(links) == [AB, BC]
+    assert (links[BC]["state"], links[BC]["transport"]) == ("established", "sleeve")
+    assert links[AB]["ends"] == {
+        ANN: {"address": "192.0.2.2:6783", "outbound": True, "transport": "fastdp"},
+        BOB: {"address": "192.0.2.1:6783", "outbound": False, "transport": "fastdp"},
+    }
+
+
+def test_a_link_that_one_end_alone_reports_carries_nothing(hosts: Hosts) -> None:
+    hosts.say(CAT, gone(link_key(BOB), LinkRecord))
+    picture = hosts.picture()
+    assert picture["links"][BC]["state"] == "half"
+    assert picture["peers"][CAT]["is_reachable"] is False
+    hosts.link(BOB, CAT, "")
+    assert hosts.picture()["links"][BC]["state"] == "pending"
+
+
+def test_containers_of_all_hosts_are_shown_and_what_only_their_host_knows_is_null(hosts: Hosts) -> None:
+    hosts.attach(ANN, "web", "10.32.0.7")
+    hosts.attach(CAT, "db", "10.32.0.200")
+    picture = hosts.picture()
+    ours, theirs = picture["containers"].values()
+    assert (ours["container"], ours["addresses"], ours["why"], ours["at_ms"]) == ("web", ("10.32.0.7/24",), "attach", 7)
+    assert ours["is_up"] is None, "of the past it is not known"
+    assert (theirs["peer"], theirs["mac"], theirs["is_up"]) == (CAT, "02:00:00:00:00:07", None)
+    name = picture["names"][f"{CAT}\tdb\tdb.weave.local.\t10.32.0.200"]
+    assert (name["is_present"], name["container"]) == (True, "db")
+
+
+def test_a_service_has_its_endpoints(hosts: Hosts) -> None:
+    hosts.serve(1, "db:80")
+    web = hosts.picture()["services"]["web"]
+    assert web["hosts"] == (BOB,)
+    assert web["endpoints"] == ({"address": "10.32.0.200", "port": 80, "peer": CAT, "trouble": ""},)
+
+
+def test_ranges_are_fractions_of_their_part(hosts: Hosts) -> None:
+    ranges = list(hosts.picture()["ranges"].values())
+    assert [(item["lo"], item["hi"], item["start"], item["end"]) for item in ranges] == [
+        ("10.32.0.0", "10.32.0.127", 0.0, 0.5),
+        ("10.32.0.128", "10.32.0.255", 0.5, 1.0),
+    ]
+
+
+def test_any_fact_of_a_peer_can_be_written_as_json(hosts: Hosts) -> None:
+    hosts.say(CAT, Change("att/only-a-container", "att.2", b"no body"))
+    hosts.say(CAT, put(attachment_key("x" * 40, "\t<script>"), AttachmentRecord("", ("\n",), "", True, "", 1 << 70)))
+    hosts.say(CAT, put(link_key(CAT), LinkRecord("itself:1", True, True, "fastdp")))
+    hosts.say(CAT, put("link/", LinkRecord("nobody:1", True, True, "</script>")))
+    picture = hosts.picture()
+    json.dumps(picture, allow_nan=False)
+    assert link_id(CAT, CAT) not in picture["links"], "nobody is linked to himself"
+
+
+def test_a_section_with_too_many_items_is_cut_with_an_alarm(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(drawing, "ITEMS_MAX", 2)
+    picture = hosts.picture()
+    assert len(picture["peers"]) == 2
+    assert "there are more than 2 peers: the others are not shown" in picture["alarms"]

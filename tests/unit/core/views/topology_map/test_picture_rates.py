@@ -1,0 +1,33 @@
+"""The traffic of a link, computed from counters of the peers at the far end."""
+
+from __future__ import annotations
+
+from core.types import ShortId
+from core.views.topology_map.draw import link_id
+from core.views.topology_map.rates import rates
+from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT
+
+B, C = ShortId(2), ShortId(3)
+NUMBERS, HOPS = {BOB: B, CAT: C}, {BOB: BOB, CAT: BOB}
+LINK = link_id(ANN, BOB)
+
+
+def told(before: dict[ShortId, tuple[int, int]], after: dict[ShortId, tuple[int, int]], span_ms: int = 500) -> object:
+    return rates(before, after, span_ms, me=ANN, numbers=NUMBERS, hops=HOPS)
+
+
+def test_traffic_to_all_hosts_behind_a_neighbour_counts_for_its_link() -> None:
+    assert told({B: (100, 0), C: (0, 50)}, {B: (200, 0), C: (30, 60)}) == {LINK: (260, 20)}
+
+
+def test_an_idle_link_is_left_out() -> None:
+    assert told({B: (100, 7), C: (0, 0)}, {B: (100, 7), C: (0, 0)}) == {}
+
+
+def test_a_counter_that_was_reset_counts_no_traffic() -> None:
+    assert told({B: (1_000, 1_000)}, {B: (10, 1_010)}) == {LINK: (0, 20)}
+
+
+def test_a_peer_read_for_the_first_time_and_no_time_at_all_have_no_rate() -> None:
+    assert told({}, {B: (10_000, 10_000)}) == {}
+    assert told({B: (0, 0)}, {B: (10, 10)}, span_ms=0) == {}
