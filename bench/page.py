@@ -21,17 +21,17 @@ from typing import TypeVar
 from urllib.error import URLError
 from urllib.request import urlopen
 
-from adapters.agent.history import History
 from adapters.agent.http.history_routes import HistoryRoutes
 from adapters.agent.http.server import HttpServer
 from adapters.agent.http.status_routes import StatusRoutes
-from adapters.agent.journal import HISTORY_FILE
-from adapters.agent.kernel_access import KernelAccess
-from adapters.agent.page.event_stream import EventStream
-from adapters.agent.page.live_source import LiveSource
-from adapters.agent.page.past import PictureHistory
-from adapters.agent.page.routes import PageRoutes
+from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.status_reader import StatusReader
+from adapters.agent.storage.history import History
+from adapters.agent.storage.journal import HISTORY_FILE
+from adapters.agent.web_ui.event_stream import EventStream
+from adapters.agent.web_ui.live_source import LiveSource
+from adapters.agent.web_ui.past import PictureHistory
+from adapters.agent.web_ui.routes import PageRoutes
 from adapters.shared.clock import now
 from adapters.shared.options.settings import parse
 from bench.browser import Browser

@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from adapters.agent.verbs import agent, doctor, history, remains, setup
+from adapters.agent.subcommands import agent, doctor, history, remains, setup
 from adapters.shared.command_line import Failure, run_program, tell
 
 VERBS: dict[str, Callable[[list[str]], int]] = {

@@ -15,9 +15,9 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Protocol, TypeVar
 
-from adapters.agent.journal import Journal
-from adapters.agent.kernel_thread import Driver, KernelThread
+from adapters.agent.kernel.kernel_thread import Driver, KernelThread
 from adapters.agent.part import AgentPart
+from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
 from core.effects import Announce, DumpKernel, Effect, Execute, LookAtKernel, Note, Persist, SetTimer
 from core.events import Event, Persisted, PersistFailed, Started, TimerFired

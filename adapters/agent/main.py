@@ -22,17 +22,11 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from adapters.agent.address_prober import AddressProber
 from adapters.agent.children.docker_plugin import docker_plugin
 from adapters.agent.children.docker_process import NoProcess
 from adapters.agent.children.docker_proxy import docker_proxy
 from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, command_of, end_processes
-from adapters.agent.configuration import Configuration
-from adapters.agent.descriptors import raise_limit
-from adapters.agent.hand_back import hand_back_at_shutdown
 from adapters.agent.health_checks.checker import Checker
-from adapters.agent.host_watch import UnderlayWatch, Upkeep
-from adapters.agent.housekeeping import Housekeeping
 from adapters.agent.http.attach_routes import AttachRoutes
 from adapters.agent.http.commands import Commands
 from adapters.agent.http.history_routes import HistoryRoutes
@@ -43,24 +37,23 @@ from adapters.agent.http.policy_routes import PolicyRoutes
 from adapters.agent.http.server import HttpServer
 from adapters.agent.http.service_routes import ServiceRoutes
 from adapters.agent.http.status_routes import StatusRoutes
-from adapters.agent.journal import HISTORY_FILE, Journal
-from adapters.agent.kernel_access import KernelAccess
-from adapters.agent.kernel_watch import ForeignRulesWatch, KernelWatch
+from adapters.agent.kernel.address_prober import AddressProber
+from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.kubernetes.cluster_change import prepare_node
 from adapters.agent.kubernetes.node_agent import node_agent
 from adapters.agent.kubernetes.parts import node_parts
+from adapters.agent.lifecycle.configuration import Configuration
+from adapters.agent.lifecycle.hand_back import hand_back_at_shutdown
+from adapters.agent.lifecycle.open_file_limit import raise_limit
+from adapters.agent.lifecycle.service_managers import tell_manager
+from adapters.agent.lifecycle.startup import Start
 from adapters.agent.loop import Loop, StateMachine
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
 from adapters.agent.migration import MigrationPart
 from adapters.agent.name_server.listeners import Listeners
 from adapters.agent.name_server.process import NameServer, check_address
-from adapters.agent.page.event_stream import EventStream
-from adapters.agent.page.live_source import LiveSource
-from adapters.agent.page.past import PictureHistory
-from adapters.agent.page.routes import PageRoutes
 from adapters.agent.part import AgentPart, Alarm, StartError
-from adapters.agent.recorder import RecordedReplica, Recorder, Recording
 from adapters.agent.requests import Requests
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.runtimes.bridges import RuntimeBridges
@@ -69,11 +62,18 @@ from adapters.agent.runtimes.cni.plugin import CniPlugin
 from adapters.agent.runtimes.connector import Connector
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts
-from adapters.agent.service_managers import tell_manager
-from adapters.agent.sleeve_watch import SleeveWatch
-from adapters.agent.startup import Start
 from adapters.agent.status_reader import StatusReader
-from adapters.agent.traffic_watch import TrafficWatch
+from adapters.agent.storage.journal import HISTORY_FILE, Journal
+from adapters.agent.storage.recorder import RecordedReplica, Recorder, Recording
+from adapters.agent.watchers.housekeeping import Housekeeping
+from adapters.agent.watchers.kernel_watch import ForeignRulesWatch, KernelWatch
+from adapters.agent.watchers.sleeve_watch import SleeveWatch
+from adapters.agent.watchers.traffic_watch import TrafficWatch
+from adapters.agent.watchers.underlay_watch import UnderlayWatch, Upkeep
+from adapters.agent.web_ui.event_stream import EventStream
+from adapters.agent.web_ui.live_source import LiveSource
+from adapters.agent.web_ui.past import PictureHistory
+from adapters.agent.web_ui.routes import PageRoutes
 from adapters.shared import saved_config
 from adapters.shared.agent_process import LOG
 from adapters.shared.identity import JOURNAL_FILE, forget_name, keep_name
@@ -166,7 +166,7 @@ def lacking() -> tuple[str, ...]:
 
 def examine(settings: Settings) -> Iterator[Finding]:
     """Examine this host for `weave doctor`. Every change made for a test is undone."""
-    from adapters.agent.doctor import host_findings
+    from adapters.agent.doctor.host_checks import host_findings
     from datapath.checks.diagnostics import Case, kernel_findings
 
     config = settings.config

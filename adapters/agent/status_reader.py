@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from adapters.agent.http.request_scheduling import Shared, Snapshot
-from adapters.agent.journal import Journal
 from adapters.agent.name_server.process import NameServer
 from adapters.agent.part import AgentPart, Entry
+from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
 from core.replica import Replica
 from core.views import problem_list

@@ -13,7 +13,7 @@ from adapters.command.summaries import LINES_MAX, counted, first_of
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, is_terminal, terminal_text
 from adapters.shared.docker.client import DockerError
-from adapters.shared.troubles import ask_troubles
+from adapters.shared.problems import ask_troubles
 
 Item = dict[str, Any]  # JSON of any kind; see `core/views/hosts.py`
 HOSTS_MAX = 40

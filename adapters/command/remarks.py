@@ -58,7 +58,7 @@ def _on_status(words: list[str]) -> Remark:
     def remark(_printed: str) -> str:
         if words not in ([], ["connections"]) or _answer("/troubles") in (None, "[]"):
             return ""
-        from adapters.shared.troubles import ask_troubles, finding_text
+        from adapters.shared.problems import ask_troubles, finding_text
 
         try:
             found = [one for one in ask_troubles(control_socket()) if one.advice]

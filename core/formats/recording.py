@@ -1,6 +1,6 @@
 """The file format of recordings (`--record`): every event that a replica received, with a digest of its effects.
 
-The agent writes a recording (`adapters/agent/recorder.py`), and the simulator replays it to check that the replica
+The agent writes a recording (`adapters/agent/storage/recorder.py`), and the simulator replays it to check that the replica
 produces the same effects. The recording is complete, because a replica has no other inputs.
 
 A file consists of `MAGIC` and a sequence of records: `Begun`, one `Found` for each stream in the journal, alternating

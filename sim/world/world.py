@@ -94,7 +94,7 @@ WRITE_US = (20, 200)
 SERVER_US = 30_000
 """From the agent's start until its name server runs."""
 COMPANY_US = 200_000
-"""How long a commit that need not be synced waits for company. Source: `adapters/agent/journal.py`."""
+"""How long a commit that need not be synced waits for company. Source: `adapters/agent/storage/journal.py`."""
 DUMP_US = (500, 5_000)
 OP_US = (50, 1_000)
 """A netlink request, and one that enters a namespace."""

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.verbs.docker_containers import SHIM_STAYS
+from adapters.agent.subcommands.docker_containers import SHIM_STAYS
 from adapters.command.lab.hosts import Lab
 from tests.docker.image_world import made_image
 from tests.support.docker_daemon import IMAGE, NAME, Docker

@@ -10,7 +10,7 @@ from aiohttp import web
 from adapters.agent.http.commands import answer
 from adapters.agent.http.listener import parameters
 from adapters.agent.http.policy_routes import workload_in
-from adapters.agent.kernel_access import KernelAccess
+from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.requests import Requests
 from adapters.shared.options.settings import Settings

@@ -9,8 +9,8 @@ from aiohttp import web
 from adapters.agent.http import history_text
 from adapters.agent.http.history_text import LookError
 from adapters.agent.http.request_scheduling import BackgroundWork, Busy
-from adapters.agent.journal import HISTORY_FILE
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
+from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.clock import now
 from adapters.shared.options.settings import Settings
 from core.replica import Replica

@@ -13,14 +13,14 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from adapters.agent.history_reader import HistoryError, learnt, past
-from adapters.agent.history_reader import Past as Found
 from adapters.agent.http import status_text
 from adapters.agent.http.go_template import TemplateError, render
 from adapters.agent.http.report import OPTIONAL, report
 from adapters.agent.http.sanitize import lines_of
 from adapters.agent.http.service_text import services_text
 from adapters.agent.http.time_parser import moment
+from adapters.agent.storage.history_reader import HistoryError, learnt, past
+from adapters.agent.storage.history_reader import Past as Found
 from core.config import Config
 from core.health.drop_counters import Counters
 from core.kernel.plan import EXPOSED

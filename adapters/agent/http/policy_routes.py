@@ -10,7 +10,7 @@ from aiohttp import web
 from adapters.agent.http.commands import Commands
 from adapters.agent.http.listener import LIST_SIZE_MAX, parameters
 from adapters.agent.http.policy_text import policies_json, policies_text
-from adapters.agent.kernel_access import KernelAccess
+from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.status_reader import StatusReader

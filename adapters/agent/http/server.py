@@ -15,7 +15,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-from adapters.agent.http.guard import guarded, is_loopback, own_names
+from adapters.agent.http.cross_site import guarded, is_loopback, own_names
 from adapters.agent.http.listener import ROOT_MAX, STRANGERS_MAX, HttpListener
 from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart, Audience, Route, Row

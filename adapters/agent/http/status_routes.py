@@ -16,7 +16,7 @@ from adapters.agent.http.history_text import ps_text
 from adapters.agent.http.report import OPTIONAL, holders_text, report
 from adapters.agent.http.request_scheduling import BackgroundWork, Busy, Shared
 from adapters.agent.http.service_text import services_text
-from adapters.agent.kernel_access import KernelAccess
+from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
 from adapters.agent.status_reader import StatusReader
 from core.views.problem_list import troubles

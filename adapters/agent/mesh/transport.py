@@ -26,7 +26,7 @@ from functools import partial
 from typing import Any
 
 from adapters.agent.mesh.authenticator import Authenticator
-from adapters.agent.mesh.call import call
+from adapters.agent.mesh.dial import call
 from adapters.agent.mesh.framing import Channel, FrameReader, PlainChannel, packed
 from adapters.agent.mesh.handshake import Agreed, Refused, StreamAsked
 from adapters.agent.mesh.keyring import GRACE_S, Keyring

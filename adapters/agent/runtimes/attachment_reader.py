@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from adapters.agent.kernel_access import KernelAccess
+from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.shared.options.settings import Settings
 from core.config import Config
 from core.facts.keys import attachment_key, interface_key, read_attachment_key, workload_key

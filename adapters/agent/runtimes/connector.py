@@ -16,7 +16,7 @@ from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, Wanted
 from adapters.agent.runtimes.cni.request import REFUSED, TRY_AGAIN, CniError
 from adapters.agent.runtimes.cni.versions import Interface, Result
-from adapters.agent.runtimes.turns import Turns
+from adapters.agent.runtimes.keyed_locks import Turns
 from core.attach.exposure import HOST_NETNS
 from core.effects import Ok, Refusal
 from core.events import AttachAsked, ContainerGone, DetachAsked, Event, WorkloadIs

@@ -10,7 +10,7 @@ from adapters.shared.agent_client import AgentError
 from adapters.shared.agent_queries import Peers, ask_peers
 from adapters.shared.command_line import sudo
 from adapters.shared.options.settings import Settings
-from adapters.shared.troubles import TIMEOUT_S, ask_troubles
+from adapters.shared.problems import TIMEOUT_S, ask_troubles
 from core.health.diagnostic import WRONG
 
 CONNECT_S = 4.0

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from adapters.agent.journal import Journal
+from adapters.agent.storage.journal import Journal
 from core.config import Recovered
 from core.effects import Persist
 from core.types import Instant, PeerName, Ticket

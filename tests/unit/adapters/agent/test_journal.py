@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent import journal as module
-from adapters.agent.history_reader import past
-from adapters.agent.journal import Journal, JournalBusy
-from adapters.agent.journal_file import JournalError, JournalFile
+from adapters.agent.storage import journal as module
+from adapters.agent.storage.history_reader import past
+from adapters.agent.storage.journal import Journal, JournalBusy
+from adapters.agent.storage.journal_file import JournalError, JournalFile
 from core.effects import Persist
 from core.types import Instant, Ticket
 from crdt.fact import Change, Delta, Origin

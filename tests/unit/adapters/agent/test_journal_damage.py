@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.journal_file import JournalError
+from adapters.agent.storage.journal_file import JournalError
 from core.types import Instant, PeerName
 from crdt.fact import Origin
 from crdt.store import Store

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from adapters.agent.journal import Journal
-from adapters.agent.journal_file import JournalFile
 from adapters.agent.loop import Loop
 from adapters.agent.mesh.transport import Transport
 from adapters.agent.part import AgentPart
+from adapters.agent.storage.journal import Journal
+from adapters.agent.storage.journal_file import JournalFile
 from adapters.shared.clock import now
 from core.config import Config, SeedMode
 from core.effects import (

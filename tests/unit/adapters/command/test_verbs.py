@@ -200,7 +200,7 @@ def test_a_doctor_who_may_not_ask_the_agent_does_not_call_its_ports_taken(tmp_pa
     (tmp_path / "control.sock").touch()
     tmp_path.chmod(0o700)
     program = (
-        "import os; from adapters.agent.doctor import host_findings\n"
+        "import os; from adapters.agent.doctor.host_checks import host_findings\n"
         "from adapters.shared.options.settings import parse\n"
         "settings = parse(['--name=::1'], os.environ); os.setuid(65534)\n"
         "print([finding.advice for finding in host_findings(settings) if finding.what in ('agent', 'ports', 'peers')])"

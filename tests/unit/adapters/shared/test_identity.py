@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from adapters.agent.journal_file import JournalFile
+from adapters.agent.storage.journal_file import JournalFile
 from adapters.shared.identity import (
     JOURNAL_FILE,
     MACHINE_FILE,

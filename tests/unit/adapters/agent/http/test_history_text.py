@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.history import History
 from adapters.agent.http.history_text import LookError, NoSuchPart, at, why, why_json, why_text
+from adapters.agent.storage.history import History
 from adapters.command import history
 from adapters.command.history import BadWords, NoAnswer
 from adapters.shared.agent_client import NotRunning, Refused

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.journal_file import JournalFile
 from adapters.agent.kubernetes import cluster_change
 from adapters.agent.kubernetes.cluster_change import ClusterChange, prepare_node
 from adapters.agent.part import StartError
+from adapters.agent.storage.journal_file import JournalFile
 from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.options.settings import Settings, parse
 from core.effects import Hangup, Persist

@@ -14,9 +14,9 @@ import pytest
 from adapters.agent.runtimes.cni.configuration import Wanted
 from adapters.agent.runtimes.cni.request import REFUSED, CniError
 from adapters.agent.runtimes.cni.versions import Interface, Result
+from adapters.agent.runtimes.keyed_locks import Turns
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
-from adapters.agent.runtimes.turns import Turns
 from core.ipam.universe import universe_of
 from core.kernel.nat_objects import Listener
 from core.kernel.plan import AttachmentId

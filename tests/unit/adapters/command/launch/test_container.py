@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent import service_managers
+from adapters.agent.lifecycle import service_managers
 from adapters.command.launch import container, daemon
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import Failure

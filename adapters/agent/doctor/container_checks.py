@@ -1,0 +1,72 @@
+"""The checks of `weave doctor` that concern containers: attachment, published ports and shared DNS names."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from adapters.shared.agent_client import NotThere, ask
+from adapters.shared.docker.client import DockerError, Missing, checked
+from adapters.shared.docker.off_network import INSPECTED_MAX, UNCHANGED, off_network
+from adapters.shared.docker.proxy import ProxyError, tls_contexts
+from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
+from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.http_client import exchange
+from adapters.shared.options.docker_proxy import ProxyOptions
+from adapters.shared.problems import TIMEOUT_S
+from core.health.diagnostic import LOOK, Finding
+
+
+def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Finding]:
+    """Yield the findings for the running agent at a control socket. Raises: AgentError."""
+    yield from _shared_names(control)
+    if proxy is None:
+        return
+    kind, _, path = proxy.docker.partition("://")
+    if kind == "unix" and SocketHolders(path).is_daemon_stopped():
+        return
+    lines = map(str.split, ask(control, "GET", "/ps", timeout_s=TIMEOUT_S).splitlines())
+    attached = {container: cidrs for container, _mac, *cidrs in lines}
+    try:
+        yield from _docker(proxy, attached)
+    except (OSError, DockerError, ProxyError, ValueError, LookupError, TypeError) as error:
+        yield Finding(LOOK, "containers", f"Docker at {proxy.docker} does not list them: {error}", "see 'docker ps'")
+
+
+def _shared_names(control: Path) -> Iterator[Finding]:
+    try:
+        shared = json.loads(ask(control, "GET", "/shared-names", timeout_s=TIMEOUT_S))
+    except NotThere:
+        # The agent is older, which another check reports.
+        return
+    for name, projects in shared.items():
+        result = f"{name.rstrip('.')} resolves to containers of several Compose projects: {', '.join(projects)}"
+        domain = name.partition(".")[2].rstrip(".")
+        advice = f"unless that is intended, give the services of each project 'domainname: PROJECT.{domain}'"
+        yield Finding(LOOK, "names", result, advice)
+
+
+def _docker(proxy: ProxyOptions, attached: Mapping[str, list[str]]) -> Iterator[Finding]:
+    """Yield containers that are off the network by accident, and published ports that refuse connections."""
+
+    def get(path: str) -> Any:  # JSON of any kind
+        response = exchange(proxy.docker, "GET", path, timeout_s=TIMEOUT_S, context=tls_contexts(proxy)[1])
+        return json.loads(checked(path, response))
+
+    for one in off_network(get, attached):
+        if not one.is_intended:
+            yield Finding(LOOK, "containers", f"{one.name} is not on the network: {one.why}", one.remedy)
+    publishing = [
+        item["Id"]
+        for item in get("/containers/json")
+        if item["Id"] in attached and any(port.get("PublicPort") for port in item.get("Ports") or ())
+    ]
+    for container in publishing[:INSPECTED_MAX]:
+        try:
+            description = get(f"/containers/{container}/json?{UNCHANGED}")
+        except Missing:
+            continue
+        for port in unreachable_ports(description, attached[container]):
+            yield Finding(LOOK, "containers", str(port), REMEDY)

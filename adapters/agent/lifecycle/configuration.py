@@ -1,0 +1,120 @@
+"""The agent's part for its configuration: records the start in the saved configuration, and reports what is in effect.
+
+Every local user can read the status, so it contains no secret. The fingerprints of the keys are for root only.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shlex
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from aiohttp import web
+
+from adapters.agent.lifecycle.startup import Start
+from adapters.agent.part import AgentPart, Audience, Entry, Route
+from adapters.shared import password, saved_config
+from adapters.shared.agent_process import LaunchError
+from adapters.shared.command_line import terminal_text
+from adapters.shared.join_token import resembles_token
+from adapters.shared.launch_options import is_resume, record_data_directory
+from adapters.shared.options.settings import split_peers
+from adapters.shared.saved_config import Encryption, SavedConfig
+
+SHOWN_VARIABLES = (
+    *("WEAVE_PORT", "WEAVE_MTU", "WEAVE_NO_FASTDP", "WEAVE_HTTP_ADDR", "WEAVE_STATUS_ADDR", "WEAVE_DATA_DIR"),
+    "DOCKER_BRIDGE",
+)
+"""Variables that take the place of an option."""
+PASSWORD_LOST = (
+    "this host had a password but was launched without one, so its traffic is not encrypted and anyone can join; "
+    "run 'weave stop' and launch again with the password, or without it to confirm the change"
+)
+SYNC_POLL_S = 0.2
+
+
+class Configuration(AgentPart):
+    """The configuration of the running agent."""
+
+    def __init__(self, start: Start, is_in_sync: Callable[[], bool], note: Callable[[str, str], None]) -> None:
+        """`is_in_sync` returns whether the replica has started to write its own facts to the journal."""
+        self._start = start
+        self._is_in_sync = is_in_sync
+        self._note = note
+        self._has_new_peers = False
+        is_lost = start.saved is not None and self._after_start(start.saved).encryption is Encryption.LOST
+        self._warnings = [*start.alarms, *([PASSWORD_LOST] if is_lost else [])]
+
+    def launch_warnings(self) -> str:
+        """Return the lines that the command which has started the agent prints, each after a newline."""
+        return "".join(f"\nWARNING: {warning}" for warning in self._warnings)
+
+    def routes(self) -> Iterable[Route]:
+        """Return the route with which commands check a password against the running agent."""
+        return (Route("GET", "/key-fingerprints", self._show_fingerprints, Audience.ROOT),)
+
+    def alarm(self) -> str:
+        """Return the warnings of this start."""
+        return "; ".join(self._warnings)
+
+    def entry(self) -> Entry:
+        """Return the options in effect. The peers are left out, because `weave status targets` has the current ones."""
+        start = self._start
+        options, _ = split_peers(password.split(start.words, {})[1])
+        options = ["<redacted>" if resembles_token(word) else word for word in options if not is_resume(word)]
+        variables = {name: os.environ[name] for name in SHOWN_VARIABLES if name in os.environ}
+        source = "none" if start.key is None else "saved key" if start.saves_key else "supplied at every start"
+        lines = [("Service", "configuration"), ("Options", _one_line(options) or "none")]
+        if variables:
+            lines.append(("Environment", _one_line(f"{name}={value}" for name, value in variables.items())))
+        lines.append(("KeySource", source))
+        return Entry(tuple(lines), "Configuration", {"Options": options, "Environment": variables, "KeySource": source})
+
+    async def run(self) -> None:
+        """Record the start, which has succeeded by now, and later that the journal has the peers."""
+        for warning in self._warnings:
+            self._note("WARN", warning)
+        if self._start.saved is None:
+            return
+        # Not on a thread: the command must not learn that the agent is ready before this is on disk.
+        self._has_new_peers = self._update(self._after_start)
+        while not self._is_in_sync():
+            await asyncio.sleep(SYNC_POLL_S)
+        await asyncio.to_thread(self._confirm_peers)
+
+    async def close(self, *, is_over: bool = False) -> None:
+        """Record that the journal has the peers, if that has happened since the last poll."""
+        if self._is_in_sync():
+            self._confirm_peers()
+
+    def _after_start(self, saved: SavedConfig) -> SavedConfig:
+        start = self._start
+        saved = saved.after_start(start.key, is_saved=start.saves_key, is_new_launch=start.is_new_launch)
+        if start.is_standalone:
+            return replace(saved, launch=None, has_new_peers=False)
+        return replace(saved, has_new_peers=not start.settings.config.resume)
+
+    def _confirm_peers(self) -> None:
+        if self._has_new_peers:
+            self._has_new_peers = False
+            self._update(lambda saved: replace(saved, has_new_peers=False))
+
+    def _update(self, change: Callable[[SavedConfig], SavedConfig]) -> bool:
+        """Change the saved configuration; return whether that has succeeded."""
+        data = self._start.settings.data
+        try:
+            saved_config.update(data, change, is_unit=self._start.is_unit)
+            record_data_directory(data, os.environ)
+        except (OSError, LaunchError) as error:
+            self._note("WARN", saved_config.unsaved_warning(data, error))
+            return False
+        return True
+
+    async def _show_fingerprints(self, _request: web.Request) -> web.Response:
+        return web.json_response(password.fingerprints(self._start.key))
+
+
+def _one_line(words: Iterable[str]) -> str:
+    return terminal_text(shlex.join(words)).replace("\n", "?")

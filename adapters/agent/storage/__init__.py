@@ -1,0 +1,1 @@
+"""The agent's files: the journal, the history and recordings."""

@@ -1,0 +1,257 @@
+"""The journal: keeps the store of this host on disk, so that the facts survive a restart of the agent.
+
+`Journal.open` returns what the file held. Afterwards the loop submits a commit for each `Persist` effect, and gets a
+confirmation for each, in the order of submission.
+
+A separate thread writes. Commits that arrive while it writes share the next transaction, and so one sync. Commits that
+need not survive a power failure wait up to `UNSYNCED_WAIT_S` for others, and never cause a sync themselves. If the disk
+reports an error, the whole transaction is undone; later ones are tried all the same.
+
+Guarantee: when the process is killed, no confirmed commit is lost. After a power failure, no confirmed commit that
+asked for a sync is lost.
+
+The thread also writes the history (`adapters/agent/storage/history.py`), after the commits and only while nobody waits for the
+disk.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from adapters.agent.storage.history import History
+from adapters.agent.storage.journal_file import UNWRITABLE, JournalError, JournalFile, Opened
+from adapters.shared.clock import now
+from core.config import Recovered
+from core.effects import Persist
+from core.types import Instant, PeerName, Ticket
+from crdt.fact import size_of
+
+HISTORY_FILE = "history.db"
+"""In the directory of the journal."""
+QUEUE_SIZE_MAX = 64 * 1024 * 1024
+"""Bytes that may wait for the disk. Without a limit, a disk that hangs would use up the memory of the machine."""
+COMMIT_OVERHEAD = 512
+"""Bytes by which a commit counts as larger than its facts, in the size of the queue."""
+FACT_OVERHEAD = 128
+"""Bytes by which a fact counts as larger than its content."""
+UNSYNCED_WAIT_S = 0.2
+"""How long a commit without sync waits for others to share its transaction."""
+
+QUIET_S = 0.05
+"""The history is written after this time without commits, because those who wait for a commit come first."""
+HISTORY_LAG_MAX = 256
+"""Commits that may wait to be written to the history. If the agent is killed, the history loses as many."""
+
+Done = Callable[[Ticket, str | None], None]
+"""Called with the ticket of a commit, and the reason if it failed."""
+
+
+class JournalBusy(JournalError):
+    """Another agent uses this journal."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Entry:
+    """One commit in the queue."""
+
+    persist: Persist
+    """What to commit. Without its facts if the queue was full, to free their memory."""
+    done: Done
+    size: int
+    """Bytes that it counts for in the queue."""
+    refusal: str | None
+    """Why it will not be written. It keeps its place in the queue, so that confirmations stay in order."""
+
+
+class Journal:
+    """Takes commits on the asyncio thread and writes them on a thread of its own."""
+
+    def __init__(
+        self,
+        opened: Opened,
+        lock: int,
+        post: Callable[..., object],
+        *,
+        clock: Callable[[], Instant],
+        history: History | None = None,
+    ) -> None:
+        self.recovered_notes = opened.notes
+        """What was wrong with the file when it was opened, for the log."""
+        self._file = opened.file
+        self._history = history
+        self._clock = clock
+        self._not_in_history: list[tuple[int, Persist]] = []
+        self._lock = lock
+        self._post = post
+        self._changed = threading.Condition()
+        self._queue: list[_Entry] = []
+        self._queue_size = 0
+        self._is_urgent = False
+        self._is_closed = False
+        self._thread = threading.Thread(target=self._run, name="journal", daemon=True)
+        self._thread.start()
+
+    @staticmethod
+    def open(
+        path: Path,
+        peer: PeerName,
+        *,
+        post: Callable[..., object],
+        clock: Callable[[], Instant] = now,
+        history_size_max: int = 0,
+    ) -> tuple[Journal, Recovered]:
+        """Open or create the journal of `peer`; return it with the streams that it held.
+
+        `post` runs a function on the asyncio thread: `loop.call_soon_threadsafe`. The history beside the journal gets
+        at most `history_size_max` bytes; there is none if that is 0. A new directory gets mode 0700, new files 0600.
+
+        Raises: JournalBusy, JournalError.
+        """
+        lock = _take_lock(path)
+        try:
+            opened = JournalFile.open(path, peer, wall_ms=clock().wall_ms)
+        except BaseException:
+            os.close(lock)
+            raise
+        history = None
+        if history_size_max:
+            history = History(path.with_name(HISTORY_FILE), opened.file.streams, size_max=history_size_max)
+            found = opened.recovered.streams
+            heads = {delta.origin: (delta.head.seq, delta.head.fingerprint) for delta in found}
+            history.begin(heads, clock().wall_ms)
+        return Journal(opened, lock, post, clock=clock, history=history), opened.recovered
+
+    def submit(self, persist: Persist, done: Done) -> None:
+        """Queue a commit. `done` is called later on the asyncio thread, in order of submission."""
+        size = _size_of(persist)
+        with self._changed:
+            assert not self._is_closed
+            refusal = None
+            # A single commit may have any size: after an error of the disk, one commit saves the whole store.
+            if self._queue and self._queue_size + size > QUEUE_SIZE_MAX:
+                refusal = f"{self._queue_size} bytes already wait for the disk, which is too slow or hangs"
+                persist, size = Persist(persist.ticket, (), (), persist.sync), 0
+            self._queue.append(_Entry(persist, done, size, refusal))
+            self._queue_size += size
+            self._is_urgent = self._is_urgent or persist.sync
+            self._changed.notify()
+
+    @property
+    def history_trouble(self) -> str:
+        """Return why the history cannot be written, for people; empty if it can, or if there is none."""
+        trouble = "" if self._history is None else self._history.trouble
+        return f"nothing is added to the history: {trouble}" if trouble else ""
+
+    def close(self) -> None:
+        """Write the queue, then close the file. Blocks for as long as the disk takes."""
+        with self._changed:
+            if self._is_closed:
+                return
+            self._is_closed = True
+            self._changed.notify()
+        self._thread.join()
+        self._file.close()
+        if self._history is not None:
+            self._history.close()
+        os.close(self._lock)
+
+    def _run(self) -> None:
+        try:
+            while batch := self._take():
+                self._write(batch)
+        except Exception as bug:
+            # A bug must end the agent. This thread cannot do that, so it raises the exception on the asyncio thread.
+            self._post_report(partial(_raise, bug))
+
+    def _take(self) -> list[_Entry]:
+        """Wait for commits and return all that are queued; an empty list when the journal is closed."""
+        if self._not_in_history:
+            self._write_history()
+        with self._changed:
+            self._changed.wait_for(lambda: self._queue or self._is_closed)
+            self._changed.wait_for(lambda: self._is_urgent or self._is_closed, UNSYNCED_WAIT_S)
+            batch, self._queue = self._queue, []
+            self._queue_size = 0
+            self._is_urgent = False
+            return batch
+
+    def _write(self, batch: list[_Entry]) -> None:
+        accepted = [entry.persist for entry in batch if entry.refusal is None]
+        results = iter(self._file.commit(accepted) if accepted else ())
+        reports = [(entry, next(results) if entry.refusal is None else entry.refusal) for entry in batch]
+        self._post_report(partial(_report, reports))
+        if self._history is not None:
+            at_ms = self._clock().wall_ms
+            self._not_in_history.extend((at_ms, entry.persist) for entry, why in reports if why is None)
+
+    def _write_history(self) -> None:
+        """Write commits to the history, if no new one arrives within `QUIET_S` or `HISTORY_LAG_MAX` wait for it."""
+        assert self._history is not None, "commits are kept only for a history"
+        with self._changed:
+            self._changed.wait_for(lambda: self._queue or self._is_closed, QUIET_S)
+            is_busy = bool(self._queue) and len(self._not_in_history) < HISTORY_LAG_MAX
+        if not is_busy:
+            self._history.append(self._not_in_history)
+            self._not_in_history = []
+
+    def _post_report(self, report: Callable[[], None]) -> None:
+        # After the asyncio loop has ended, nobody waits for a confirmation, but the queue is still written.
+        with contextlib.suppress(RuntimeError):
+            self._post(report)
+
+
+def _report(reports: list[tuple[_Entry, str | None]]) -> None:
+    for entry, why in reports:
+        entry.done(entry.persist.ticket, why)
+
+
+def _raise(bug: Exception) -> None:
+    raise bug
+
+
+def _size_of(persist: Persist) -> int:
+    facts = (fact for delta in persist.deltas for fact in delta.facts)
+    return COMMIT_OVERHEAD + sum(FACT_OVERHEAD + size_of(fact) for fact in facts)
+
+
+def _open_lock_file(name: Path) -> int:
+    """Open or create the lock file. On a read-only disk it can still be locked. Raises: OSError."""
+    try:
+        name.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return os.open(name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    except OSError as error:
+        if error.errno not in UNWRITABLE or not name.exists():
+            raise
+        return os.open(name, os.O_RDONLY | os.O_CLOEXEC)
+
+
+def _take_lock(path: Path) -> int:
+    """Lock the journal; return the descriptor of the lock file. Closing it releases the lock."""
+    name = path.with_name(f"{path.name}.lock")
+    try:
+        lock = _open_lock_file(name)
+    except OSError as error:
+        reason = (error.strerror or str(error)).lower()
+        raise JournalError(f"journal {path}: cannot open {name}: {reason}; it must be a place we may write") from None
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        holder = os.read(lock, 32).decode("ascii", "replace").strip() or "unknown"
+        os.close(lock)
+        raise JournalBusy(
+            f"journal {path} is in use by the agent with process id {holder}; "
+            "stop that one first, or give this one a directory of its own"
+        ) from None
+    # The process id only helps to write a better message, so errors do not matter. The first commit reports a full
+    # disk.
+    with contextlib.suppress(OSError):
+        os.ftruncate(lock, 0)
+        os.pwrite(lock, f"{os.getpid()}\n".encode(), 0)
+    return lock

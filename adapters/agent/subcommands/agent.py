@@ -1,0 +1,57 @@
+"""The command `weave agent`: runs the agent in this process until it stops."""
+
+from __future__ import annotations
+
+import os
+import sys
+
+from adapters.agent import main
+from adapters.agent.kubernetes import uninstall
+from adapters.agent.lifecycle import startup
+from adapters.agent.lifecycle.service_managers import remember
+from adapters.agent.subcommands.remains import remove_all
+from adapters.shared.agent_process import (
+    ALREADY_RUNNING,
+    EXIT_RUNNING,
+    LaunchError,
+    end,
+    remove_pid,
+    running_pid,
+    write_options,
+    write_pid,
+)
+from adapters.shared.command_line import Failure, protect_files
+from adapters.shared.password import PasswordError
+
+
+def agent(words: list[str]) -> int:
+    """Run the agent. Raises: Failure."""
+    internal, words = startup.split_internal(words)
+    protect_files()
+    ready_fd = startup.open_ready_fd(internal, os.environ)
+    try:
+        start = startup.resolve(words, internal, os.environ, is_awaited=ready_fd is not None)
+    except (Failure, LaunchError, PasswordError, OSError) as error:
+        main.report_to_launcher(ready_fd, str(error))
+        raise Failure(str(error) if isinstance(error, Failure) else f"weave agent: {error}") from error
+    settings = start.settings
+    if start.replaces is not None:
+        # Unlike 'weave stop', this keeps the DNS server, the Docker processes and the sleeve running.
+        end(start.replaces, is_replaced=True)
+    if running_pid(settings.runtime) is not None:
+        print(ALREADY_RUNNING, file=sys.stderr)
+        return EXIT_RUNNING
+    settings.runtime.mkdir(parents=True, exist_ok=True, mode=0o700)
+    write_pid(settings.runtime)
+    write_options(settings.runtime, start.words)
+    remember(settings.runtime, os.environ)
+    try:
+        status = main.run(start, ready_fd)
+    finally:
+        remove_pid(settings.runtime)
+    if settings.config.is_node and uninstall.is_removed(os.environ):
+        uninstall.leave_runtime(os.environ)
+        remove_all(settings)
+        uninstall.empty(settings.runtime, settings.data)
+        return 0
+    return status

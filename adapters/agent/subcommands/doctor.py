@@ -1,0 +1,38 @@
+"""The `weave doctor` subcommand: runs diagnostics on this host and prints the findings."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict
+
+from adapters.agent import main
+from adapters.shared.command_line import terminal_text
+from adapters.shared.launch_options import last_settings
+from adapters.shared.problems import finding_text
+from core.health.diagnostic import LOOK, OK, WRONG, Finding
+
+SAME_CHECK_MAX = 10
+"""The maximum number of findings printed per check: one firewall may block two hundred peers."""
+
+
+def doctor(words: list[str]) -> int:
+    """Print the problems, or with `--json` all findings; return 1 if a check failed."""
+    from adapters.agent.doctor.host_checks import settings_in_use
+
+    found = list(main.examine(settings_in_use(last_settings())))
+    print(json.dumps([asdict(finding) for finding in found], indent=4) if words else terminal_text(summary(found)))
+    return int(any(finding.verdict == WRONG for finding in found))
+
+
+def summary(findings: Sequence[Finding]) -> str:
+    """Return the failures, then the warnings, then the number of checks that passed."""
+    text = ""
+    for verdict in (WRONG, LOOK):
+        for what in dict.fromkeys(finding.what for finding in findings):
+            same = [finding for finding in findings if (finding.verdict, finding.what) == (verdict, what)]
+            text += "".join(map(finding_text, same[:SAME_CHECK_MAX]))
+            if len(same) > SAME_CHECK_MAX:
+                text += finding_text(Finding(verdict, what, f"{len(same) - SAME_CHECK_MAX} more; --json lists all"))
+    count = sum(finding.verdict == OK for finding in findings)
+    return f"{text}{count} {'check is' if count == 1 else 'checks are'} ok"

@@ -1,0 +1,33 @@
+"""Runs `weave at` and `weave why` while the agent is stopped, by reading its history file directly."""
+
+from __future__ import annotations
+
+from adapters.agent.http import history_text
+from adapters.agent.storage.journal import HISTORY_FILE
+from adapters.shared.clock import now
+from adapters.shared.command_line import Failure
+from adapters.shared.launch_options import last_settings
+
+
+def at(words: list[str]) -> int:
+    """Run `at TIME WHAT ARGUMENT`. Raises: Failure."""
+    when, what, argument = words
+    found = last_settings()
+    try:
+        answer = history_text.at(found.config, found.data / HISTORY_FILE, now().wall_ms, when, what, argument)
+    except history_text.LookError as error:
+        raise Failure(str(error)) from None
+    print(answer, end="")
+    return 0
+
+
+def why(words: list[str]) -> int:
+    """Run `why WHAT [json]`. Raises: Failure."""
+    what, *form = words
+    found = last_settings()
+    try:
+        answer = history_text.why(found.config, found.data / HISTORY_FILE, now().wall_ms, None, what)
+    except history_text.LookError as error:
+        raise Failure(str(error)) from None
+    print(history_text.why_json(answer) if form else history_text.why_text(answer), end="")
+    return 0

@@ -1,0 +1,52 @@
+"""Computes the web UI's topology map from the running agent's state, and measures the throughput of its links."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from adapters.agent.kernel.kernel_access import KernelAccess
+from adapters.agent.status_reader import StatusReader
+from core.replica import Replica
+from core.types import PeerName
+from core.views.topology_map.draw import draw
+from core.views.topology_map.picture import Section
+from core.views.topology_map.rates import Traffic, rates
+
+
+@dataclass(slots=True)
+class Reading:
+    """The traffic counters when they were read last."""
+
+    at_ms: int
+    """On the monotonic clock."""
+    traffic: Traffic
+    """Bytes since the datapath was created."""
+
+
+class LiveSource:
+    """Reads the state of one agent. It changes nothing."""
+
+    def __init__(self, replica: Replica, status: StatusReader, kernel: KernelAccess) -> None:
+        self._replica = replica
+        self._status = status
+        self._kernel = kernel
+        self._reading = Reading(0, {})
+
+    def revision(self) -> object:
+        """Return a value that changes with the facts and the mesh. Other parts of the map may change without it."""
+        mesh = self._replica.mesh
+        return self._replica.facts.revision, mesh.in_sync, mesh.reached, mesh.transport_selection.link_policies
+
+    def picture(self) -> dict[str, Section]:
+        """Compute the topology map. O(all facts)."""
+        return draw(self._status.read(), self._replica.facts)
+
+    async def rates(self, now_ms: int) -> dict[str, tuple[int, int]]:
+        """Return the bytes per second, out and in, of each link of this host since the last call; at first nothing."""
+        mesh, before = self._replica.mesh, self._reading
+        numbers, hops = mesh.short_ids.of_peers(), mesh.next_hops
+        traffic = await self._kernel.traffic([numbers[peer] for peer in hops if peer in numbers])
+        self._reading = Reading(now_ms, traffic)
+        span_ms = now_ms - before.at_ms
+        me = PeerName(self._replica.facts.me.peer)
+        return rates(before.traffic, traffic, span_ms, me=me, numbers=numbers, hops=hops)

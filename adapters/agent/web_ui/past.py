@@ -1,0 +1,94 @@
+"""Reconstructs past topology maps from the history file for the web UI, and the histogram of changes over time."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import random
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from adapters.agent.http.history_text import LookError
+from adapters.agent.http.time_parser import WALL_MAX_MS
+from adapters.agent.storage.history_reader import HistoryError, past, timeline
+from adapters.agent.storage.history_reader import Past as HistoryPast
+from adapters.agent.storage.journal import HISTORY_FILE
+from adapters.shared.options.settings import Settings
+from core.config import Config
+from core.views.past import Past
+from core.views.topology_map.draw import draw
+from core.views.topology_map.news import News, news
+from core.views.topology_map.picture import Picture
+
+COLUMNS = 240
+"""The number of histogram columns. The chart is a few hundred pixels wide."""
+
+
+@dataclass(frozen=True, slots=True)
+class PictureHistory:
+    """This host's history, as the web UI uses it. Thread-safe."""
+
+    config: Config
+    """The current configuration."""
+    path: Path | None
+    """The file; None without a history."""
+
+    @classmethod
+    def of(cls, settings: Settings) -> PictureHistory:
+        """Return the history for an agent's settings."""
+        return cls(settings.config, settings.data / HISTORY_FILE if settings.history_size_max else None)
+
+    def then(self, at: str, since: str = "") -> str:
+        """Return the topology map at time `at` as JSON, with the changes since `since`; both are Unix times in ms.
+
+        O(all facts). Raises: LookError.
+        """
+        at_ms = _milliseconds(at)
+        since_ms = _milliseconds(since) if since else at_ms
+        try:
+            found = past(self._file(), at_ms)
+            picture = self._draw(found)
+            lines: tuple[News, ...] = ()
+            if since_ms < found.entry_ms:
+                with contextlib.suppress(HistoryError):
+                    # If the history begins after `since`, no changes are shown.
+                    lines = news(self._draw(past(self._file(), since_ms)), picture)
+        except HistoryError as error:
+            raise LookError(str(error)) from None
+        about = {
+            "at_ms": found.asked_ms,
+            "learnt_ms": found.entry_ms,
+            "entry": found.number,
+            "is_stepped": found.is_stepped,
+            "gap": found.gap,
+            "since_ms": since_ms,
+            "news": [{"at_ms": found.entry_ms, **asdict(line)} for line in lines],
+            "picture": picture,
+        }
+        return json.dumps(about, separators=(",", ":"))
+
+    def columns(self, now_ms: int) -> str:
+        """Return the history's time range and the number of changes per column, as JSON. Raises: LookError."""
+        try:
+            found = timeline(self._file(), now_ms, COLUMNS)
+        except HistoryError as error:
+            raise LookError(str(error)) from None
+        gaps = [{"at_ms": at_ms, "why": why} for at_ms, why in found.gaps]
+        about = {"begin_ms": found.begin_ms, "end_ms": found.end_ms, "columns": found.counts, "gaps": gaps}
+        return json.dumps(about, separators=(",", ":"))
+
+    def _draw(self, found: HistoryPast) -> Picture:
+        then = Past(self.config, found.streams, found.asked_ms, random.Random(0))
+        return draw(then.describe(), then.context.facts)
+
+    def _file(self) -> Path:
+        if self.path is None:
+            raise LookError("this host keeps no history: it was launched with --history-size 0")
+        return self.path
+
+
+def _milliseconds(text: str) -> int:
+    """Parse a Unix time in milliseconds. Raises: LookError."""
+    if not (text.isascii() and text.isdigit()) or len(text) > 15 or int(text) > WALL_MAX_MS:
+        raise LookError(f"{text[:30]!r} is no time: milliseconds since 1970")
+    return int(text)

@@ -1,0 +1,172 @@
+"""The web UI's HTTP routes: `/` and its static files, and `/picture` for the current, live and past topology map.
+
+They are served by the agent's read-only HTTP listener. Any local user may read them: they show the same data as
+`/report`, for any time in the history.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from aiohttp import web
+
+from adapters.agent.http.cross_site import HEADERS
+from adapters.agent.part import AgentPart, Audience, Route, routes_for
+from adapters.agent.web_ui.event_stream import CLIENTS_MAX, Client, EventStream, within
+from adapters.agent.web_ui.past import PictureHistory
+from adapters.shared.clock import now
+
+HEARTBEAT_S = 15.0
+"""The keep-alive interval of an idle event stream, which lets the server detect a disconnected browser."""
+STUCK_S = 30.0
+"""A client that reads nothing for this long is disconnected. Its browser reconnects automatically."""
+LOOKUPS_MAX = 4
+"""The maximum number of concurrent history requests from the web UI. The remaining capacity is left for `weave at`."""
+BUFFER_SIZE = 256 * 1024
+"""The write buffer of an event stream, in bytes. The map of a thousand containers is a few times larger."""
+
+Look = Callable[[Callable[[], str]], Awaitable[web.Response]]
+"""Runs a function on a thread and returns its result as a response."""
+FOLDER = Path(__file__).parent / "static"
+INDEX = "index.html"
+KINDS = {
+    ".html": "text/html",
+    ".css": "text/css",
+    ".mjs": "text/javascript",
+    ".svg": "image/svg+xml",
+}
+"""Media types by the suffix of the file name. Other files, such as licences, are not served."""
+
+
+class PageRoutes(AgentPart):
+    """The handlers of all web UI routes."""
+
+    def __init__(self, event_stream: EventStream, history: PictureHistory, look: Look) -> None:
+        self._event_stream = event_stream
+        self._history = history
+        self._look = look
+        self._files = files()
+        self._open_lookups = 0
+        self._streams: dict[asyncio.Task[object], None] = {}
+
+    def routes(self) -> Iterable[Route]:
+        """Return the web UI's routes."""
+        return routes_for(
+            Audience.BROWSERS,
+            [
+                ("GET", "/", self._index),
+                ("GET", "/page/{path:.+}", self._file),
+                ("GET", "/picture", self._now),
+                ("GET", "/picture/live", self._live),
+                ("GET", "/picture/then", self._then),
+                ("GET", "/picture/past", self._past),
+            ],
+        )
+
+    @property
+    def looking(self) -> int:
+        """The number of clients of the event stream."""
+        return self._event_stream.looking
+
+    async def close(self, *, is_over: bool = False) -> None:
+        """Close all event streams. Otherwise the server's shutdown would wait for them."""
+        for task in tuple(self._streams):
+            task.cancel()
+        self._event_stream.close()
+
+    async def _index(self, request: web.Request) -> web.Response:
+        return self._answer_file(request, INDEX)
+
+    async def _file(self, request: web.Request) -> web.Response:
+        return self._answer_file(request, request.match_info["path"])
+
+    def _answer_file(self, request: web.Request, path: str) -> web.Response:
+        file = self._files.get(path)
+        if file is None:
+            return web.Response(status=404, text="there is no such file\n")
+        headers = {"ETag": file.tag, "Cache-Control": "no-cache"}
+        if request.headers.get("If-None-Match") == file.tag:
+            return web.Response(status=304, headers=headers)
+        return web.Response(body=file.body, content_type=file.kind, charset="utf-8", headers=headers)
+
+    async def _now(self, _request: web.Request) -> web.Response:
+        headers = {"Cache-Control": "no-store"}
+        return web.Response(
+            body=self._event_stream.now(), content_type="application/json", charset="utf-8", headers=headers
+        )
+
+    async def _live(self, request: web.Request) -> web.StreamResponse:
+        client = self._event_stream.join()
+        if client is None:
+            return web.Response(status=503, text=f"{CLIENTS_MAX} pages look already; close one\n")
+        task = asyncio.current_task()
+        assert task is not None, "handlers run in tasks"
+        self._streams[task] = None
+        try:
+            return await self._stream(request, client)
+        finally:
+            del self._streams[task]
+            self._event_stream.leave(client)
+
+    async def _stream(self, request: web.Request, client: Client) -> web.StreamResponse:
+        response = web.StreamResponse(
+            headers={"Content-Type": "text/event-stream", "Cache-Control": "no-store", **HEADERS}
+        )
+        await response.prepare(request)
+        if request.transport is not None:
+            # With the default limits, `write` would return while half a megabyte still waits for the browser.
+            request.transport.set_write_buffer_limits(high=BUFFER_SIZE)
+        while True:
+            event = await within(client.take(), HEARTBEAT_S)
+            try:
+                async with asyncio.timeout(STUCK_S):
+                    await response.write(event or b": still here\n\n")
+            except (TimeoutError, ConnectionError):
+                return response
+
+    async def _then(self, request: web.Request) -> web.Response:
+        at, since = request.query.get("at_ms", ""), request.query.get("since_ms", "")
+        return await self._answer_from_history(lambda: self._history.then(at, since))
+
+    async def _past(self, _request: web.Request) -> web.Response:
+        now_ms = now().wall_ms
+        return await self._answer_from_history(lambda: self._history.columns(now_ms))
+
+    async def _answer_from_history(self, look: Callable[[], str]) -> web.Response:
+        if self._open_lookups >= LOOKUPS_MAX:
+            return web.Response(status=503, text=f"{LOOKUPS_MAX} looks into the past wait already; ask again later\n")
+        self._open_lookups += 1
+        try:
+            response = await self._look(look)
+        finally:
+            self._open_lookups -= 1
+        if response.status == 200:
+            response.content_type = "application/json"
+        response.headers["Cache-Control"] = "no-store"
+        return response
+
+
+@dataclass(frozen=True, slots=True)
+class File:
+    """One static file."""
+
+    kind: str
+    """Media type."""
+    body: bytes
+    tag: str
+    """The value of its `ETag` header: a hash of the content."""
+
+
+def files(folder: Path = FOLDER) -> Mapping[str, File]:
+    """Load all static files, keyed by relative path. Requests are served only from this map, never from disk."""
+    found = {}
+    for path in sorted(folder.rglob("*")):
+        if path.suffix in KINDS:
+            body = path.read_bytes()
+            tag = hashlib.sha256(body).hexdigest()[:16]
+            found[path.relative_to(folder).as_posix()] = File(KINDS[path.suffix], body, f'"{tag}"')
+    return found

@@ -1,0 +1,38 @@
+"""How `weave doctor` sums up, and what it says of the network configurations on a node of Kubernetes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.doctor.host_checks import network_of_pods
+from adapters.agent.subcommands.doctor import summary
+from core.health.diagnostic import LOOK, OK, WRONG, Finding
+
+
+@pytest.mark.parametrize(
+    ("files", "verdict", "named"),
+    [
+        (("10-weave.conflist", ".10-weave.conflist.new", "cni.lock"), OK, "10-weave.conflist"),
+        ((), LOOK, "has no 10-weave.conflist"),
+        (("10-weave.conflist", "87-podman-bridge.conflist"), LOOK, "other networks, too: 87-podman-bridge.conflist"),
+        (("10-flannel.conflist", "10-weave.conflist"), WRONG, "10-flannel.conflist comes before"),
+    ],
+)
+def test_the_first_configuration_by_name_is_that_of_the_pods(
+    tmp_path: Path, files: tuple[str, ...], verdict: str, named: str
+) -> None:
+    for name in files:
+        (tmp_path / name).touch()
+    finding = network_of_pods(tmp_path)
+    assert finding.verdict == verdict
+    assert named in finding.result
+
+
+def test_what_is_wrong_comes_first_and_what_is_ok_is_counted() -> None:
+    many = [Finding(LOOK, "peers", f"h{number}\nis away") for number in range(12)]
+    found = [Finding(OK, "kernel", "6.1"), *many, Finding(WRONG, "disk", "full", "make room"), Finding(OK, "MTU", "1")]
+    lines = summary(found).splitlines()
+    assert lines[:3] == ["wrong  disk: full", "       → make room", "look   peers: h0 is away"]
+    assert lines[12:] == ["look   peers: 2 more; --json lists all", "2 checks are ok"]

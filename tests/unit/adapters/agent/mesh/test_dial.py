@@ -1,0 +1,79 @@
+"""Host names with IPv4 and IPv6 addresses: which one is dialled, when, and the error if none answers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from adapters.agent.mesh import dial as module
+from adapters.agent.mesh.dial import call
+
+IPV4, IPV6 = "127.0.0.1", "::1"
+PATIENCE_S = 10
+
+
+@pytest.fixture(autouse=True)
+def both(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let every name have both loopback addresses, IPv6 first, as resolvers put them."""
+
+    def resolve(_: object, port: int, *__: object, **___: object) -> list[object]:
+        found = ((socket.AF_INET6, (IPV6, port, 0, 0)), (socket.AF_INET, (IPV4, port)))
+        return [(family, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address) for family, address in found]
+
+    monkeypatch.setattr(socket, "getaddrinfo", resolve)
+
+
+@contextlib.contextmanager
+def listening(port: int, *hosts: str) -> Iterator[int]:
+    """Listen on some of the addresses, all on one port."""
+    with contextlib.ExitStack() as stack:
+        for host in hosts:
+            family = socket.AF_INET6 if ":" in host else socket.AF_INET
+            made = stack.enter_context(socket.create_server((host, port), family=family))
+            port = made.getsockname()[1]
+        yield port
+
+
+def called(port: int) -> str:
+    """Call, and return at which address somebody has answered."""
+
+    async def test() -> str:
+        with await asyncio.wait_for(call("both", port), PATIENCE_S) as made:
+            return str(made.getpeername()[0])
+
+    return asyncio.run(test())
+
+
+def test_ipv4_is_taken_where_both_answer() -> None:
+    with listening(0, IPV4, IPV6) as port:
+        assert called(port) == IPV4
+
+
+def test_ipv6_is_taken_at_once_where_ipv4_is_refused() -> None:
+    with listening(0, IPV6) as port:
+        assert called(port) == IPV6
+
+
+def test_ipv6_is_used_if_ipv4_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "HEAD_START_S", 0.05)
+    with socket.socket() as full, contextlib.ExitStack() as callers:
+        # One connection fills the backlog of a socket that nobody accepts on.
+        full.bind((IPV4, 0))
+        full.listen(0)
+        for _ in range(2):
+            caller = callers.enter_context(socket.socket())
+            caller.setblocking(False)
+            caller.connect_ex(full.getsockname())
+        with listening(full.getsockname()[1], IPV6) as port:
+            assert called(port) == IPV6
+
+
+def test_both_reasons_are_told() -> None:
+    with listening(0, IPV4) as port:
+        pass
+    with pytest.raises(OSError, match="connection refused by IPv4, connection refused by IPv6"):
+        called(port)

@@ -1,0 +1,107 @@
+"""Journals of version 0.1.0, and journals of an SQLite without strict tables."""
+
+from __future__ import annotations
+
+import sqlite3
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.storage import sqlite_tables as tables
+from adapters.agent.storage.journal_file import _SCHEMA
+from adapters.agent.storage.sqlite_tables import STRICT_SINCE, overlook_strict, with_strict, without_strict
+from tests.unit.adapters.agent.journals import Desk
+
+OF_0_1_0 = (
+    "CREATE TABLE self (peer TEXT NOT NULL, incarnation INTEGER NOT NULL, checksum BLOB NOT NULL) STRICT",
+    "CREATE TABLE streams (id INTEGER PRIMARY KEY, peer TEXT NOT NULL, incarnation INTEGER NOT NULL, "
+    "seq INTEGER NOT NULL, floor INTEGER NOT NULL, fingerprint BLOB NOT NULL, checksum BLOB NOT NULL, "
+    "UNIQUE (peer, incarnation)) STRICT",
+    "CREATE TABLE facts (stream INTEGER NOT NULL, key TEXT NOT NULL, seq INTEGER NOT NULL, kind TEXT NOT NULL, "
+    "body BLOB, PRIMARY KEY (stream, key)) STRICT, WITHOUT ROWID",
+    "CREATE INDEX deletions ON facts (stream, seq) WHERE body IS NULL",
+)
+"""What that version demands of a file, to the letter."""
+knows_strict = pytest.mark.skipif(
+    sqlite3.sqlite_version_info < STRICT_SINCE, reason="this SQLite does not know strict tables"
+)
+
+
+def statements(path: Path) -> list[str]:
+    with sqlite3.connect(path) as database:
+        found = [sql for (sql,) in database.execute("SELECT sql FROM sqlite_master WHERE sql IS NOT NULL")]
+    database.close()
+    return sorted(found)
+
+
+def test_a_statement_is_as_before_without_what_was_added() -> None:
+    assert tuple(map(without_strict, OF_0_1_0)) == _SCHEMA
+    assert tuple(map(without_strict, _SCHEMA)) == _SCHEMA
+
+
+@knows_strict
+def test_version_0_1_0_takes_a_new_journal_for_its_own(tmp_path: Path) -> None:
+    assert tuple(map(with_strict, _SCHEMA)) == OF_0_1_0
+    Desk(tmp_path / "journal.db").close()
+    assert statements(tmp_path / "journal.db") == sorted(OF_0_1_0)
+
+
+def test_a_journal_goes_on_when_sqlite_has_become_newer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "journal.db"
+    with monkeypatch.context() as older:
+        older.setattr(tables, "STRICT_SINCE", (99, 0))
+        desk = Desk(path)
+        assert desk.commit(desk.say("a")) is None
+        desk.close()
+    assert statements(path) == sorted(_SCHEMA)
+    again = Desk(path)
+    assert again.journal.recovered_notes == ()
+    assert again.store == desk.store
+    again.close()
+
+
+@knows_strict
+def test_a_journal_goes_on_when_sqlite_has_become_older(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path = tmp_path / "journal.db"
+    desk = Desk(path)
+    assert desk.commit(desk.say("a")) is None
+    desk.close()
+    monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))
+    again = Desk(path)
+    assert again.journal.recovered_notes == ()
+    assert again.store == desk.store
+    assert again.commit(again.say("b")) is None
+    again.close()
+    assert statements(path) == sorted(_SCHEMA)
+
+
+def test_nothing_is_changed_in_the_file_of_another_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))
+    path = tmp_path / "a.db"
+    with sqlite3.connect(path) as database:
+        database.execute("CREATE TABLE theirs (x CHECK (x != ' STRICT'))")
+    database.close()
+    before = path.read_bytes()
+    overlook_strict(path, 5)
+    assert path.read_bytes() == before
+
+
+@pytest.mark.parametrize(
+    "change",
+    ["key = x'00'", "kind = 5", "body = 'text'", "seq = 'nine'", "seq = 1.5"],
+)
+def test_values_of_other_types_are_found_without_strict_tables(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, change: str
+) -> None:
+    monkeypatch.setattr(tables, "STRICT_SINCE", (99, 0))
+    path = tmp_path / "journal.db"
+    desk = Desk(path)
+    assert desk.commit(desk.say("a")) is None
+    desk.close()
+    with sqlite3.connect(path) as database:
+        database.execute(f"UPDATE facts SET {change}")
+    database.close()
+    again = Desk(path)
+    assert "do not fit their checksums" in again.journal.recovered_notes[0]
+    assert again.store.origins() == ()
+    again.close()

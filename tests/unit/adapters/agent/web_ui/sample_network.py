@@ -1,0 +1,285 @@
+"""Serves the page with a made-up network of any size, to test it and to look at it: no agent, no root, no kernel.
+
+`python tests/unit/adapters/agent/web_ui/sample_network.py PORT HOSTS CONTAINERS` serves until it is ended. The names are
+those of Docker, Compose and Kubernetes, so that labels are as long as in real networks. Equal arguments make equal
+networks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import json
+import math
+import random
+import sys
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+from aiohttp import web
+
+from adapters.agent.http.cross_site import guarded
+from adapters.agent.http.history_text import LookError
+from adapters.agent.web_ui.event_stream import EventStream
+from adapters.agent.web_ui.past import PictureHistory
+from adapters.agent.web_ui.routes import PageRoutes
+from adapters.shared.clock import now
+from core.config import Config
+from core.types import PeerName
+from core.version import VERSION
+from core.views.topology_map.draw import link_id
+from core.views.topology_map.picture import Item, Picture, Section
+
+PLACES = ("ams", "fra", "lon", "nyc", "sin")
+SMALL = ("ann", "bob", "cat", "dan", "eve")
+APPS = (
+    ("shop", "web", 8080), ("shop", "db", 5432), ("shop", "cache", 6379), ("billing", "api", 8000),
+    ("billing", "worker", 0), ("monitoring", "prometheus", 9090), ("kube-system", "coredns", 53),
+    ("search", "index", 9200),
+)  # fmt: skip
+"""Namespace, service and port."""
+MESH_MAX = 30
+"""Hosts that are all connected to each other; more hosts have a few connections each."""
+SAFE = str.maketrans("0123456789abcdef", "24567489bcdfghjk")
+"""From hexadecimal digits to those of Kubernetes."""
+HISTORY_MS = 26 * 3_600_000
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """A made-up network: the source of the page."""
+
+    hosts: int
+    containers: int
+    name: str = ""
+    """The name of the last container, if it is to have one that is not made up."""
+
+    def revision(self) -> object:
+        """Return a constant: nothing changes."""
+        return 0
+
+    def picture(self) -> Mapping[str, Section]:
+        """Draw it."""
+        return sample(self.hosts, self.containers, self.name)
+
+    async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
+        """Return traffic on some links of the first host."""
+        return {
+            link_id(_peer(0), _peer(index)): (40 * 12**index + now_ms % 40, 700 * index)
+            for index in range(1, min(6, self.hosts))
+        }
+
+
+def sample(hosts: int, containers: int, name: str = "") -> Picture:
+    """Return the picture of a network."""
+    dice = random.Random(7)
+    each = max(40, math.ceil(hosts / len(PLACES)))
+    names = [
+        f"{PLACES[i * len(PLACES) // hosts]}-{i % each + 1:02}" if hosts > len(SMALL) else SMALL[i]
+        for i in range(hosts)
+    ]
+    peers = {_peer(index): _host(index, name, hosts) for index, name in enumerate(names)}
+    made = [_container(number, dice.randrange(hosts) if number >= hosts else number) for number in range(containers)]
+    if name:
+        made[-1] = {**made[-1], "name": name}
+    apps = [(app, [item for item in made if item["service"] == app[1]]) for app in APPS]
+    return {
+        "host": {"me": _me(names[0])},
+        "peers": peers,
+        "links": dict(_links(hosts, dice)),
+        "containers": {
+            **{f"{item['peer']}\t{item['container']}\tethwe": item for item in made},
+            f"{_peer(0)}\tweave:expose\tweave": _exposed(),
+        },
+        "names": dict(_names(made)),
+        "services": {app[1]: _service(app, items) for app, items in apps if app[2] and items},
+        "policies": {f"{app[0]}/only-{app[1]}": _policy(app, items, made) for app, items in apps[1:3] if items},
+        "ranges": dict(_ranges(hosts)),
+        "alarms": {},
+        "tries": {},
+    }
+
+
+def _peer(index: int) -> str:
+    return f"7e:00:00:00:{index >> 8:02x}:{index & 255:02x}"
+
+
+def _me(nickname: str) -> Item:
+    return {
+        "peer": _peer(0), "nickname": nickname, "version": VERSION, "universe": "10.32.0.0/12",
+        "domain": "weave.local.", "in_sync": True, "has_password": True, "ring_state": "ready", "disk": "",
+    }  # fmt: skip
+
+
+def _host(index: int, nickname: str, hosts: int) -> Item:
+    is_lost = hosts > len(SMALL) and index % 37 == 17
+    return {
+        "nickname": nickname, "version": VERSION, "short_id": index + 1, "is_reachable": not is_lost,
+        "is_me": index == 0, "via": "" if is_lost or index == 0 else _peer(index), "born_ms": 1_795_000_000_000,
+        "facts": 200 + index, "addresses": 2**20 // hosts, "active": 30, "parts": [2**20 // hosts],
+    }  # fmt: skip
+
+
+def _links(hosts: int, dice: random.Random) -> Iterator[tuple[str, Item]]:
+    pairs = [(one, two) for two in range(hosts) for one in range(two)]
+    if hosts > MESH_MAX:
+        pairs = [
+            (one, two) for one, two in pairs if two - one == 1 or dice.random() < (0.25 if two - one < 10 else 0.006)
+        ]
+    for one, two in pairs:
+        is_lost = hosts > len(SMALL) and 17 in (one % 37, two % 37)
+        transport = "" if is_lost else dice.choice(("fastdp",) * 18 + ("sleeve", "stream"))
+        yield (
+            link_id(_peer(one), _peer(two)),
+            {
+                "one": _peer(one), "two": _peer(two), "state": "pending" if is_lost else "established",
+                "transport": transport, "encrypted": True if one == 0 else None, "mtu": 1376 if one == 0 else None,
+                "why": "", "ends": {},
+            },
+        )  # fmt: skip
+
+
+def _container(number: int, host: int) -> Item:
+    space, service, _port = APPS[number % len(APPS)]
+    identity = hashlib.sha256(str(number).encode()).hexdigest()
+    is_pod = space in ("kube-system", "monitoring", "search")
+    suffix = identity.translate(SAFE)
+    name = f"{service}-{suffix[:9]}-{suffix[9:14]}" if is_pod else f"{space}-{service}-{number // len(APPS) + 1}"
+    return {
+        "peer": _peer(host), "container": identity, "workload": f"{space}/{name}" if is_pod else "", "name": name,
+        "namespace": space, "service": service, "ifname": "ethwe",
+        "mac": f"02:00:00:00:{number >> 8:02x}:{number & 255:02x}",
+        "addresses": [f"10.{32 + host % 16}.{number // 250}.{number % 250 + 1}/12"],
+        "netns": f"/proc/{1000 + number}/ns/net",
+        "ports": ["9153/tcp metrics"] if is_pod else [], "why": "docker", "at_ms": 1_798_000_000_000 + number * 1000,
+        "is_up": (number != 3) if host == 0 else None, "waits_for": "an address" if host == 0 and number == 3 else "",
+    }  # fmt: skip
+
+
+def _exposed() -> Item:
+    return {
+        "peer": _peer(0), "container": "weave:expose", "workload": "", "name": "", "namespace": "", "service": "",
+        "ifname": "weave", "mac": "02:00:00:00:ff:ff", "addresses": ["10.32.99.1/12"], "netns": "", "ports": [],
+        "why": "expose", "at_ms": 1_798_000_000_000, "is_up": True, "waits_for": "",
+    }  # fmt: skip
+
+
+def _names(made: list[Item]) -> Iterator[tuple[str, Item]]:
+    for item in made:
+        if not item["workload"]:
+            name, address = f"{item['name']}.weave.local.", _address(item)
+            yield (
+                f"{item['peer']}\t{item['container']}\t{name}\t{address}",
+                {
+                    "name": name, "address": address, "peer": item["peer"], "container": item["container"],
+                    "is_present": True, "why": "attach", "at_ms": item["at_ms"],
+                },
+            )  # fmt: skip
+
+
+def _address(item: Item) -> str:
+    addresses = item["addresses"]
+    assert isinstance(addresses, list), "made so above"
+    return str(addresses[0]).partition("/")[0]
+
+
+def _service(app: tuple[str, str, int], items: list[Item]) -> Item:
+    _, name, port = app
+    endpoints = [
+        {
+            "address": _address(item),
+            "port": port,
+            "peer": item["peer"],
+            "trouble": "refused" if name == "index" and not index else "",
+        }
+        for index, item in enumerate(items[:40])
+    ]
+    return {
+        "name": name, "kind": "export" if name == "web" else "import", "protocol": "tcp", "port": port, "hosts": [],
+        "targets": [f"{name}:{port}"], "endpoints": endpoints, "at_ms": 1_798_000_000_000,
+        "trouble": "one endpoint is unhealthy" if name == "index" else "",
+    }  # fmt: skip
+
+
+def _policy(app: tuple[str, str, int], items: list[Item], made: list[Item]) -> Item:
+    inside = [item for item in made if item["namespace"] == app[0] and item["service"] != app[1]]
+    return {
+        "name": f"{app[0]}/only-{app[1]}", "kind": "NetworkPolicy", "selects": _keys(items),
+        "receives_from": _keys(inside), "sends_to": None, "problem": "", "author": "ann", "at_ms": 1_798_000_000_000,
+    }  # fmt: skip
+
+
+def _keys(items: list[Item]) -> list[str]:
+    return [f"{item['peer']}\t{item['container']}" for item in items]
+
+
+def _ranges(hosts: int) -> Iterator[tuple[str, Item]]:
+    size = 2**20 // hosts
+    for index in range(hosts):
+        lo, hi = (f"10.{32 + (at >> 16)}.{at >> 8 & 255}.{at & 255}" for at in (index * size, index * size + size - 1))
+        yield (
+            lo,
+            {
+                "lo": lo, "hi": hi, "size": size, "peer": _peer(index), "generation": 0, "epoch": 1,
+                "part": "10.32.0.0/12", "start": index / hosts, "end": (index + 1) / hosts,
+            },
+        )  # fmt: skip
+
+
+class SampleHistory(PictureHistory):
+    """A history in which the network grew by one host after the other."""
+
+    def __init__(self, network: Sample) -> None:
+        super().__init__(Config(PeerName(_peer(0)), "ann"), None)
+        object.__setattr__(self, "network", network)
+
+    def then(self, at: str, since: str = "") -> str:
+        """Return the network as it was at a time, in ms since 1970. Raises: LookError."""
+        if not at.isdigit():
+            raise LookError(f"{at!r} is no time")
+        network: Sample = object.__getattribute__(self, "network")
+        share = 1 - (now().wall_ms - int(at)) / HISTORY_MS
+        about = {
+            "at_ms": int(at), "learnt_ms": int(at), "since_ms": int(since or at), "entry": 1, "is_stepped": False,
+            "gap": "", "news": [],
+            "picture": sample(max(1, math.ceil(share * network.hosts)), max(1, int(share * network.containers))),
+        }  # fmt: skip
+        return json.dumps(about)
+
+    def columns(self, now_ms: int) -> str:
+        """Return when how much changed."""
+        counts = [int(abs(math.sin(index / 9)) * 30) if index % 7 else 0 for index in range(240)]
+        return json.dumps({"begin_ms": now_ms - HISTORY_MS, "end_ms": now_ms, "columns": counts, "gaps": []})
+
+
+async def answer(look: Callable[[], str]) -> web.Response:
+    """Answer with what a function returns."""
+    try:
+        return web.Response(text=look())
+    except LookError as error:
+        return web.Response(status=400, text=f"{error}\n")
+
+
+async def serve(port: int, network: Sample, is_served: Callable[[int], Awaitable[None]]) -> None:
+    """Serve a network at a port of loopback, 0 for any; call `is_served` with the port, and end when it returns."""
+    page = PageRoutes(EventStream(network), SampleHistory(network), answer)
+    app = web.Application()
+    for method, path, handler, _ in page.routes():
+        app.router.add_route(method, path, guarded(handler, "127.0.0.1"))
+    runner = web.AppRunner(app, handler_cancellation=True, shutdown_timeout=0.1)
+    await runner.setup()
+    try:
+        await web.TCPSite(runner, "127.0.0.1", port).start()
+        await is_served(runner.addresses[0][1])
+    finally:
+        await page.close()
+        await runner.cleanup()
+
+
+async def _forever(port: int) -> None:
+    print(f"http://127.0.0.1:{port}/", flush=True)
+    await asyncio.Event().wait()
+
+
+if __name__ == "__main__":
+    asyncio.run(serve(int(sys.argv[1]), Sample(int(sys.argv[2]), int(sys.argv[3]), *sys.argv[4:]), _forever))

@@ -1,0 +1,88 @@
+"""The static files of the page: no inline content, no foreign content, and none missing."""
+
+from __future__ import annotations
+
+import re
+from html.parser import HTMLParser
+from pathlib import PurePosixPath
+
+import pytest
+
+from adapters.agent.web_ui.routes import INDEX, files
+
+FILES = files()
+OURS = [path for path in FILES if path.endswith(".mjs")]
+SVG = "http://www.w3.org/2000/svg"
+"""The name of a format, which nobody opens."""
+
+
+class Reader(HTMLParser):
+    def __init__(self) -> None:
+        super().__init__()
+        self.found: list[tuple[str, dict[str, str | None]]] = []
+        self.ids: list[str] = []
+        self.inline = ""
+        self._tag = ""
+
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        self.found.append((tag, dict(attrs)))
+        self.ids += [value for name, value in attrs if name == "id" and value]
+        self._tag = tag
+
+    def handle_data(self, data: str) -> None:
+        if self._tag in ("script", "style"):
+            self.inline += data.strip()
+
+    def handle_endtag(self, tag: str) -> None:
+        self._tag = ""
+
+
+@pytest.fixture(scope="module")
+def page() -> Reader:
+    reader = Reader()
+    reader.feed(FILES[INDEX].body.decode())
+    return reader
+
+
+def test_nothing_is_inline(page: Reader) -> None:
+    assert page.inline == ""
+    for tag, attributes in page.found:
+        assert not [name for name in attributes if name == "style" or name.startswith("on")], tag
+
+
+def test_all_that_is_loaded_is_here(page: Reader) -> None:
+    loaded = [about.get("src") or about.get("href") for tag, about in page.found if tag in ("script", "link", "img")]
+    assert len(loaded) >= 3
+    for path in loaded:
+        assert path is not None
+        assert path.removeprefix("/page/") in FILES, path
+    assert "url(" not in FILES["style.css"].body.decode()
+
+
+def test_every_import_leads_to_a_file_that_exports_what_is_wanted() -> None:
+    for path in [name for name in FILES if name.endswith(".mjs")]:
+        text = FILES[path].body.decode()
+        for names, target in re.findall(r'^import \{([^}]*)\} from [\'"]([^\'"]+)[\'"]', text, re.MULTILINE):
+            found = str(PurePosixPath(path).parent / target.removeprefix("./"))
+            assert found in FILES, f"{path} imports {target}"
+            body = FILES[found].body.decode()
+            for name in re.findall(r"\w+", names):
+                exported = rf"export (async )?(function|class|const) {name}\b|export \{{[^}}]*\b{name}\b"
+                assert re.search(exported, body), f"{path} imports {name} from {target}"
+
+
+def test_text_of_peers_never_becomes_markup() -> None:
+    for path in OURS:
+        text = FILES[path].body.decode().replace(SVG, "")
+        assert not re.search(r"innerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\b|new Function", text), (
+            path
+        )
+        assert "http://" not in text, path
+        assert "https://" not in text, path
+
+
+def test_every_element_that_is_looked_for_is_there(page: Reader) -> None:
+    assert len(page.ids) == len(set(page.ids))
+    for path in OURS:
+        for name in re.findall(r'byId\("([a-z-]+)"\)', FILES[path].body.decode()):
+            assert name in page.ids, f"{path}: {name}"

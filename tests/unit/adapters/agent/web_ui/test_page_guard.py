@@ -1,0 +1,94 @@
+"""Requests to the page: foreign host names and foreign sites are refused."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from adapters.agent.http.cross_site import HEADERS, is_loopback, is_ours, own_names, why_refused
+
+
+@pytest.mark.parametrize(
+    "host",
+    ["localhost", "localhost:6784", "127.0.0.1:6784", "127.0.0.1", "[::1]:6784", "[::1]", "LOCALHOST:1", "127.9.9.9"],
+)
+def test_this_machine_is_found_under_its_own_names(host: str) -> None:
+    assert is_ours(host, "127.0.0.1")
+
+
+@pytest.mark.parametrize(
+    "host",
+    [
+        *("evil.example", "evil.example:6784", "127.0.0.1.evil.example", "localhost.evil.example:6784", "192.0.2.1"),
+        *(":6784", "[::1", "[::1]x:1", "localhost:6784:1", "localhost:x", "127.0.0.1@evil.example", "0x7f000001"),
+        *("[::2]", "[localhost]", " ", "127.0.0.1 "),
+    ],
+)
+def test_other_names_are_refused(host: str) -> None:
+    assert not is_ours(host, "127.0.0.1")
+    assert "open the page by address" in why_refused({"Host": host}, "127.0.0.1")
+
+
+def test_an_address_or_name_that_was_asked_for_is_ours_and_all_addresses_mean_no_name() -> None:
+    assert is_ours("192.0.2.7:6784", "192.0.2.7")
+    assert is_ours("weave.lan:6784", "weave.lan")
+    assert is_ours("[2001:db8::7]:6784", "[2001:db8::7]")
+    assert is_ours("192.0.2.7:6784", "0.0.0.0")
+    assert is_ours("[2001:db8::7]:6784", "[::]")
+    assert not is_ours("evil.example:6784", "0.0.0.0")
+    assert is_ours("192.0.2.8:6784", "192.0.2.7"), "the public address of a host behind a NAT"
+
+
+def test_a_host_knows_its_names_from_its_files(tmp_path: Path) -> None:
+    assert "ann" in own_names("ann.example.org", tmp_path)
+    (tmp_path / "hosts").write_bytes(b"127.0.1.1 ann.example.org ann # evil.example \xff\r\n\n192.0.2.2 bob\n")
+    (tmp_path / "resolv.conf").write_text("search lan. example.net\n")
+    names = own_names("ann", tmp_path)
+    for host in ("ann", "Ann.example.org.:6784", "ann.lan", "ann.example.net"):
+        assert is_ours(host, "0.0.0.0", names), host
+    for host in ("bob", "evil.example", "ann.evil.example"):
+        assert not is_ours(host, "0.0.0.0", names), host
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"Origin": "http://evil.example"},
+        {"Origin": "http://127.0.0.1:8080"},
+        {"Origin": "null"},
+        {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "cors"},
+        {"Sec-Fetch-Site": "same-site", "Sec-Fetch-Mode": "no-cors"},
+        {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "iframe"},
+    ],
+)
+def test_requests_of_foreign_pages_are_refused(headers: dict[str, str]) -> None:
+    assert "may not ask here" in why_refused({"Host": "127.0.0.1:6784", **headers}, "127.0.0.1")
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {},
+        {"Sec-Fetch-Site": "same-origin", "Sec-Fetch-Mode": "cors", "Origin": "http://127.0.0.1:6784"},
+        {"Sec-Fetch-Site": "none", "Sec-Fetch-Mode": "navigate"},
+        {"Sec-Fetch-Site": "cross-site", "Sec-Fetch-Mode": "navigate", "Sec-Fetch-Dest": "document"},
+    ],
+)
+def test_our_own_page_programs_and_links_are_answered(headers: dict[str, str]) -> None:
+    assert why_refused({"Host": "127.0.0.1:6784", **headers}, "127.0.0.1") == ""
+
+
+def test_the_policy_forbids_all_that_is_not_ours() -> None:
+    rules = dict(rule.split(" ", 1) for rule in HEADERS["Content-Security-Policy"].split("; "))
+    assert rules.pop("default-src") == "'none'"
+    assert "unsafe" not in HEADERS["Content-Security-Policy"]
+    assert set(rules.values()) == {"'self'", "'none'", "'script'"}
+
+
+@pytest.mark.parametrize(
+    ("listens_on", "is_so"),
+    [("127.0.0.1", True), ("[::1]", True), ("localhost", True), ("0.0.0.0", False), ("h7", False)],
+)
+def test_whether_only_this_machine_can_ask_is_known(listens_on: str, is_so: bool) -> None:
+    assert is_loopback(listens_on) == is_so

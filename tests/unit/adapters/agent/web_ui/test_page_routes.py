@@ -1,0 +1,169 @@
+"""The routes of the page over real HTTP: files, headers, refusals, and the live stream."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable, Mapping
+
+import pytest
+from aiohttp import ClientPayloadError, ClientSession, ClientTimeout, web
+
+from adapters.agent.http.cross_site import HEADERS, guarded
+from adapters.agent.http.history_text import LookError
+from adapters.agent.web_ui import routes as paths
+from adapters.agent.web_ui.event_stream import EventStream
+from adapters.agent.web_ui.past import PictureHistory
+from adapters.agent.web_ui.routes import PageRoutes
+from core.config import Config
+from core.types import PeerName
+from core.views.topology_map.picture import Section
+
+Test = Callable[[ClientSession, "Scene", PageRoutes], Awaitable[None]]
+
+
+class Scene:
+    """A picture of some peers."""
+
+    def __init__(self) -> None:
+        self.count = 1
+
+    def revision(self) -> object:
+        return self.count
+
+    def picture(self) -> Mapping[str, Section]:
+        return {
+            "host": {"me": {"peer": "p"}},
+            "things": {str(index): {"text": "x" * 900} for index in range(self.count)},
+        }
+
+    async def rates(self, now_ms: int) -> Mapping[str, tuple[int, int]]:
+        return {}
+
+
+async def answer(look: Callable[[], str]) -> web.Response:
+    try:
+        return web.Response(text=look())
+    except LookError as error:
+        return web.Response(status=400, text=f"{error}\n")
+
+
+def run(test: Test) -> None:
+    async def body() -> None:
+        scene = Scene()
+        hub = EventStream(scene, spent_s=lambda: 0.0)
+        page = PageRoutes(hub, PictureHistory(Config(PeerName("p"), "p"), None), answer)
+        app = web.Application()
+        for method, path, handler, _ in page.routes():
+            app.router.add_route(method, path, guarded(handler, "127.0.0.1"))
+        runner = web.AppRunner(app, handler_cancellation=True, shutdown_timeout=0.1)
+        await runner.setup()
+        site = web.TCPSite(runner, "127.0.0.1", 0)
+        await site.start()
+        port = runner.addresses[0][1]
+        try:
+            async with ClientSession(f"http://127.0.0.1:{port}", timeout=ClientTimeout(20)) as session:
+                await test(session, scene, page)
+        finally:
+            await page.close()
+            await runner.cleanup()
+
+    asyncio.run(body())
+
+
+def test_files_are_served_with_the_policy_and_kept_by_their_tags() -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+        async with session.get("/") as found:
+            assert (found.status, found.content_type) == (200, "text/html")
+            assert {name: found.headers[name] for name in HEADERS} == HEADERS
+            tag = found.headers["ETag"]
+        async with session.get("/", headers={"If-None-Match": tag}) as found:
+            assert found.status == 304
+        async with session.get("/page/main.mjs") as found:
+            assert (found.status, found.content_type) == (200, "text/javascript")
+
+    run(test)
+
+
+@pytest.mark.parametrize("path", ["nothing", "../routes.py", "%2e%2e/routes.py", "main.mjs/", "%00", "/etc/passwd"])
+def test_nothing_else_is_served(path: str) -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+        async with session.get(f"/page/{path}") as found:
+            assert found.status == 404
+
+    run(test)
+
+
+@pytest.mark.parametrize("path", ["/", "/page/main.mjs", "/picture", "/picture/live", "/picture/then", "/picture/past"])
+def test_under_another_name_nothing_is_told(path: str) -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+        async with session.get(path, headers={"Host": "evil.example"}) as found:
+            assert (found.status, "evil.example" in await found.text()) == (403, True)
+        async with session.get(path, headers={"Origin": "http://evil.example"}) as found:
+            assert found.status == 403
+
+    run(test)
+
+
+def test_the_stream_tells_everything_then_changes() -> None:
+    async def test(session: ClientSession, scene: Scene, _page: PageRoutes) -> None:
+        async with session.get("/picture/live") as stream:
+            assert stream.content_type == "text/event-stream"
+            assert stream.headers["Content-Security-Policy"] == HEADERS["Content-Security-Policy"]
+            assert await stream.content.readline() == b"event: picture\n"
+            whole = json.loads((await stream.content.readline()).removeprefix(b"data: "))
+            assert list(whole["picture"]["things"]) == ["0"]
+            assert await stream.content.readline() == b"\n"
+            scene.count = 2
+            assert await stream.content.readline() == b"event: change\n"
+            change = json.loads((await stream.content.readline()).removeprefix(b"data: "))
+            assert list(change["changes"]["things"]["put"]) == ["1"]
+        async with session.get("/picture") as found:
+            assert len((await found.json())["things"]) == 2
+
+    run(test)
+
+
+def test_a_quiet_stream_shows_that_it_lives(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paths, "HEARTBEAT_S", 0.05)
+
+    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+        async with session.get("/picture/live") as stream:
+            lines = [await stream.content.readline() for _ in range(4)]
+            assert lines[3] == b": still here\n"
+
+    run(test)
+
+
+def test_a_client_that_reads_nothing_is_let_go(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(paths, "STUCK_S", 0.2)
+
+    async def test(session: ClientSession, scene: Scene, page: PageRoutes) -> None:
+        scene.count = 20_000  # 18 MB, more than all buffers on the way hold
+        async with session.get("/picture/live"):
+            deadline = asyncio.get_running_loop().time() + 10
+            while page.looking:
+                assert asyncio.get_running_loop().time() < deadline
+                await asyncio.sleep(0.05)
+
+    run(test)
+
+
+def test_streams_end_with_the_server() -> None:
+    async def test(session: ClientSession, _scene: Scene, page: PageRoutes) -> None:
+        async with session.get("/picture/live") as stream:
+            await stream.content.readline()
+            await page.close()
+            with pytest.raises(ClientPayloadError):
+                await stream.content.read()
+            assert page.looking == 0
+
+    run(test)
+
+
+def test_the_past_without_a_history_is_an_answer() -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+        async with session.get("/picture/past") as found:
+            assert (found.status, "--history-size 0" in await found.text()) == (400, True)
+
+    run(test)
