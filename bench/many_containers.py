@@ -127,7 +127,7 @@ class Measurement:
         spent = after - before
         agent, names = (
             next(pid for pid in after if module in Path(f"/proc/{pid}/cmdline").read_text())
-            for module in ("adapters.agent", "adapters.name_server")
+            for module in ("adapters.agent", "adapters.dns_server")
         )
         peak_mb = int(re.findall(r"VmHWM:\s+(\d+)", Path(f"/proc/{agent}/status").read_text())[0]) / 1024
         times = f"{spent[agent] / count:9.1f} ms{spent[names] / count:11.1f} ms"

@@ -24,14 +24,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from adapters.agent.name_server.process import messages_of
-from adapters.name_server.wire import A, name_bytes
-from adapters.shared.name_server.control import send_sockets
-from adapters.shared.name_server.sockets import open_sockets, socket_names
-from adapters.shared.options.name_server import ServerOptions
+from adapters.agent.dns.process import messages_of
+from adapters.dns_server.wire import A, name_bytes
+from adapters.shared.dns.control import send_sockets
+from adapters.shared.dns.sockets import open_sockets, socket_names
+from adapters.shared.options.dns import ServerOptions
 from bench.figures import cpu_seconds, resident_mb
+from core.dns.answer_types import HostAnswer, NameAnswers
 from core.effects import ServeNames
-from core.naming.answer_types import HostAnswer, NameAnswers
 from core.types import address_of
 
 NAMES = 10_000
@@ -167,7 +167,7 @@ def _server() -> Iterator[Server]:
     port = _free_port()
     ours, theirs = socket.socketpair()
     options = ServerOptions(host=HOST, port=port, resolv_conf=os.devnull)
-    process = subprocess.Popen((sys.executable, "-m", "adapters.name_server", options.to_text()), stdin=theirs.fileno())
+    process = subprocess.Popen((sys.executable, "-m", "adapters.dns_server", options.to_text()), stdin=theirs.fileno())
     theirs.close()
     try:
         send_sockets(ours, dict(zip(socket_names((HOST, port)), open_sockets((HOST, port)), strict=True)))

@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from core.dns.answer_types import NameAnswers
 from core.kernel.objects import Op
 from core.kernel.part import Part
-from core.naming.answer_types import NameAnswers
 from core.protocol.messages import Message
 from core.services.health_checks import Check
 from core.types import Address, LinkId, RequestId, Ticket

@@ -17,7 +17,7 @@ The parts, in the order in which they first read changed facts:
 |---|---|
 | `core/mesh` | whom to connect to, what to tell neighbours, which routes and transports frames take, ESP keys |
 | `core/persistence/incarnations.py` | what to write again after this host's journal was lost or rolled back |
-| `core/naming` | which names this host registers, and what its name server answers |
+| `core/dns` | which names this host registers, and what its name server answers |
 | `core/ipam` | which host owns which addresses, and which container gets one |
 | `core/services` | which ports lead to which endpoints |
 | `core/attach` | which interfaces containers have, with which addresses, and whom they may reach |
@@ -81,6 +81,8 @@ from core.attach.waiting_requests import WaitingRequests
 from core.component import Component
 from core.config import Config, Recovered
 from core.context import Context
+from core.dns.registry import Registry
+from core.dns.zone import Zone
 from core.effects import Effect
 from core.events import (
     AddressesProbed,
@@ -161,8 +163,6 @@ from core.mesh.mesh import Mesh
 from core.mesh.overlay import Overlay
 from core.mesh.peer_addresses import PeerAddresses
 from core.mesh.underlay import Underlay
-from core.naming.registry import Registry
-from core.naming.zone import Zone
 from core.persistence.incarnations import Incarnations
 from core.persistence.pending_writes import PendingWrites
 from core.policy.enforcement import Enforcement

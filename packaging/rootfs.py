@@ -54,7 +54,7 @@ SITE = "usr/lib/python3/dist-packages"
 MODULES = (
     "adapters.agent.__main__",
     "adapters.docker_proxy.__main__",
-    "adapters.name_server.worker",
+    "adapters.dns_server.worker",
     "datapath.sleeve.worker",
     "sqlite3",
 )

@@ -26,12 +26,14 @@ from adapters.agent.children.docker_plugin import docker_plugin
 from adapters.agent.children.docker_process import NoProcess
 from adapters.agent.children.docker_proxy import docker_proxy
 from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, command_of, end_processes
+from adapters.agent.dns.listeners import Listeners
+from adapters.agent.dns.process import NameServer, check_address
 from adapters.agent.health_checks.checker import Checker
 from adapters.agent.http.attach_routes import AttachRoutes
 from adapters.agent.http.commands import Commands
+from adapters.agent.http.dns_routes import NameRoutes
 from adapters.agent.http.history_routes import HistoryRoutes
 from adapters.agent.http.ip_routes import IpRoutes
-from adapters.agent.http.name_routes import NameRoutes
 from adapters.agent.http.peer_routes import PeerRoutes
 from adapters.agent.http.policy_routes import PolicyRoutes
 from adapters.agent.http.server import HttpServer
@@ -51,8 +53,6 @@ from adapters.agent.loop import Loop, StateMachine
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
 from adapters.agent.migration import MigrationPart
-from adapters.agent.name_server.listeners import Listeners
-from adapters.agent.name_server.process import NameServer, check_address
 from adapters.agent.part import AgentPart, Alarm, StartError
 from adapters.agent.requests import Requests
 from adapters.agent.runtimes.attachment_reader import AttachmentReader

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from adapters.agent.dns.process import NameServer
 from adapters.agent.http.request_scheduling import Shared, Snapshot
-from adapters.agent.name_server.process import NameServer
 from adapters.agent.part import AgentPart, Entry
 from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
 from core.replica import Replica
 from core.views import problem_list
 from core.views.hosts import Item, hosts
-from core.views.shared_names import shared_names
+from core.views.shared_dns_names import shared_names
 from core.views.status import Status
 
 

@@ -14,9 +14,9 @@ from typing import Any
 
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import mark, members_of
+from adapters.shared.dns.container_resolv_conf import name_servers
 from adapters.shared.docker.dns_names import GENERATED, MARK, ONE_OFF, dns_names, name_of
 from adapters.shared.docker.proxy import MOUNT, NO_WAIT, SHIM, WAIT, WAIT_NO_MULTICAST
-from adapters.shared.docker.resolv_conf import name_servers
 from adapters.shared.options.docker_proxy import ProxyOptions
 
 VARIABLE = "WEAVE_CIDR="

@@ -21,8 +21,8 @@ from typing import Any
 from adapters.docker_proxy.attacher import Attacher
 from adapters.docker_proxy.create import HostSettings, ImageSettings
 from adapters.docker_proxy.json_edit import JsonEdit
+from adapters.shared.dns.container_resolv_conf import search_of
 from adapters.shared.docker.client import Docker, DockerError
-from adapters.shared.docker.resolv_conf import search_of
 
 RESOLV_CONF = Path("/etc/resolv.conf")
 SIZE_MAX = 65_536

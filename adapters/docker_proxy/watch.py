@@ -10,8 +10,8 @@ import re
 
 from adapters.docker_proxy.attacher import Attacher, AttachError
 from adapters.docker_proxy.create import has_shim
+from adapters.docker_proxy.dns_resolver import DOCKERS_OWN
 from adapters.docker_proxy.named_addresses import NamedAddresses
-from adapters.docker_proxy.resolver import DOCKERS_OWN
 from adapters.shared.agent_client import Agent
 from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.events import RETRY_FACTOR, RETRY_FIRST_S, RETRY_MAX_S, EventWatcher, Note, Work

@@ -40,6 +40,7 @@ from core.attach.requests import (
 )
 from core.component import Component
 from core.context import Context
+from core.dns.registry import Registry
 from core.events import (
     AttachAsked,
     ContainerGone,
@@ -59,7 +60,6 @@ from core.kernel.objects import HandedPair
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
-from core.naming.registry import Registry
 from core.policy.workloads import Workloads
 from core.types import Address, Cidr, RequestId, cidr_of
 

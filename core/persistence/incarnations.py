@@ -21,11 +21,11 @@ from core.attach.attachments import Attachments
 from core.attach.requests import is_attachment
 from core.component import Component
 from core.context import Context
+from core.dns.registry import Registry
 from core.facts.keys import peer_key
 from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetList, TargetRecord, put
 from core.ipam.allocator import Allocator
 from core.mesh.mesh import Mesh
-from core.naming.registry import Registry
 from core.persistence.pending_writes import PendingWrites
 from core.persistence.previous_incarnations import ADOPTED, previous_facts, previous_incarnations
 from core.policy.workloads import Workloads

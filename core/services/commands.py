@@ -11,10 +11,10 @@ from dataclasses import replace
 from typing import Any
 
 from core.context import Context
+from core.dns.fqdn import problem_of
 from core.events import ServiceBind, ServiceRemove, ServiceSet
 from core.facts.keys import peer_key, read_link_key, service_key
 from core.facts.types import LinkRecord, PeerRecord, ServiceRecord, gone, put
-from core.naming.fqdn import problem_of
 from core.services.health_checks import NONE, TCP
 from core.services.name_conflicts import conflicting_names
 from core.services.registry import EXPORT, IMPORT, PROTOCOLS, REMOVED, TARGETS_MAX, ServiceRegistry

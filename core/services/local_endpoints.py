@@ -17,12 +17,12 @@ from functools import lru_cache
 
 from core.attach.address_conflicts import holder_of
 from core.context import Context
+from core.dns.fqdn import BadName, absolute, key_of
+from core.dns.records import EXPORTED, IMPORTED
 from core.facts.causes import Cause, Reason
 from core.facts.keys import endpoint_key, name_key, port_key, read_attachment_key
 from core.facts.types import AttachmentRecord, EndpointRecord, NameRecord, PortRecord, ServiceRecord, gone, put
 from core.kernel.plan import EXPOSED
-from core.naming.fqdn import BadName, absolute, key_of
-from core.naming.records import EXPORTED, IMPORTED
 from core.services.health_checks import Check, CheckResult
 from core.services.registry import IMPORT, ServiceRegistry
 from core.services.target import TARGETS_READ_MAX, Target, target_of

@@ -1,6 +1,6 @@
 """Detects DNS names that a service shares with something else, such as a container.
 
-Such a name does not resolve to the service (`core/naming/zone.py`). An import is useless without its name, so it is
+Such a name does not resolve to the service (`core/dns/zone.py`). An import is useless without its name, so it is
 rejected. An export is still reachable by its port, so whoever creates the conflict only gets a warning.
 """
 
@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from core.context import Context
+from core.dns.fqdn import key_of
+from core.dns.records import EXPORTED, IMPORTED
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key, service_key
 from core.facts.types import NameRecord, PeerRecord, ServiceRecord
-from core.naming.fqdn import key_of
-from core.naming.records import EXPORTED, IMPORTED
 from core.services.registry import EXPORT, REMOVED, is_sound, targets_of
 from core.types import PeerName
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.context import Context
+from core.dns.fqdn import problem_of
 from core.facts.keys import service_key
 from core.facts.types import EndpointRecord, ServiceRecord
 from core.ipam.universe import why_unfit
-from core.naming.fqdn import problem_of
 from core.services.target import Target, target_of
 from core.types import ADDRESS_END, PORT_MAX, V4_MAPPED, Address, PeerName, is_v4, subnet_of
 

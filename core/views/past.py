@@ -14,6 +14,7 @@ from dataclasses import replace
 from core.attach.status import AttachmentStatus
 from core.config import Config
 from core.context import Context, FixedNetwork
+from core.dns.zone import Zone
 from core.facts.index import FactIndex
 from core.facts.keys import home_key, peer_key, read_attachment_key
 from core.facts.types import AttachmentRecord, HomeRecord, PeerRecord
@@ -29,7 +30,6 @@ from core.kernel.desired import outer_ifname
 from core.mesh.describe import describe_facts
 from core.mesh.short_ids import ShortIds
 from core.mesh.topology import Topology
-from core.naming.zone import Zone
 from core.policy.workloads import workload_names
 from core.services.describe import describe
 from core.services.registry import ServiceRegistry

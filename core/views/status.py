@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 
 from core.attach.status import AttachmentStatus
 from core.config import Config
+from core.dns.status import NameStatus, ServerStatus
 from core.ipam.status import IpamStatus
 from core.kernel.reconciler import KernelTrouble
 from core.mesh.status import MeshStatus
-from core.naming.status import NameStatus, ServerStatus
 from core.policy.status import PolicyStatus
 from core.services.status import ServiceStatus
 

@@ -54,10 +54,10 @@ from sim.checks import services as serving
 from sim.checks.addresses import StrangerChecks, leaked_addresses, misplaced_addresses, users_in_conflict
 from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.cluster import ClusterChecks
+from sim.checks.dns import NameChecks
 from sim.checks.ephemeral import EphemeralChecks
 from sim.checks.links import LinkChecks
 from sim.checks.mobility import MobilityChecks
-from sim.checks.names import NameChecks
 from sim.checks.policies import PolicyChecks
 from sim.checks.reachability import ReachabilityChecks
 from sim.checks.replicas import RelayedFacts, contradiction, exceeded_limit, view_difference

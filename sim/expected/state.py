@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 
 from core.effects import Answer, Ok
 from core.types import RequestId, cidr_of
-from sim.expected.names import ExpectedNames
+from sim.expected.dns_records import ExpectedNames
 from sim.expected.pods import ExpectedPods
 from sim.expected.services import ExpectedServices
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from core.dns.registry import port_of
 from core.events import AttachAsked, ContainerGone, DetachAsked, NameAdd, NameRemove, WorkloadIs
 from core.kernel.objects import EndpointAddress
-from core.naming.registry import port_of
 from sim.action import Action, HostAction, HostIndex, Tone
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation

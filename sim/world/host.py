@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from core.config import Config, Recovered
+from core.dns.answer_types import NameAnswers
 from core.effects import Answer, Effect, Persist
 from core.events import Event
 from core.facts.index import FactIndex
 from core.kernel.objects import Op, OpResult
 from core.mesh.passwords import Keys
-from core.naming.answer_types import NameAnswers
 from core.protocol.messages import Message
 from core.types import Instant, LinkId, RequestId, address_of
 from crdt.store import Store

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from core.attach.address_conflicts import PROBE as CONTEST
 from core.attach.exposure import HOST_NETNS
 from core.config import Config
+from core.dns.answer_types import NameAnswers
 from core.effects import (
     Announce,
     Answer,
@@ -71,7 +72,6 @@ from core.kernel.objects import (
 )
 from core.kernel.part import EVERYTHING, Part
 from core.kernel.plan import EXPOSED, held_back
-from core.naming.answer_types import NameAnswers
 from core.protocol.messages import Message
 from core.types import LinkId
 from sim.world.clocks import Clock

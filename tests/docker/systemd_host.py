@@ -59,7 +59,7 @@ DOCKER = {
     "ExecStart=dockerd -H fd:// --bridge=none --iptables=false --exec-opt native.cgroupdriver=cgroupfs\n"
     "[Install]\nWantedBy=multi-user.target\n",
 }
-LASTING = ("adapters.name_server", "adapters.docker_proxy", "adapters.docker_plugin", "datapath.sleeve")
+LASTING = ("adapters.dns_server", "adapters.docker_proxy", "adapters.docker_plugin", "datapath.sleeve")
 
 
 eventually = partial(waiting.eventually, timeout_s=BOOT_TIMEOUT_S)

@@ -181,7 +181,7 @@ def test_a_restart_replaces_the_agent_alone_and_a_stop_ends_all(host: SystemdHos
     settings.write_text(f"WEAVE_ARGS={' '.join(OPTIONS)}\nWEAVE_PASSWORD='correct horse'\n")
     assert host.run("systemctl", "enable", "--now", "weave").startswith("Created symlink")
     assert report(host)["Encryption"]
-    wanted = {"adapters.name_server", "adapters.docker_proxy", "adapters.docker_plugin"}
+    wanted = {"adapters.dns_server", "adapters.docker_proxy", "adapters.docker_plugin"}
     eventually(lambda: wanted <= set(host.processes().values()))
     agent, others = host.agent(), {pid: module for pid, module in host.processes().items() if module in wanted}
     for command in (("weave", "upgrade", "--force"), ("systemctl", "restart", "weave")):

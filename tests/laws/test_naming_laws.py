@@ -9,15 +9,15 @@ from hypothesis import strategies as st
 
 from core.config import Config
 from core.context import Context
+from core.dns.answer_types import NameAnswers
+from core.dns.reachability_hold import TIMER
+from core.dns.zone import Zone
 from core.effects import ServeNames
 from core.events import NamesAsked
 from core.facts.causes import reason_of
 from core.facts.index import FactIndex
 from core.facts.keys import name_key
 from core.facts.types import NameRecord, gone, put
-from core.naming.answer_types import NameAnswers
-from core.naming.reachability_hold import TIMER
-from core.naming.zone import Zone
 from core.types import Address, Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store

@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 
 from core.config import Config
 from core.context import Context
+from core.dns.local_names import LocalNames
+from core.dns.records import KINDS, Selection
+from core.dns.zone import Zone
 from core.facts.causes import reason_of
 from core.facts.index import FactIndex
 from core.facts.types import Body, NameRecord, PeerRecord, PortRecord, TextRecord, gone, put
-from core.naming.local_names import LocalNames
-from core.naming.records import KINDS, Selection
-from core.naming.zone import Zone
 from core.types import Instant, PeerName, address_of
 from crdt.fact import Fact, Origin
 from crdt.store import Store

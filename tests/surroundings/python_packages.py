@@ -18,7 +18,7 @@ TESTS = (
     *("tests/unit/core/protocol/test_wire.py", "tests/unit/core/formats/test_recording.py", "tests/unit/crdt"),
     *("tests/unit/adapters/agent/http/test_http.py", "tests/unit/adapters/agent/http/test_status_text.py"),
     *(
-        "tests/unit/adapters/name_server/test_hostile_queries.py",
+        "tests/unit/adapters/dns_server/test_hostile_queries.py",
         "tests/unit/adapters/agent/web_ui/test_page_routes.py",
     ),
     *("tests/unit/adapters/agent/mesh/test_sealed.py", "tests/unit/adapters/agent/mesh/test_transport_secure.py"),

@@ -1,6 +1,6 @@
 """Supervises a helper process: starts or adopts it, and restarts it whenever it exits.
 
-It is used for the DNS server (`adapters/agent/name_server/process.py`), the Docker proxy and the Docker plugin
+It is used for the DNS server (`adapters/agent/dns/process.py`), the Docker proxy and the Docker plugin
 (`docker_process.py`). Each connects to its process through `handover.py`, which adopts the process of a previous agent
 if there is one.
 """

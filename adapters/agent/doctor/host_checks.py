@@ -26,8 +26,8 @@ from adapters.shared.agent_client import AgentError, NotAllowed, NotThere, ask
 from adapters.shared.agent_process import MARKER, running_pid
 from adapters.shared.agent_queries import ask_peers
 from adapters.shared.container_ids import with_short_ids
-from adapters.shared.name_server.resolv_conf import servers_of
-from adapters.shared.name_server.sockets import socket_address
+from adapters.shared.dns.resolv_conf import servers_of
+from adapters.shared.dns.sockets import socket_address
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.problems import TIMEOUT_S, ask_troubles

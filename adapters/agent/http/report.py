@@ -12,9 +12,9 @@ from typing import Any
 from adapters.agent.http.policy_text import policy_entries
 from adapters.agent.http.service_text import service_entry
 from adapters.agent.part import Entry
+from core.dns.status import NameStatus
 from core.health.drop_counters import Counters
 from core.ipam.status import PendingStatus
-from core.naming.status import NameStatus
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN
 from core.types import EXACT_MAX, address_text
 from core.views.status import Status

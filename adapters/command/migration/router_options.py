@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 
 from adapters.shared.command_line import Failure
+from adapters.shared.options.dns import RESOLV_CONF
 from adapters.shared.options.docker_proxy import TLS_FILES
 from adapters.shared.options.go_flags import FALSE
-from adapters.shared.options.name_server import RESOLV_CONF
 from adapters.shared.weave_net.report import OldReport
 from core.config import WEAVE_NET
 from core.types import Address, address_text

@@ -19,12 +19,12 @@ from typing import TypeVar
 from adapters.shared.identity import derived_peer_name, kept_name
 from adapters.shared.log import LEVELS, level_asked
 from adapters.shared.options import docker_proxy as docker_options
+from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS, RESOLV_CONF, ServerOptions
 from adapters.shared.options.docker_plugin import DockerPlugin
 from adapters.shared.options.docker_proxy import OptionsError, ProxyOptions
 from adapters.shared.options.feature import Around, Feature, FeatureOptions
 from adapters.shared.options.go_flags import RefusedOption, closest, normalised
 from adapters.shared.options.kubernetes import Kubernetes
-from adapters.shared.options.name_server import FALLBACK_TIMEOUT_MS, RESOLV_CONF, ServerOptions
 from adapters.shared.options.recording import Recording
 from adapters.shared.options.values import (
     MTU_MAX,
@@ -50,8 +50,8 @@ from adapters.shared.peer_address import PORT
 from core.config import EPHEMERAL_MS, WEAVE_NET, Config
 from core.defaults import MTU_OVERHEAD as MTU_OVERHEAD
 from core.defaults import RUNTIME_DIRECTORY
+from core.dns.fqdn import TTL_MAX_S
 from core.ipam.universe import Universe
-from core.naming.fqdn import TTL_MAX_S
 from core.types import Subnet
 
 FEATURES: tuple[Feature, ...] = (Recording(), DockerPlugin(), Kubernetes())

@@ -11,12 +11,12 @@ import ipaddress
 import re
 from collections.abc import Mapping, Sequence
 
-from adapters.shared.options.name_server import DNS_PORT
+from adapters.shared.options.dns import DNS_PORT
 from adapters.shared.peer_address import parse_target
 from core.config import TARGETS_MAX, WEAVE_NET, SeedMode
 from core.defaults import DOCKER_BRIDGE, MTU_MIN_IPV6
+from core.dns.fqdn import problem_of
 from core.ipam.universe import Universe, subnets_of
-from core.naming.fqdn import problem_of
 from core.types import IPV4, IPV6, PORT_MAX, PeerName, Subnet, address_of
 
 MTU_MIN, MTU_MAX = 576, 65_485

@@ -30,9 +30,9 @@ from core.policy.workloads import title_of
 from core.types import Address, PeerName, address_of, address_text, cidr_of
 from core.views.past import Past
 from core.views.why.address import address_steps
+from core.views.why.dns_records import absolute, name_steps, names
 from core.views.why.evidence import Evidence, Step
 from core.views.why.history import HistoryFact
-from core.views.why.names import absolute, name_steps, names
 from core.views.why.peers import peer_steps
 from core.views.why.services import service_steps, services
 

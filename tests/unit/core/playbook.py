@@ -9,10 +9,10 @@ from typing import TypeVar
 
 from core.config import Config, Recovered, SeedMode
 from core.context import FixedNetwork
+from core.dns.zone import Zone
 from core.effects import Effect, Persist, ProbeAddresses, Send
 from core.events import AddressesProbed, Event, LinkDown, LinkUp, Persisted, Received, Started, TimerFired
 from core.ipam.universe import universe_of
-from core.naming.zone import Zone
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN, Hello, Message
 from core.replica import Replica
 from core.types import HostPort, Instant, LinkId, PeerName

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
-from adapters.agent.name_server.process import NameServer
+from adapters.agent.dns.process import NameServer
 from adapters.agent.part import AgentPart, Audience, Route
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.runtimes.cni.configuration import part
@@ -29,7 +29,7 @@ from adapters.agent.runtimes.netavark.configuration import RUNTIME, Json, create
 from adapters.agent.runtimes.netavark.podman_dns import user_dns_servers
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
 from adapters.shared.container_ids import with_short_ids
-from adapters.shared.docker.resolv_conf import name_servers
+from adapters.shared.dns.container_resolv_conf import name_servers
 from adapters.shared.options.settings import Settings
 from core.defaults import RUNTIME_DIRECTORY
 from core.kernel.desired import name_server_for

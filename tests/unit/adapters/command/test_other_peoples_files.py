@@ -11,7 +11,7 @@ import pytest
 from adapters.agent.children.handover import NAMES, ChildProcess, LastingProcess, command_of
 from adapters.command.launch.daemon import launch
 from adapters.shared.agent_process import LaunchError
-from adapters.shared.options.name_server import ServerOptions
+from adapters.shared.options.dns import ServerOptions
 from datapath.sleeve.process import Sleeve
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
@@ -38,7 +38,7 @@ def test_an_agent_is_our_own(tmp_path: Path, marker: Path) -> None:
 
 def test_a_name_server_is_our_own(tmp_path: Path, marker: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYTHONPATH")
-    command = command_of("adapters.name_server", ServerOptions(host="127.0.0.1", port=0).to_text())
+    command = command_of("adapters.dns_server", ServerOptions(host="127.0.0.1", port=0).to_text())
     process = LastingProcess(NAMES, command, tmp_path, alone_s=1.0)
     with process.connect({}) as connection:
         assert select.select([connection], [], [], UNIT_TIMEOUT_S)[0]

@@ -13,8 +13,8 @@ from adapters.command import services
 from adapters.command.common import Container, Misuse
 from adapters.command.services import service
 from adapters.shared.command_line import Failure
+from core.dns.records import EXPORTED
 from core.events import Command, Commanded, EndpointsChecked, NameAdd, ServiceBind, ServiceSet
-from core.naming.records import EXPORTED
 from core.types import RequestId
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 from tests.unit.core.playbook import ME, Playbook, config

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from adapters.docker_proxy.create import HostSettings
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
 from adapters.docker_proxy.user_settings import own_resolver, take_back
-from adapters.shared.docker.resolv_conf import pointed, restored
+from adapters.shared.dns.container_resolv_conf import pointed, restored
 from adapters.shared.docker.workload import CHANGES
 from tests.unit.adapters.docker_proxy.test_create import MOUNT, created
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from core.dns.registry import ATTACH
 from core.facts import keys
 from core.facts.types import (
     AttachmentRecord,
@@ -22,7 +23,6 @@ from core.facts.types import (
     WorkloadRecord,
     put,
 )
-from core.naming.registry import ATTACH
 from core.persistence.previous_incarnations import ADOPTED, previous_facts
 from core.types import address_of
 from crdt.store import Store

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from core.dns.records import EXPORTED, IMPORTED
 from core.effects import CheckEndpoints, Effect
 from core.events import (
     AttachAsked,
@@ -23,7 +24,6 @@ from core.facts.types import EndpointRecord, LinkRecord, NameRecord, PortRecord,
 from core.ipam.universe import universe_of
 from core.kernel.nat_objects import BridgeAddress, Edge, Listener, Services
 from core.kernel.objects import Op, OpResult
-from core.naming.records import EXPORTED, IMPORTED
 from core.protocol.messages import Deltas
 from core.services.health_checks import Check, CheckResult
 from core.services.listeners import TARGETS_MAX

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from core.config import WEAVE_NET, SeedMode
+from core.dns.status import ServerStatus
 from core.health.diagnostic import LOOK, WRONG
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
-from core.naming.status import ServerStatus
 from core.types import Instant
 from core.views.problem_list import alarms, troubles
 from core.views.status import Status

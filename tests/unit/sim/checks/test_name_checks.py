@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from core.naming.reachability_hold import HOLD_DOWN_MS
+from core.dns.reachability_hold import HOLD_DOWN_MS
 from core.replica import Replica
 from sim.actions import AddName, Attach, Pause, RemoveName, RestartNames, Split
-from sim.checks.names import SLACK_MS
+from sim.checks.dns import SLACK_MS
 from sim.expected.state import Violation
 from sim.world.host import Host
 from tests.unit.sim.watched import TWO, A, B, Watched

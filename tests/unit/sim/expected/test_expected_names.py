@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from sim.expected.names import ExpectedNames
+from sim.expected.dns_records import ExpectedNames
 
 SAID = (("n1.weave.local.", "10.32.0.1"),)
 

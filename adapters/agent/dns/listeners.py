@@ -1,0 +1,132 @@
+"""Opens the sockets of the unprivileged DNS server, and keeps them in sync with the host's addresses.
+
+Attached containers send queries to fixed addresses in a dedicated network namespace (`datapath/devices/dns_port.py`).
+All other clients use a host address. There, port 53 is left free for other DNS servers: the sockets bind to another
+port, and nftables rules redirect queries to it unless another program listens on port 53
+(`datapath/firewall/dns_redirect.py`). Port 53 is bound directly if the user specifies the address, or if nftables is
+unavailable.
+
+The sockets of a previous DNS server process are reused, so queries that arrive during a restart are queued, not lost.
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import Protocol, TypeVar
+
+from adapters.agent.dns.host_addresses import docker_address, has_other_server, host_addresses
+from adapters.shared.dns.sockets import (
+    SocketAddress,
+    host_port_text,
+    open_sockets,
+    socket_address,
+    socket_names,
+)
+from adapters.shared.options.dns import DNS_PORT, ServerOptions
+from core.defaults import NAME_SERVER_HOST_PORT, NAMES_ONLY
+
+T = TypeVar("T")
+Pair = tuple[socket.socket, socket.socket]
+
+
+class Namespace(Protocol):
+    """The network namespace with the fixed addresses: `datapath/devices/dns_port.py`."""
+
+    def adopt(self, inside: socket.socket) -> None:
+        """Use the namespace of a socket instead of a new one. Raises: OSError."""
+
+    def run(self, action: Callable[[], T]) -> T:
+        """Return the result of `action` in the namespace. Raises: OSError."""
+
+
+class Redirect(Protocol):
+    """The rules that redirect queries to the sockets on the host: `datapath/firewall/dns_redirect.py`."""
+
+    def is_supported(self) -> bool:
+        """Return whether this host supports such rules."""
+
+    def ensure(self, hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> None:
+        """Install the rules for exactly these addresses. Raises: OSError."""
+
+
+class Listeners:
+    """All sockets of the DNS server. Methods may block, and must not run concurrently."""
+
+    def __init__(
+        self, options: ServerOptions, fixed: tuple[str, ...], namespace: Namespace, redirect: Redirect
+    ) -> None:
+        """`fixed` are the addresses in the namespace."""
+        self._options = options
+        self._fixed = fixed
+        self._namespace = namespace
+        self._redirect = redirect
+        self._inherited_inodes: tuple[int, ...] = ()
+        self.sockets: Mapping[str, socket.socket] = {}
+        """By name. A socket that is removed from here is closed when its last reference is dropped."""
+        self.addresses: tuple[SocketAddress, ...] = ()
+        """The addresses that clients query, with host addresses first."""
+        self.trouble = ""
+        """Why the server does not listen on some address; empty if all is well."""
+
+    def inherit(self, sockets: Mapping[str, socket.socket]) -> None:
+        """Adopt the sockets and the network namespace of a previous DNS server process. Raises: OSError."""
+        self.sockets = sockets
+        self._inherited_inodes = tuple(os.fstat(one.fileno()).st_ino for one in sockets.values())
+        for host in self._fixed[:1]:
+            if inside := sockets.get(socket_names((host, DNS_PORT))[0]):
+                self._namespace.adopt(inside)
+
+    def update(self, *, is_serving: bool) -> None:
+        """Reconcile the sockets with the host's addresses. Raises: OSError.
+
+        Queries are redirected only once the server `is_serving`; until then a previous one may be serving port 53.
+        """
+        options, hosts = self._options, host_addresses(self._options)
+        is_redirected = bool(hosts) and not options.host and options.port == DNS_PORT and self._redirect.is_supported()
+        sockets, addresses, troubles = dict[str, socket.socket](), list[SocketAddress](), list[str]()
+        for host in (*hosts, *self._fixed):
+            asked = bound = (host, DNS_PORT if host in self._fixed else options.port)
+            if is_redirected and host in hosts:
+                bound = (host, NAME_SERVER_HOST_PORT)
+                if has_other_server(host, self._inherited_inodes):
+                    troubles.append(f"{host_port_text(asked)}: Address already in use")
+                    continue
+            try:
+                sockets.update(zip(socket_names(bound), self._pair(bound), strict=True))
+            except OSError as error:
+                troubles.append(f"{host_port_text(bound)}: {os.strerror(error.errno or 0)}")
+                continue
+            if host != NAMES_ONLY:
+                addresses.append(asked)
+        self.sockets, self.addresses, self.trouble = sockets, tuple(addresses), "; ".join(troubles)
+        if is_serving:
+            redirected = tuple(host for host, _ in addresses if is_redirected and host in hosts)
+            docker = docker_address(options)
+            # Docker's containers reach any address of the host.
+            usable = (host for host in hosts if ":" not in host and not host.startswith("127."))
+            self._redirect.ensure(redirected, options.docker_bridge, docker and next(usable, docker))
+
+    def close(self) -> None:
+        """Close this process's descriptors. The worker has its own."""
+        for one in self.sockets.values():
+            one.close()
+
+    def _pair(self, address: SocketAddress) -> Pair:
+        udp, tcp = map(self.sockets.get, socket_names(address))
+        if udp is not None and tcp is not None and not _has_new_interface(address, udp):
+            return udp, tcp
+        if address[0] in self._fixed:
+            return self._namespace.run(partial(open_sockets, address, may_be_missing=True))
+        return open_sockets(address)
+
+
+def _has_new_interface(address: SocketAddress, made: socket.socket) -> bool:
+    """Return whether the interface of a link-local address was replaced. The socket still belongs to the old one."""
+    number = made.getsockname()[3] if "%" in address[0] else 0
+    try:
+        return bool(number) and number != socket_address(address)[-1]
+    except OSError:
+        return True

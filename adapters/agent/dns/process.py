@@ -1,0 +1,342 @@
+"""The agent's side of the name server: starts its process, and sends it sockets, upstream servers and names.
+
+The process, called the worker (`adapters/dns_server/worker.py`), keeps answering queries while the agent restarts. The
+next agent takes it over or replaces it (`adapters/agent/children/`); a new worker gets all names before it replaces the
+former one. When a worker dies, another one starts. That one knows no names, so `NamesAsked` asks the replica for them.
+
+The agent never waits for the worker. Messages that the worker has not read yet are queued, up to `UNSENT_MAX`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from adapters.agent.children.handover import NAMES, LastingProcess, command_of, find_processes
+from adapters.agent.children.supervisor import Supervisor
+from adapters.agent.dns.host_addresses import changes, host_addresses
+from adapters.agent.dns.listeners import Listeners
+from adapters.agent.part import AgentPart, StartError
+from adapters.shared.dns.control import packed, send_sockets, unpacker
+from adapters.shared.dns.resolv_conf import ResolvConf
+from adapters.shared.dns.sockets import SocketAddress, host_port_text, open_sockets, socket_names
+from adapters.shared.options.dns import ServerOptions
+from core.dns.answer_types import NameAnswers
+from core.dns.status import STARTING, ServerStatus
+from core.effects import Effect, ServeNames
+from core.events import NamesAsked
+
+ALONE_S = 86_400.0
+"""How long a worker keeps answering without an agent. Resolvers, too, may use expired answers for a day and longer if
+they cannot renew them (RFC 8767 §5), and upstream names are right in any case."""
+UNSENT_MAX = 100_000
+"""Messages that may wait for the worker. If more wait, it hangs, and is killed."""
+READ_SIZE = 65_536
+UPSTREAMS_CHECK_S, LISTENERS_CHECK_S = 1.0, 3.0
+"""How often `resolv.conf` is looked at, and whether other programs have taken a port or removed our rules."""
+FREE_TRIES, FREE_WAIT_S = 10, 0.2
+"""How often the listen address is tried at the start, and the pause between two attempts. The name server of a version
+0.1.0 that has just been stopped may still use the address."""
+START_HOLD_S = 15.0
+"""How long after the DNS server went down, or the agent began, the start of a container waits for it. Docker gives a
+plugin 30 s for a request."""
+NAMES_PER_MESSAGE = 64
+"""Small enough that the name server answers queries between two messages."""
+
+
+class NameServerError(StartError):
+    """The name server cannot listen on the address of `--dns-listen-address`; the text says why."""
+
+
+def check_address(options: ServerOptions, runtime: Path) -> None:
+    """Check that the name server can listen on the address that the user gave. Blocks for up to two seconds.
+
+    Without such an address nothing is checked: the name server finds its addresses later, when they exist. The name
+    server of an earlier agent in `runtime` may use the address, because the new one inherits its sockets.
+
+    Raises: NameServerError.
+    """
+    if not options.host:
+        return
+    for count in range(FREE_TRIES):
+        try:
+            for made in open_sockets((options.host, options.port)):
+                made.close()
+        except OSError as error:
+            where = host_port_text((options.host, options.port))
+            if _is_used_by_earlier_name_server(options, runtime):
+                return
+            if count + 1 == FREE_TRIES:
+                what = os.strerror(error.errno or 0)
+                raise NameServerError(f"Unable to start dns server: listen {where}: {what}") from error
+            time.sleep(FREE_WAIT_S)
+        else:
+            return
+
+
+def _is_used_by_earlier_name_server(options: ServerOptions, runtime: Path) -> bool:
+    # For 0.0.0.0, the name server has a socket for each address of the host.
+    addresses = [socket_names((host, options.port))[0] for host in host_addresses(options)]
+    found = find_processes(runtime, (NAMES,))
+    for process in found:
+        process.close()
+    return any(address in process.sockets for process in found for address in addresses)
+
+
+class NameServer(AgentPart):
+    """Supervises the worker and exchanges messages with it."""
+
+    name = "the name server"
+
+    def __init__(
+        self,
+        options: ServerOptions,
+        runtime: Path,
+        listeners: Listeners,
+        *,
+        report: Callable[[NamesAsked], None],
+        note: Callable[[str, str], None],
+    ) -> None:
+        """Create it on the asyncio thread, without a worker yet. `report` is called whenever a worker needs all names.
+
+        `note` gets level and text of each line for the log.
+        """
+        self._asyncio = asyncio.get_running_loop()
+        self._report = report
+        self._note = note
+        self._process = LastingProcess(
+            NAMES, command_of("adapters.dns_server", options.to_text()), runtime, alone_s=ALONE_S
+        )
+        self._supervisor = Supervisor(self._process, "name server", note, connect=self._connect, follow=self._follow)
+        self._has_worker_ended = asyncio.Event()
+        self._end_reason = ""
+        self._socket: socket.socket | None = None
+        self._unsent: deque[memoryview | Mapping[str, socket.socket]] = deque()
+        self._messages = unpacker()
+        self._listeners = listeners
+        self._is_update_due = asyncio.Event()
+        self._resolv_conf = ResolvConf(options.resolv_conf)
+        self._upstreams: tuple[SocketAddress, ...] = ()
+        self._is_serving = False
+        self._is_ready = asyncio.Event()
+        self._hold_until_s = self._asyncio.time() + START_HOLD_S
+        self._trouble = STARTING
+        """What is wrong with the worker."""
+
+    @property
+    def status(self) -> ServerStatus:
+        """Where names are answered, and what is wrong."""
+        return ServerStatus(
+            tuple(map(host_port_text, self._listeners.addresses)),
+            tuple(map(host_port_text, self._upstreams)),
+            "; ".join(filter(None, (self._trouble, self._listeners.trouble))),
+            has_failed=self._trouble not in ("", STARTING),
+        )
+
+    @property
+    def pid(self) -> int | None:
+        """Process id of the worker; None if there is no worker."""
+        return self._process.pid
+
+    def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
+        """Carry out what changes names."""
+        return {ServeNames: self.serve}
+
+    async def start(self) -> None:
+        """Open the sockets; then take over the worker of an earlier agent, or start one. Raises: NameServerError."""
+        try:
+            # This must precede the first look at the kernel, which would create another namespace.
+            self._listeners.inherit(await asyncio.to_thread(self._process.find_existing))
+            await self._update_listeners()
+        except OSError as error:
+            raise NameServerError(f"Unable to start dns server: {error.strerror}") from error
+        self._supervisor.start()
+
+    async def ready(self) -> None:
+        """Wait until queries are answered at all addresses."""
+        await self._is_ready.wait()
+
+    async def wait_until_answering(self) -> None:
+        """Wait as `ready` does, but not for a server that has been down for more than `START_HOLD_S`."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(self._hold_until_s):
+                await self._is_ready.wait()
+
+    async def run(self) -> None:
+        """Follow the host's addresses and its upstream servers. Raises: OSError."""
+        with changes() as notifications:
+            self._asyncio.add_reader(notifications, self._read_notification, notifications)
+            try:
+                while True:
+                    self._is_update_due.clear()
+                    await self._update_listeners()
+                    await self._follow_upstreams()
+            finally:
+                self._asyncio.remove_reader(notifications)
+
+    def serve(self, effect: ServeNames) -> None:
+        """Queue names for the worker."""
+        self._send(*(memoryview(message) for message in messages_of(effect)))
+
+    async def close(self, *, is_over: bool = False) -> None:
+        """Disconnect from the worker. `is_over`: end it as well, because the host leaves the network for good."""
+        await self._supervisor.close(is_over=is_over)
+        self._listeners.close()
+
+    def _read_notification(self, notifications: socket.socket) -> None:
+        # An error says that the kernel has dropped some. All addresses are read in any case.
+        with contextlib.suppress(OSError):
+            notifications.recv(READ_SIZE)
+        self._is_update_due.set()
+
+    async def _update_listeners(self) -> None:
+        """Have the sockets match the addresses, and let former workers go once ours gets the queries."""
+        listeners, is_serving = self._listeners, self._is_serving
+        sockets, trouble = listeners.sockets, listeners.trouble
+        try:
+            await asyncio.to_thread(listeners.update, is_serving=is_serving)
+        except RuntimeError as error:
+            raise BlockingIOError(f"the host is at its limit of processes: {error}") from error
+        finally:
+            if (listeners.sockets, listeners.trouble) != (sockets, trouble):
+                self._send(listeners.sockets)
+                where = ", ".join(self.status.addresses) or "no address yet"
+                self._note("INFO", f"name server: {where}{f' ({listeners.trouble})' if listeners.trouble else ''}")
+            if is_serving and self._is_serving:
+                self._process.retire_predecessors()
+                self._is_ready.set()
+            self._update_upstreams()
+
+    async def _follow_upstreams(self) -> None:
+        """Return when the listeners are to be looked at again."""
+        for _ in range(round(LISTENERS_CHECK_S / UPSTREAMS_CHECK_S)):
+            try:
+                async with asyncio.timeout(UPSTREAMS_CHECK_S):
+                    await self._is_update_due.wait()
+                    return
+            except TimeoutError:
+                self._update_upstreams()
+
+    def _update_upstreams(self) -> None:
+        servers = self._resolv_conf.servers(time.monotonic_ns() // 1_000_000, self._listeners.addresses)
+        if servers != self._upstreams:
+            self._upstreams = servers
+            self._send(memoryview(packed(["upstreams", servers])))
+
+    def _send(self, *messages: memoryview | Mapping[str, socket.socket]) -> None:
+        """Queue messages or sockets. Without a worker they are dropped, because the next one gets everything anyway."""
+        if self._socket is None:
+            return
+        is_idle = not self._unsent
+        self._unsent.extend(messages)
+        if len(self._unsent) > UNSENT_MAX:
+            self._process.kill()
+            self._on_worker_failure("it takes no names any more")
+        elif is_idle and self._unsent:
+            self._asyncio.add_writer(self._socket.fileno(), self._write)
+
+    def _connect(self) -> socket.socket:
+        # `start` has taken these sockets already.
+        for one in self._process.find_existing().values():
+            one.close()
+        try:
+            return self._process.connect({})
+        except OSError as error:
+            self._trouble = f"its process cannot be started: {error.strerror}"
+            raise
+
+    async def _follow(self, connection: socket.socket) -> str:
+        connection.setblocking(False)
+        self._has_worker_ended.clear()
+        self._socket = connection
+        self._messages = unpacker()
+        self._asyncio.add_reader(connection.fileno(), self._read)
+        self._send(memoryview(packed(["upstreams", self._upstreams])), self._listeners.sockets)
+        self._report(NamesAsked())
+        try:
+            await self._has_worker_ended.wait()
+        finally:
+            self._disconnect()
+        if self._is_ready.is_set():
+            self._is_ready.clear()
+            self._hold_until_s = self._asyncio.time() + START_HOLD_S
+        self._is_serving, self._trouble = False, f"{self._end_reason}; another one starts"
+        return self._end_reason
+
+    def _disconnect(self) -> None:
+        if self._socket is not None:
+            self._asyncio.remove_reader(self._socket.fileno())
+            self._asyncio.remove_writer(self._socket.fileno())
+            self._socket.close()
+            self._socket = None
+        self._unsent.clear()
+
+    def _on_worker_failure(self, why: str) -> None:
+        self._end_reason = why
+        self._disconnect()
+        self._has_worker_ended.set()
+
+    def _read(self) -> None:
+        assert self._socket is not None, "a reader of a socket that is open"
+        try:
+            data = self._socket.recv(READ_SIZE)
+        except BlockingIOError:
+            return
+        except ConnectionError:
+            data = b""
+        if not data:
+            self._on_worker_failure("its process died")
+            return
+        self._messages.feed(data)
+        for _, is_serving, left_out in self._messages:
+            self._is_serving = is_serving
+            self._trouble = f"{left_out} names have no room and are not answered" if left_out else ""
+            self._is_update_due.set()
+
+    def _write(self) -> None:
+        assert self._socket is not None, "a writer of a socket that is open"
+        try:
+            while self._unsent:
+                message = self._unsent[0]
+                if not isinstance(message, memoryview):
+                    send_sockets(self._socket, message)
+                elif (sent := self._socket.send(message)) < len(message):
+                    self._unsent[0] = message[sent:]
+                    return
+                self._unsent.popleft()
+        except BlockingIOError:
+            return
+        except ConnectionError:
+            # The reader notices the closed connection, too, and handles it.
+            self._unsent.clear()
+        self._asyncio.remove_writer(self._socket.fileno())
+
+
+def messages_of(effect: ServeNames) -> Iterator[bytes]:
+    """Yield the encoded messages for one effect."""
+    if effect.is_partial:
+        yield packed(["partial"])
+    if effect.is_whole:
+        yield packed(["begin"])
+    for at in range(0, len(effect.names), NAMES_PER_MESSAGE):
+        yield packed(["names", [_row(answers) for answers in effect.names[at : at + NAMES_PER_MESSAGE]]])
+    if effect.is_whole:
+        yield packed(["end"])
+    if not effect.is_partial:
+        yield packed(["complete"])
+
+
+def _row(answers: NameAnswers) -> tuple[object, ...]:
+    """Return the arguments of `Table.set`."""
+    hosts = [(host.name, host.address.to_bytes(16), host.ttl_s, host.rank) for host in answers.hosts]
+    services = [(one.target, one.port, one.priority, one.weight, one.ttl_s, one.rank) for one in answers.services]
+    texts = [(text.text, text.ttl_s) for text in answers.texts]
+    aliased = [host.address.to_bytes(16) for host in answers.hosts if host.is_alias]
+    return answers.key, hosts, services, texts, aliased

@@ -1,0 +1,122 @@
+"""The routes for names, as with Weave Net, and `/lookup` for `weave dns-lookup`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+
+from aiohttp import web
+
+from adapters.agent.http.commands import Commands
+from adapters.agent.http.listener import parameters
+from adapters.agent.http.report import name_entry
+from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
+from adapters.agent.status_reader import StatusReader
+from adapters.shared.options.settings import Settings
+from core.dns.fqdn import BadName, absolute
+from core.events import NameAdd, NameLookup, NameRemove, NamesAre
+from core.kernel.desired import name_server_for
+from core.views.status import Status
+
+NAMES_ARE_OFF = "the name server is off: --no-dns\n"
+
+
+class NameRoutes(AgentPart):
+    """The routes `/name`, `/domain`, `/dns-address`, and `/lookup` for `weave dns-lookup`."""
+
+    def __init__(self, settings: Settings, status: StatusReader, commands: Commands) -> None:
+        self._settings = settings
+        self._status = status
+        self._commands = commands
+
+    def routes(self) -> Iterable[Route]:
+        """Return them."""
+        reading: list[Row] = [
+            ("GET", "/domain", self._show_domain),
+            ("GET", "/dns-address", self._show_address),
+            ("GET", "/dns-address-port", self._show_address),
+            ("GET", "/dns-address-attached", self._show_fixed_address),
+            ("GET", "/dns-ready", self._wait_for_dns),
+            ("GET", "/name", self._show),
+            ("GET", "/lookup/{name}", self._lookup),
+        ]
+        changing: list[Row] = [
+            ("PUT", "/name/{container}/{ip}", self._put),
+            ("POST", "/name/{container}", self._add),
+            ("POST", "/names/{container}", self._are),
+        ]
+        for path in ("/name", "/name/{container}", "/name/{container}/{ip}"):
+            changing.append(("DELETE", path, self._remove))
+        yield from (*routes_for(Audience.READERS, reading), *routes_for(Audience.ROOT, changing))
+
+    async def _show_domain(self, _request: web.Request) -> web.Response:
+        if not self._settings.config.dns:
+            return web.Response(status=404, text=NAMES_ARE_OFF)
+        return web.Response(text=self._settings.config.domain)
+
+    async def _show_address(self, request: web.Request) -> web.Response:
+        server = (await self._status.snapshot()).status.server
+        if not self._settings.config.dns:
+            return web.Response(status=404, text=NAMES_ARE_OFF)
+        if server is None or not server.addresses:
+            return web.Response(status=404, text="the name server has no address yet\n")
+        host, _, port = server.addresses[0].rpartition(":")
+        return web.Response(text=f"{host}:{port}" if request.path.endswith("-port") else host.strip("[]"))
+
+    async def _show_fixed_address(self, _request: web.Request) -> web.Response:
+        if not self._settings.config.dns:
+            return web.Response(status=404, text=NAMES_ARE_OFF)
+        return web.Response(text=name_server_for(map(str, self._settings.config.subnets)))
+
+    async def _wait_for_dns(self, _request: web.Request) -> web.Response:
+        """Respond when a container that starts now can resolve names, or when waiting for that has timed out."""
+        await self._status.wait_for_dns()
+        return web.Response(status=204)
+
+    async def _show(self, _request: web.Request) -> web.Response:
+        if not self._settings.config.dns:
+            return web.Response(status=404, text=NAMES_ARE_OFF)
+        text = await (await self._status.snapshot()).text("names", _names_json)
+        return web.Response(text=text, content_type="application/json")
+
+    async def _lookup(self, request: web.Request) -> web.Response:
+        return await self._commands.carry_out(NameLookup(request.match_info["name"]))
+
+    async def _put(self, request: web.Request) -> web.Response:
+        """Register one address of a name; one of another domain is ignored, as scripts expect it."""
+        name = (await parameters(request)).get("fqdn", [""])[0]
+        try:
+            absolute(name, self._settings.config.domain)
+        except BadName:
+            return web.Response(status=204)
+        command = NameAdd(request.match_info["container"], name, (request.match_info["ip"],))
+        return await self._commands.carry_out(command, empty=True)
+
+    async def _add(self, request: web.Request) -> web.Response:
+        form = await request.post()
+        addresses, ports, texts = (
+            tuple(str(one) for one in form.getall(field, [])) for field in ("address", "port", "txt")
+        )
+        ttl = str(form.get("ttl", "-1"))
+        if not ttl.removeprefix("-").isdigit():
+            return web.Response(status=400, text=f"{ttl[:64]!r} is no number of seconds\n")
+        container, name = request.match_info["container"], str(form.get("fqdn", ""))
+        # A text is a warning.
+        reply = await self._commands.carry_out(NameAdd(container, name, addresses, int(ttl), ports, texts))
+        return reply if reply.text else web.Response(status=204)
+
+    async def _are(self, request: web.Request) -> web.Response:
+        """Let a container's interfaces have these names only, and those given by hand."""
+        names = tuple(str(name) for name in (await request.post()).getall("name", []))
+        return await self._commands.carry_out(NamesAre(request.match_info["container"], names), empty=True)
+
+    async def _remove(self, request: web.Request) -> web.Response:
+        """Remove names; with `remark=true`, the answer has a text if there were none."""
+        part = request.match_info.get
+        address = part("ip", "")
+        command = NameRemove(part("container", ""), request.query.get("fqdn", ""), (address,) if address else ())
+        return await self._commands.carry_out(command, empty=request.query.get("remark") != "true")
+
+
+def _names_json(status: Status) -> str:
+    return json.dumps([name_entry(entry) for entry in status.names if entry.is_present], separators=(",", ":"))

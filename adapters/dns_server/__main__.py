@@ -1,0 +1,63 @@
+"""Starts the process of the name server: `python -m adapters.dns_server OPTIONS [SETUP]`.
+
+`adapters/agent/dns/process.py` runs this command, with the connection to the agent as standard input. With a
+setup, the process keeps running when the agent ends; without one, as in tests, it ends when the connection is closed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import encodings.idna  # noqa: F401  # sockets load it late, when this process may no longer read Python's files
+import gc
+import os
+import resource
+import signal
+import sys
+
+from adapters.dns_server.tcp_server import CLIENTS_MAX
+from adapters.dns_server.upstream import IN_FLIGHT_MAX
+from adapters.dns_server.worker import Worker
+from adapters.shared.children.control_socket import connection_of_parent, setup_of
+from adapters.shared.options.dns import options_of
+
+FILES = CLIENTS_MAX + IN_FLIGHT_MAX + 256
+"""Open files at most. If the host allows fewer, idle clients are disconnected earlier."""
+NOBODY = 65_534
+PR_SET_NO_NEW_PRIVS = 38
+
+
+def main() -> int:
+    """Run the worker; return the exit status."""
+    # Ctrl-C in a terminal reaches this process, too, but only the agent must handle it.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    with contextlib.suppress(PermissionError):
+        # This fails if the process already leads a session, because the agent has started it so.
+        os.setsid()
+    # Objects of this process form no reference cycles, and a garbage collection over half a million records would take
+    # a second.
+    gc.disable()
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with contextlib.suppress(OSError, ValueError):
+        resource.setrlimit(resource.RLIMIT_NOFILE, (FILES if most < 0 else min(FILES, most), most))
+    setup = setup_of(sys.argv[2]) if len(sys.argv) > 2 else None
+    worker = Worker(connection_of_parent(), options_of(sys.argv[1]), setup)
+    if os.geteuid() == 0:
+        _become_nobody()
+    worker.run()
+    return 0
+
+
+def _become_nobody() -> None:
+    """Give up all rights for good, before the first byte of a stranger is read."""
+    ctypes.CDLL(None).prctl(PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
+    try:
+        os.setgroups([])
+        os.setgid(NOBODY)
+        os.setuid(NOBODY)
+    except OSError as error:
+        print(f"WARN: the name server stays root: {error.strerror}; allow SETUID and SETGID", file=sys.stderr)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,108 @@
+"""Sends one query to one upstream server and receives the answer.
+
+Against forged answers (RFC 5452), each exchange has a socket of its own, so the kernel chooses a random port. The
+socket is connected, so the kernel drops datagrams of other senders. The query gets a new random id. Messages that do
+not repeat id and question are ignored.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import socket
+
+from adapters.dns_server.wire import HEADER_SIZE, TCP_SIZE_MAX, question_of
+from adapters.shared.dns.sockets import socket_address
+
+Target = tuple[tuple[str, int], bool]
+"""Address and port of a server, and whether it is asked by TCP."""
+RECEIVES_MAX = 8
+"""Datagrams that are read before other work gets its turn."""
+_CODE = 0x0F
+
+
+class Exchange:
+    """One query to one server, until it is answered."""
+
+    def __init__(self, target: Target, query: bytes, rank: int, now_ms: int) -> None:
+        """Send a query. `rank` is the place of the server in `resolv.conf`, from 0.
+
+        Raises: OSError when the server cannot be reached.
+        """
+        self.target = target
+        self.rank = rank
+        self.sent_ms = now_ms
+        self._query = query
+        self._question = question_of(query).lower()
+        self._id = os.urandom(2)
+        self._received = bytearray()
+        message = self._id + query[2:]
+        server, self._is_tcp = target
+        self._unsent = len(message).to_bytes(2) + message if self._is_tcp else b""
+        family = socket.AF_INET6 if ":" in server[0] else socket.AF_INET
+        kind = socket.SOCK_STREAM if self._is_tcp else socket.SOCK_DGRAM
+        self.socket = socket.socket(family, kind | socket.SOCK_NONBLOCK)
+        try:
+            code = self.socket.connect_ex(socket_address(server))
+            if code not in (0, errno.EINPROGRESS):
+                raise OSError(code, os.strerror(code))
+            if not self._is_tcp:
+                self.socket.send(message)
+        except OSError:
+            self.socket.close()
+            raise
+
+    @property
+    def events(self) -> int:
+        """The events for which epoll must wait."""
+        return select.EPOLLOUT if self._unsent else select.EPOLLIN
+
+    def handle(self, events: int) -> bytes:
+        """Handle an epoll event; return the answer with the id and question of the client, or nothing if it is
+        incomplete.
+
+        Raises: OSError when there will be no answer.
+        """
+        try:
+            message = self._by_tcp(events) if self._is_tcp else self._by_datagram()
+        except BlockingIOError:
+            return b""
+        if not message:
+            return b""
+        end = HEADER_SIZE + (len(self._question) if message[4:6] == b"\0\1" else 0)
+        # The answer repeats the question in the upper and lower case of the client, because some clients check that.
+        return self._query[:2] + message[2:HEADER_SIZE] + self._query[HEADER_SIZE:end] + message[end:]
+
+    def _by_datagram(self) -> bytes:
+        for _ in range(RECEIVES_MAX):
+            message = self.socket.recv(TCP_SIZE_MAX)
+            if self._is_answer(message):
+                return message
+        return b""
+
+    def _by_tcp(self, events: int) -> bytes:
+        if self._unsent:
+            if events & (select.EPOLLERR | select.EPOLLHUP):
+                code = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or errno.ECONNRESET
+                raise OSError(code, os.strerror(code))
+            self._unsent = self._unsent[self.socket.send(self._unsent) :]
+            return b""
+        data = self.socket.recv(TCP_SIZE_MAX)
+        if not data:
+            raise ConnectionError("closed before it has answered")
+        self._received += data
+        size = int.from_bytes(self._received[:2])
+        if len(self._received) < 2 + size or len(self._received) < 2:
+            return b""
+        message = bytes(self._received[2 : 2 + size])
+        if not self._is_answer(message):
+            raise ConnectionError("an answer to something else")
+        return message
+
+    def _is_answer(self, message: bytes) -> bool:
+        if len(message) < HEADER_SIZE or message[:2] != self._id or not message[2] & 0x80:
+            return False
+        # A server that refuses may omit the question.
+        is_refusal = message[4:6] == b"\0\0" and message[3] & _CODE != 0
+        return question_of(message).lower() == self._question or is_refusal

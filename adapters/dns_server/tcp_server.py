@@ -1,0 +1,200 @@
+"""Serves DNS clients over TCP. Each connection carries any number of messages, with their sizes in front (RFC 7766).
+
+The worker passes epoll events to `accept` and `handle`; `TcpClients` calls back with each query. No client can block
+the others. A client that sends no complete query for `IDLE_MS` is disconnected. If there are too many clients, the one
+that has been idle for longest is disconnected. While a client does not read its answers, no further queries of it are
+read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+from collections import OrderedDict
+from collections.abc import Callable
+
+from adapters.dns_server.wire import TCP_SIZE_MAX
+
+CLIENTS_MAX = 1_000
+"""Connections at a time. A thousand of them take some 2 MB."""
+IDLE_MS = 10_000
+"""Time allowed between complete queries. Resolvers send a query at once, or open a new connection later."""
+QUERY_SIZE_MAX = 4_096
+"""Bytes. A query with all possible parts has less than 600."""
+READ_SIZE = 4_096
+"""Bytes that are read at a time: some 100 queries."""
+UNSENT_MAX = 64 * 1024
+"""Bytes of answers that may wait for a client. If there are more, its next query is not read."""
+WAITING_MAX = 64
+"""Queries of one client that may wait for upstream servers. If there are more, its next query is not read."""
+ACCEPTS_MAX = 64
+"""Connections that are accepted before other work gets its turn."""
+
+
+class TcpClient:
+    """One connection of a client."""
+
+    is_tcp = True
+
+    def __init__(self, clients: TcpClients, connection: socket.socket, now_ms: int) -> None:
+        self.connection = connection
+        self.fd = connection.fileno()
+        self.is_open = True
+        self.active_ms = now_ms
+        self.received = bytearray()
+        self.unsent = bytearray()
+        self.waiting = 0
+        """The number of queries that wait for upstream servers."""
+        self.is_busy = False
+        """Queries of this client are being answered at this moment."""
+        self._clients = clients
+
+    def reply(self, message: bytes) -> None:
+        """Send the answer of an upstream server. Does nothing if the client has disconnected."""
+        self.waiting -= 1
+        self._clients.answered(self, message)
+
+
+class TcpClients:
+    """All TCP clients of the name server."""
+
+    def __init__(
+        self, poll: select.epoll, answer: Callable[[bytes, TcpClient], bytes | None], now_ms: Callable[[], int]
+    ) -> None:
+        """`answer` returns the answer to a query: empty for no answer, None if it comes later by `TcpClient.reply`."""
+        self._poll = poll
+        self._answer = answer
+        self._now_ms = now_ms
+        self._clients: OrderedDict[int, TcpClient] = OrderedDict()
+
+    def __len__(self) -> int:
+        return len(self._clients)
+
+    def accept(self, listener: socket.socket) -> None:
+        """Accept the connections that wait."""
+        for _ in range(ACCEPTS_MAX):
+            if len(self._clients) >= CLIENTS_MAX:
+                self._close_oldest()
+            try:
+                connection, _ = listener.accept()
+            except BlockingIOError:
+                return
+            except OSError:
+                # The client has disconnected already, or there are too many open files.
+                self._close_oldest()
+                return
+            connection.setblocking(False)
+            with contextlib.suppress(OSError):
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            self._clients[connection.fileno()] = TcpClient(self, connection, self._now_ms())
+            self._poll.register(connection, select.EPOLLIN)
+
+    def handle(self, fd: int, events: int) -> bool:
+        """Handle an epoll event; return False if the descriptor is not one of a TCP client."""
+        client = self._clients.get(fd)
+        if client is None:
+            return False
+        try:
+            if events & select.EPOLLOUT:
+                self._advance(client)
+            else:
+                self._read(client)
+        except OSError:
+            self._close(client)
+        return True
+
+    def answered(self, client: TcpClient, message: bytes) -> None:
+        """Send the answer to a query that has waited for an upstream server."""
+        if not client.is_open:
+            return
+        self._note_activity(client)
+        _queue(client, message)
+        if not client.is_busy:
+            try:
+                self._advance(client)
+            except OSError:
+                self._close(client)
+
+    def expire(self) -> None:
+        """Disconnect idle clients. Clients that wait for an answer are not idle."""
+        now_ms = self._now_ms()
+        for client in list(self._clients.values()):
+            if now_ms - client.active_ms < IDLE_MS:
+                return
+            if client.waiting:
+                self._note_activity(client)
+            else:
+                self._close(client)
+
+    def _read(self, client: TcpClient) -> None:
+        try:
+            data = client.connection.recv(READ_SIZE)
+        except BlockingIOError:
+            return
+        if not data:
+            raise ConnectionError("closed")
+        client.received += data
+        self._advance(client)
+
+    def _advance(self, client: TcpClient) -> None:
+        """Answer complete queries and send answers, as far as the limits allow; then choose the next epoll events.
+
+        Raises: OSError.
+        """
+        while True:
+            is_held_up = not self._answer_all(client)
+            if not client.is_open:
+                return
+            if client.unsent:
+                with contextlib.suppress(BlockingIOError):
+                    del client.unsent[: client.connection.send(client.unsent)]
+            if client.unsent or not is_held_up or client.waiting >= WAITING_MAX:
+                break
+        wanted = select.EPOLLOUT if client.unsent else 0 if is_held_up else select.EPOLLIN
+        self._poll.modify(client.connection, wanted)
+
+    def _answer_all(self, client: TcpClient) -> bool:
+        """Answer complete queries until a limit is reached; return whether none is left. Raises: ConnectionError."""
+        received, at = client.received, 0
+        client.is_busy = True
+        is_all = False
+        while client.is_open and client.waiting < WAITING_MAX and len(client.unsent) < UNSENT_MAX:
+            size = int.from_bytes(received[at : at + 2])
+            if size > QUERY_SIZE_MAX:
+                raise ConnectionError("no query is that long")
+            is_all = len(received) - at < 2 + size or len(received) - at < 2
+            if is_all:
+                break
+            query = bytes(received[at + 2 : at + 2 + size])
+            at += 2 + size
+            client.waiting += 1
+            answer = self._answer(query, client)
+            if answer is not None:
+                client.waiting -= 1
+                _queue(client, answer)
+        client.is_busy = False
+        if at and client.is_open:
+            self._note_activity(client)
+            del received[:at]
+        return is_all
+
+    def _note_activity(self, client: TcpClient) -> None:
+        client.active_ms = self._now_ms()
+        self._clients.move_to_end(client.fd)
+
+    def _close_oldest(self) -> None:
+        if self._clients:
+            self._close(next(iter(self._clients.values())))
+
+    def _close(self, client: TcpClient) -> None:
+        if client.is_open:
+            client.is_open = False
+            del self._clients[client.fd]
+            client.connection.close()
+
+
+def _queue(client: TcpClient, message: bytes) -> None:
+    if message:
+        assert len(message) <= TCP_SIZE_MAX, "answers are cut where they are made"
+        client.unsent += len(message).to_bytes(2) + message

@@ -1,0 +1,79 @@
+"""Truncates answers of upstream servers to the size that a client accepts over UDP.
+
+As many whole records as possible are kept, because some resolvers use a truncated answer and never ask again over TCP
+(musl before 1.2.4). Others see from the flag "truncated" that the answer is incomplete. Records that are not needed are
+removed first; that does not set the flag.
+
+Source: RFC 1035 §4.1.1, RFC 2181 §9, RFC 6891 §7.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+from adapters.dns_server.wire import HEADER_SIZE, UDP_SIZE_MAX, UDP_SIZE_MIN, question_of
+
+_TRUNCATED = 0x02
+_POINTER = 0xC0
+_HEAD_SIZE = 10
+"""Bytes of a record between its owner and its data: type, class, time to live, size of the data."""
+_OPT = b"\0\0\x29"
+"""Owner and type of the OPT pseudo-record."""
+_FLAGS_AT = 7
+_DO = 0x80
+"""The bit "DNSSEC OK" in the OPT record. If it is set, the authority records are needed to prove the answer."""
+
+
+def udp_size(query: bytes) -> int:
+    """Return how large the answer to a UDP query may be."""
+    if query[10:12] == b"\0\0":
+        return UDP_SIZE_MIN
+    at = query.find(_OPT, HEADER_SIZE + len(question_of(query)))
+    size = int.from_bytes(query[at + 3 : at + 5]) if at > 0 else 0
+    return max(UDP_SIZE_MIN, min(size, UDP_SIZE_MAX))
+
+
+def truncate(message: bytes, size_max: int) -> bytes:
+    """Truncate an answer to at most `size_max` bytes. Malformed parts are removed."""
+    if len(message) <= size_max:
+        return message
+    question = question_of(message)
+    answers, authorities, others = (int.from_bytes(message[at : at + 2]) for at in (6, 8, 10))
+    ends = [HEADER_SIZE + len(question)]
+    if question:
+        ends += _ends(message, ends[0], answers + authorities + others)
+    opt = _opt(message, ends[answers + authorities :])
+    count = sum(end + len(opt) <= size_max for end in ends[1:])
+    is_cut = False
+    if count >= answers + authorities:
+        kept = answers, authorities
+    elif count >= answers > 0:
+        kept = answers, 0
+        is_cut = bool(opt) and bool(opt[_FLAGS_AT] & _DO)
+    else:
+        kept = min(count, answers), 0
+        is_cut = True
+    numbers = (int(bool(question)), *kept, int(bool(opt)))
+    head = message[:2] + bytes((message[2] | _TRUNCATED * is_cut, message[3]))
+    return head + b"".join(number.to_bytes(2) for number in numbers) + message[HEADER_SIZE : ends[sum(kept)]] + opt
+
+
+def _opt(message: bytes, ends: list[int]) -> bytes:
+    """Return the OPT record of a message; `ends` are the offsets between its additional records."""
+    for at, end in pairwise(ends):
+        if message.startswith(_OPT, at):
+            return message[at:end]
+    return b""
+
+
+def _ends(message: bytes, at: int, count: int) -> Iterator[int]:
+    """Yield the offset at which each record ends, until the first malformed one."""
+    for _ in range(count):
+        while at < len(message) and 0 < message[at] < _POINTER:
+            at += 1 + message[at]
+        at += 2 if message[at : at + 1] >= b"\xc0" else 1
+        at += _HEAD_SIZE + int.from_bytes(message[at + 8 : at + 10])
+        if at > len(message):
+            return
+        yield at

@@ -1,0 +1,58 @@
+"""Reads and changes the `resolv.conf` that Docker keeps for a container; `resolv_conf.py` transforms its text.
+
+Docker records the hash of what it wrote in `resolv.conf.hash`, and treats a file that differs as the container's own.
+Docker 28 then gives its embedded DNS server no upstream servers. So our changes update the hash, too, and the hash
+tells us in turn whether the container has written the file. Source: libnetwork/sandbox_dns_unix.go of moby.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from adapters.shared.dns.container_resolv_conf import is_pointed, original
+from adapters.shared.docker.hosts import SIZE_MAX, change_file
+
+
+def change_resolv_conf(container: Mapping[str, Any], change: Callable[[str, bool], str]) -> None:
+    """Change a container's file. `change` gets its text, and whether the container has left it as it was.
+
+    Raises: HostsError.
+    """
+    path, identity = str(container["ResolvConfPath"]), str(container["Id"])
+    new_hash = ""
+
+    def change_text(text: str) -> str:
+        nonlocal new_hash
+        recorded = _read(f"{path}.hash")
+        # Versions up to 0.6.0 changed the file and left the hash of Docker's text.
+        is_untouched = recorded in map(_hash, (text, original(text), original(text).removesuffix("\n")))
+        changed = change(text, is_untouched or not recorded)
+        new_hash = _hash(changed) if is_untouched else ""
+        return changed
+
+    change_file(path, identity, "resolv.conf", change_text)
+    if new_hash:
+        change_file(f"{path}.hash", identity, "resolv.conf.hash", lambda _: new_hash)
+
+
+def uses_our_server(container: Mapping[str, Any]) -> bool:
+    """Return whether a container queries our DNS server first. Its file may be one that the user has mounted."""
+    return is_pointed(_read(str(container.get("ResolvConfPath") or "")))
+
+
+def _hash(text: str) -> str:
+    return f"sha256:{hashlib.sha256(text.encode('utf-8', 'surrogateescape')).hexdigest()}"
+
+
+def _read(path: str) -> str:
+    """Return the text of a regular file; empty if it cannot be read."""
+    if not os.path.isfile(path):
+        return ""
+    try:
+        with open(path, "rb") as file:
+            return file.read(SIZE_MAX).decode("utf-8", "surrogateescape")
+    except OSError:
+        return ""

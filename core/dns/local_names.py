@@ -1,0 +1,62 @@
+"""An index of this host's own facts about names, by container and by name.
+
+`Registry` searches it. It follows the fact index, and a change costs only the facts that changed.
+"""
+
+from __future__ import annotations
+
+from core.context import Context
+from core.defaults import COPIED_RECORDS
+from core.dns.fqdn import key_of
+from core.dns.records import KINDS, Record, Selection, record_of
+
+
+class LocalNames:
+    """The facts about names in this host's own stream."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._news = context.facts.watch_keys(KINDS)
+        self._records: dict[str, Record] = {}
+        self._by_container: dict[str, dict[str, None]] = {}
+        self._by_name: dict[str, dict[str, None]] = {}
+
+    @property
+    def count(self) -> int:
+        """The number of facts, without the records that a migration has copied from other hosts."""
+        self.refresh()
+        return len(self._records) - len(self._by_container.get(COPIED_RECORDS, ()))
+
+    def find(self, selection: Selection) -> tuple[tuple[str, Record], ...]:
+        """Return key and body of the selected facts, by key.
+
+        O(facts of the selected container, or else of the name).
+        """
+        self.refresh()
+        if selection.container:
+            keys = self._by_container.get(selection.container, {})
+        elif selection.name:
+            keys = self._by_name.get(selection.name, {})
+        else:
+            keys = dict.fromkeys(self._records)
+        return tuple((key, self._records[key]) for key in sorted(keys) if selection.has(self._records[key]))
+
+    def refresh(self) -> None:
+        """Take in changed facts. Call it often: until then, changes on other hosts are collected, too."""
+        facts, me = self._context.facts, self._context.me
+        for key in self._news.get(me, ()):
+            old, record = self._records.pop(key, None), record_of(facts, me, key)
+            if old is not None:
+                _drop(self._by_container, old.container, key)
+                _drop(self._by_name, key_of(old.name), key)
+            if record is not None:
+                self._records[key] = record
+                self._by_container.setdefault(record.container, {})[key] = None
+                self._by_name.setdefault(key_of(record.name), {})[key] = None
+        self._news.clear()
+
+
+def _drop(index: dict[str, dict[str, None]], value: str, key: str) -> None:
+    del index[value][key]
+    if not index[value]:
+        del index[value]

@@ -1,0 +1,347 @@
+"""Writes this host's facts about names: those that people ask for, and those that come with attachments.
+
+A name belongs to a container, and is removed as soon as the container ends. To add an existing name again changes
+nothing. A host that has lost its journal receives the facts of its previous incarnations from other hosts, and writes
+them again. Names that were removed meanwhile are remembered until then (`withdrawn`), so that they do not come back.
+
+Requests come from the replica, changes of containers from `core/attach`. Nothing else writes these facts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+from core.attach.kept_for_restart import DOCKER_ID, ENDED_MAX, KeptForRestart
+from core.component import Component
+from core.context import Context
+from core.dns.fqdn import TTL_MAX_S, BadName, absolute, key_of
+from core.dns.local_names import LocalNames
+from core.dns.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection
+from core.dns.withdrawn import Withdrawn
+from core.dns.zone import Zone
+from core.effects import Answer, Ok
+from core.events import NameAdd, NameLookup, NameRemove, NamesAre, NamesBack, RequestCancelled
+from core.facts.causes import Cause, Mark, Reason
+from core.facts.keys import name_key, port_key, text_key
+from core.facts.types import NameRecord, PortRecord, TextRecord, gone, put
+from core.kernel.plan import EXPOSED
+from core.persistence.previous_incarnations import has_recovered
+from core.types import CONTAINER_SIZE_MAX, Address, RequestId, address_of, address_text
+from crdt.fact import FACT_BODY_SIZE_MAX
+
+ATTACH, EXPOSE, DNS_ADD = Reason(Cause.ATTACH), Reason(Cause.EXPOSE), Reason(Cause.DNS_ADD)
+ALIAS = ATTACH.marked(Mark.ALIAS)
+"""For all names of a container but the first, which is the one that reverse lookups return."""
+EXTERN = "weave:extern"
+"""The `container` of names that were given without one."""
+NAMES_MAX = 4096
+"""Facts about names that one host may have. Even a tenth of that would be many for the containers of one machine."""
+REMOVALS_MAX = 256
+"""Requests to remove names that may wait at a time until this host knows its previous incarnations."""
+NOTHING_REMOVED = "no address was registered so on this host, so none was removed; see 'weave status dns'"
+TEXTS_MAX = 32
+"""Texts of one name."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServicePort:
+    """A service's port, as people type it: `_http._tcp=80,10,5`."""
+
+    service: str
+    """`_http._tcp`."""
+    port: int
+    priority: int
+    weight: int
+
+
+class KnowsServices(Protocol):
+    """What the registry must know of services; see `core.services.name_conflicts`."""
+
+    def shadowed_service(self, name: NameRecord) -> str:
+        """Return a warning if a new name hides a service of the same name; empty if not."""
+
+
+class Registry(Component):
+    """The names of this host's containers."""
+
+    def __init__(self, context: Context, zone: Zone, services: KnowsServices) -> None:
+        self._context = context
+        self._services = services
+        self._zone = zone
+        self._local_names = LocalNames(context)
+        self._withdrawn = Withdrawn()
+        self._kept = KeptForRestart(context)
+        self._unanswered: dict[RequestId, str] = {}
+        """Requests to remove names that wait, and the text of their answers."""
+
+    # Requests.
+
+    def add(self, request: RequestId, command: NameAdd) -> None:
+        """Add a name, and answer once it is on disk."""
+        try:
+            name = absolute(command.name, self._context.config.domain)
+            changes = tuple(self._wanted(command, name))
+        except ValueError as error:
+            self._context.refuse(request, f"Unable to add name: {error}")
+            return
+        excess = self._excess(changes)
+        if excess:
+            self._context.refuse(request, f"Unable to add name: {excess}")
+            return
+        for key, body in changes:
+            self._write(key, body)
+        name_record = next((body for _, body in changes if isinstance(body, NameRecord)), None)
+        why = self._services.shadowed_service(name_record) if name_record else ""
+        self._context.answer(request, f"{why}\n" if why else "")
+
+    def remove(self, request: RequestId, command: NameRemove) -> None:
+        """Remove names, and answer once no previous incarnation can bring them back."""
+        try:
+            name = absolute(command.name, self._context.config.domain) if command.name else ""
+            addresses = tuple(address_of(text) for text in command.addresses)
+        except ValueError as error:
+            self._context.refuse(request, f"Unable to remove name: {error}")
+            return
+        if not has_recovered(self._context) and len(self._unanswered) >= REMOVALS_MAX:
+            text = f"{REMOVALS_MAX} others wait until this host knows what it has said before; try again later"
+            self._context.refuse(request, f"Unable to remove name: {text}")
+            return
+        selection = Selection(command.container, key_of(name), addresses)
+        kept = [key for key, record in self._kept.names(command.container) if _is_meant(selection, record)]
+        for key in kept:
+            self._kept.drop(key)
+        count = self._withdraw(selection) + len(kept)
+        # Until this host knows its previous incarnations, one of them may have registered the name.
+        self._unanswered[request] = "" if count or not has_recovered(self._context) else NOTHING_REMOVED
+        self.facts_changed()
+
+    def replace_names(self, request: RequestId, command: NamesAre, addresses: tuple[Address, ...]) -> None:
+        """Give these addresses of a container exactly these names in one commit, and answer once it is on disk.
+
+        Names that were given by hand stay. Names outside the weave domain are left out.
+        """
+        container, wanted = command.container, dict[str, NameRecord]()
+        for index, text in enumerate(command.names):
+            try:
+                name = absolute(text, self._context.config.domain)
+            except BadName as error:
+                self._context.note("DEBU", f"name {text[:64]!r} of {container} is not registered: {error}")
+                continue
+            for address in addresses:
+                record = NameRecord(container, name, address, -1, ALIAS if index else ATTACH, self._context.at.wall_ms)
+                wanted.setdefault(name_key(container, name, address), record)
+        excess = self._excess(tuple(wanted.items()))
+        if excess:
+            self._context.refuse(request, f"Unable to name {container}: {excess}")
+            return
+        for key, body in self._local_names.find(Selection(container, kinds=(NameRecord,))):
+            if isinstance(body, NameRecord) and body.why.cause is Cause.ATTACH and key not in wanted:
+                self._withdraw(Selection(container, key_of(body.name), (Address(body.address),), (NameRecord,)))
+        for key, record in wanted.items():
+            before = self._context.facts.get(self._context.me, key, NameRecord)
+            if before is None or before.why.cause is Cause.ATTACH:
+                self._write(key, record)
+        self._context.answer(request)
+
+    def restore_names(self, request: RequestId, command: NamesBack) -> None:
+        """Give a container that runs again the names that people had given it, and answer once that is on disk.
+
+        If the container has not got back the address of a name, nor another one in its place, that name is kept for its
+        next start.
+        """
+        container, universe = command.container, self._context.config.universe
+        self._context.answer(request)
+        for kept, record in tuple(self._kept.names(container)):
+            if not isinstance(record, Record) or record.container != container:
+                continue
+            if isinstance(record, NameRecord):
+                address: Address | None = Address(record.address)
+                if kept.is_own:
+                    address = self._kept.present(container, Address(record.address))
+                elif universe is not None and Address(record.address) in universe:
+                    # The address is in a network of Docker's, where another container may have it by now.
+                    address = address if address_text(Address(record.address)) in command.addresses else None
+                if address is None:
+                    continue
+                record = replace(record, address=address)
+            key = _key_of(record)
+            excess = self._excess(((key, record),))
+            if excess:
+                self._context.note("WARN", f"name {record.name} of {container} does not come back: {excess}")
+                return
+            self._write(key, record)
+            self._kept.drop(kept)
+        self._kept.back(container)
+
+    def cancelled(self, event: RequestCancelled) -> None:
+        """Drop the answer to a caller that has gone away. What it has removed stays removed."""
+        self._unanswered.pop(event.request, None)
+
+    def lookup(self, request: RequestId, command: NameLookup) -> None:
+        """Answer at once with the addresses of a name, one per line."""
+        try:
+            name = absolute(command.name, self._context.config.domain)
+        except BadName as error:
+            self._context.refuse(request, str(error))
+            return
+        found = self._zone.answers(key_of(name))
+        hosts = () if found is None else found.hosts
+        text = "\n".join(dict.fromkeys(address_text(host.address) for host in hosts))
+        self._context.emit(Answer(request, Ok(text)))
+
+    # Changes of containers.
+
+    def attached(self, container: str, names: tuple[str, ...], addresses: tuple[Address, ...]) -> tuple[str, ...]:
+        """Give a container's addresses its names; return the keys of new facts.
+
+        Names outside the weave domain are left out, with a line in the log.
+        """
+        keys = []
+        for index, text in enumerate(names):
+            try:
+                name = absolute(text, self._context.config.domain)
+            except BadName as error:
+                self._context.note("INFO", f"name {text[:64]!r} of {container} is not registered: {error}")
+                continue
+            why = EXPOSE if container == EXPOSED[0] else ALIAS if index else ATTACH
+            at_ms = self._context.at.wall_ms
+            wanted = tuple(
+                (name_key(container, name, address), NameRecord(container, name, address, -1, why, at_ms))
+                for address in addresses
+            )
+            excess = self._excess(wanted)
+            if excess:
+                self._context.note("WARN", f"name {name} of {container} is not registered: {excess}")
+                break
+            for key, record in wanted:
+                if self._context.facts.get(self._context.me, key, NameRecord) is None:
+                    self._write(key, record)
+                    keys.append(key)
+            warning = self._services.shadowed_service(wanted[0][1]) if wanted else ""
+            if warning:
+                self._context.note("WARN", warning)
+        return tuple(keys)
+
+    def undone(self, keys: tuple[str, ...]) -> None:
+        """Remove the names that came with an attachment, because it has failed."""
+        for key in keys:
+            if self._context.facts.get(self._context.me, key, NameRecord) is not None:
+                self._context.write(gone(key, NameRecord))
+
+    def detached(self, container: str, addresses: tuple[Address, ...], *, is_last: bool) -> None:
+        """Remove the names of addresses that a container has lost; with the last address, also its ports and texts."""
+        self._withdraw(Selection(container, addresses=addresses))
+        if is_last:
+            self._withdraw(Selection(container, kinds=(PortRecord, TextRecord)))
+
+    def container_gone(self, container: str, had: tuple[Address, ...], *, is_removed: bool) -> None:
+        """Remove all names of a container that has ended. Those given by hand come back when Docker starts it again.
+
+        So do those of an address that was given by hand. `had` are the addresses that it had on its interfaces.
+        """
+        if DOCKER_ID.fullmatch(container) and not is_removed:
+            by_hand = self._kept.addresses(container)
+            for key, record in self._local_names.find(Selection(container))[:ENDED_MAX]:
+                if not isinstance(record, NameRecord):
+                    self._kept.keep_name(container, key, record, is_own=False)
+                elif record.why.cause is not Cause.ATTACH or record.address in by_hand:
+                    self._kept.keep_name(container, key, record, is_own=record.address in had)
+            self._kept.ended(container)
+        self._withdraw(Selection(container))
+
+    def clear(self) -> None:
+        """Remove all names of this host, for a reset."""
+        self._withdraw(Selection())
+
+    # Calls of the Replica.
+
+    def has_withdrawn(self, body: object) -> bool:
+        """Say whether a fact of a previous incarnation was removed since."""
+        return isinstance(body, Record) and self._withdrawn.has(body)
+
+    def facts_changed(self) -> None:
+        """Answer requests to remove names if they are complete. Cheap if there are none."""
+        self._local_names.refresh()
+        if self._unanswered and has_recovered(self._context):
+            for request, text in self._unanswered.items():
+                self._context.answer(request, text)
+            self._unanswered.clear()
+
+    # Helpers.
+
+    def _wanted(self, command: NameAdd, name: str) -> Iterator[tuple[str, NameRecord | PortRecord | TextRecord]]:
+        """Yield keys and bodies of the facts that a command asks for. Raises: ValueError."""
+        container, at_ms, ttl_s = command.container or EXTERN, self._context.at.wall_ms, command.ttl_s
+        if not 0 < len(container.encode()) <= CONTAINER_SIZE_MAX or "/" in container or "\0" in container:
+            raise ValueError(f"a container's name has 1 to {CONTAINER_SIZE_MAX} bytes and no '/'")
+        if not -1 <= ttl_s <= TTL_MAX_S:
+            raise ValueError(f"a time to live is 0 to {TTL_MAX_S} seconds, not {ttl_s}")
+        if not command.addresses and not command.ports and not command.texts:
+            raise ValueError(f"{name} would answer nothing: give an address, a port or a text")
+        for text in command.addresses:
+            address = address_of(text)
+            yield name_key(container, name, address), NameRecord(container, name, address, ttl_s, DNS_ADD, at_ms)
+        for text in command.ports:
+            port = port_of(text)
+            body = PortRecord(container, name, port.service, port.port, port.priority, port.weight, ttl_s, at_ms)
+            if len(f"{port.service}.{name}") > 253:
+                raise ValueError(f"{port.service}.{name} is longer than a name may be")
+            yield port_key(container, name, port.service, port.port), body
+        if command.texts:
+            if len(command.texts) > TEXTS_MAX or any(len(text.encode()) > TEXT_SIZE_MAX for text in command.texts):
+                raise ValueError(f"a name has at most {TEXTS_MAX} texts of at most {TEXT_SIZE_MAX} bytes each")
+            assert TEXTS_MAX * TEXT_SIZE_MAX < FACT_BODY_SIZE_MAX, "they fit into one fact"
+            yield text_key(container, name), TextRecord(container, name, command.texts, ttl_s, at_ms)
+
+    def _write(self, key: str, body: NameRecord | PortRecord | TextRecord) -> None:
+        """Write a fact, unless only its time differs from the present one."""
+        before = self._context.facts.get(self._context.me, key, type(body))
+        if before is None or replace(before, at_ms=body.at_ms) != body:
+            self._context.write(put(key, body))
+
+    def _withdraw(self, selection: Selection) -> int:
+        """Remove the selected facts, now and if a previous incarnation brings them back; return how many there were."""
+        self._withdrawn.add(selection)
+        found = self._local_names.find(selection)
+        for key, body in found:
+            self._context.write(gone(key, type(body)))
+        return len(found)
+
+    def _excess(self, wanted: Sequence[tuple[str, Record]]) -> str:
+        """Say why this host may not have these names in addition; empty if it may."""
+        count = self._local_names.count
+        if count + len(wanted) > NAMES_MAX:
+            return f"this host has {count} names, and {NAMES_MAX} are the limit; remove some with 'weave dns-remove'"
+        facts, me = self._context.facts, self._context.me
+        new = [put(key, body) for key, body in wanted if facts.get(me, key, type(body)) is None]
+        return self._context.excess(new) if new else ""
+
+
+def _is_meant(selection: Selection, record: object) -> bool:
+    return isinstance(record, Record) and selection.has(record)
+
+
+def _key_of(record: Record) -> str:
+    match record:
+        case NameRecord(container, name, address):
+            return name_key(container, name, address)
+        case PortRecord(container, name, service, port):
+            return port_key(container, name, service, port)
+        case TextRecord(container, name):
+            return text_key(container, name)
+
+
+def port_of(text: str) -> ServicePort:
+    """Read `_service._protocol=PORT[,PRIORITY[,WEIGHT]]`. Raises: ValueError."""
+    service, _, numbers = text.partition("=")
+    labels = service.split(".")
+    values = [int(part) if part.isascii() and part.isdigit() else -1 for part in numbers.split(",")]
+    is_service = len(labels) == 2 and all(label.startswith("_") and len(label) > 1 for label in labels)
+    is_good = is_service and 1 <= len(values) <= 3 and all(0 <= value <= NUMBER_MAX for value in values)
+    if not is_good or values[0] == 0:
+        raise ValueError(
+            f"{text[:64]!r} is no port: write _http._tcp=80, or with priority and weight _http._tcp=80,10,5"
+        )
+    return ServicePort(service, values[0], *[*values[1:], 0, 0][:2])

@@ -1,0 +1,41 @@
+"""Remembers which names were removed while other hosts may still send facts of this host's previous incarnations.
+
+When such facts arrive, the Replica takes them over into the new stream, except for those that are removed here. The
+removals are kept in memory only. That loses nothing that was promised: a request to remove names is answered only once
+no earlier facts can arrive any more. And if the attachment of an ended container comes back after a crash, the end of
+the container is reported again.
+"""
+
+from __future__ import annotations
+
+from core.dns.records import Record, Selection
+
+SELECTIONS_MAX = 1_024
+"""The newest ones are kept. Few removals come between a start and the first neighbour's facts."""
+
+
+class Withdrawn:
+    """The selections that were removed."""
+
+    def __init__(self) -> None:
+        self._latest: dict[Selection, None] = {}
+        self._by_container: dict[str, dict[Selection, None]] = {}
+
+    def add(self, selection: Selection) -> None:
+        """Remember a selection, and forget the oldest one if there are too many."""
+        if selection in self._latest:
+            return
+        if len(self._latest) >= SELECTIONS_MAX:
+            oldest = next(iter(self._latest))
+            del self._latest[oldest]
+            others = self._by_container[oldest.container]
+            del others[oldest]
+            if not others:
+                del self._by_container[oldest.container]
+        self._latest[selection] = None
+        self._by_container.setdefault(selection.container, {})[selection] = None
+
+    def has(self, record: Record) -> bool:
+        """Say whether a fact of a previous incarnation was removed."""
+        containers = (record.container, "")
+        return any(selection.has(record) for place in containers for selection in self._by_container.get(place, ()))

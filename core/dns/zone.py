@@ -1,0 +1,253 @@
+"""Computes what every name answers on this host, and sends changes to the name server.
+
+The answers to a name are those of all hosts that are present (`reachability_hold`). Of each host, only the facts of its
+newest incarnation count. So a name that was removed, or that was right only before a restart, never returns. If a
+container has a name, or if it was given by hand, then it leads there, and not to a service of the same name.
+
+The Replica calls `facts_changed` whenever something may have changed. A change costs only the facts under the names
+that it touches; a host that comes or goes costs its own names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import TypeGuard
+
+from core.component import Component
+from core.context import Context
+from core.dns.answer_types import HostAnswer, NameAnswers, ServiceAnswer, TextAnswer
+from core.dns.fqdn import TTL_MAX_S, is_within, key_of, problem_of
+from core.dns.reachability_hold import TIMER, ReachabilityHold
+from core.dns.records import EXPORTED, IMPORTED, KINDS, NUMBER_MAX, TEXT_SIZE_MAX, Record, record_of
+from core.dns.status import NameStatus
+from core.effects import ServeNames
+from core.events import NamesAsked
+from core.facts.causes import Mark
+from core.facts.types import LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
+from core.types import V4_MAPPED, Address, PeerName
+
+ANSWERS_MAX = 1_024
+"""Answers of one kind for one name. They fit into the largest message of DNS over TCP, with room to spare."""
+
+
+class Zone(Component):
+    """All names, and what the name server was told about them."""
+
+    timers = (TIMER,)
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._hold = ReachabilityHold(context)
+        self._news = context.facts.watch_keys(KINDS)
+        self._links = context.facts.watch(LinkRecord)
+        self._by_peer: dict[PeerName, dict[str, Record]] = {}
+        self._by_name: dict[str, dict[tuple[PeerName, str], Record]] = {}
+        self._told: dict[str, NameAnswers] = {}
+        self._changed: dict[str, None] = {}
+        self._described: dict[str, tuple[NameStatus, ...]] = {}
+        """The status of names that have not changed since it was asked for. Monitoring asks every few seconds."""
+        self.reached: Collection[PeerName] = ()
+        """The peers that frames reached at the last call of `facts_changed`."""
+        self.connected: frozenset[PeerName] = frozenset()
+        """The peers that messages reached then."""
+        self._is_asked = False
+        self._has_caught_up = False
+        """This host has been in sync at least once. Until then, a name without records may exist elsewhere."""
+        self._is_partial_at_server = False
+
+    @property
+    def is_starting(self) -> bool:
+        """Whether the names of all connected peers are answered because this agent has just started."""
+        return self._hold.is_starting
+
+    def answers(self, key: str) -> NameAnswers | None:
+        """Return the answers for a name, given in lower case; None if there are none."""
+        return self._told.get(key)
+
+    def asked(self, _event: NamesAsked) -> None:
+        """Send everything to the name server, because it has just started."""
+        self._is_asked = True
+        self._send_changes()
+
+    def facts_changed(self) -> None:
+        """Take in changed facts and paths, and send changed answers to the name server."""
+        reached, connected = self._context.network.next_hops, self._context.network.reached
+        if reached is not self.reached or connected is not self.connected:
+            self.reached, self.connected = reached, connected
+            for peer in self._hold.update(reached, connected):
+                self._mark_changed(peer)
+        for peer in self._hold.heard_of(sorted(peer for peer in self._links if peer in connected)):
+            self._mark_changed(peer)
+        self._links.clear()
+        for peer, keys in self._news.items():
+            self._read(peer, keys)
+        self._news.clear()
+        self._send_changes()
+
+    def timer(self, name: str) -> None:
+        """Withhold the names of a peer whose hold has ended."""
+        peer = self._hold.timer(name)
+        if peer is not None:
+            self._mark_changed(peer)
+            self._send_changes()
+
+    def describe(self) -> tuple[NameStatus, ...]:
+        """Return all addresses of all names, by name, host, container and address. O(names)."""
+        for key in self._by_name:
+            if key not in self._described:
+                self._described[key] = self._describe(key)
+        return tuple(entry for key in sorted(self._by_name) for entry in self._described[key])
+
+    def _describe(self, key: str) -> tuple[NameStatus, ...]:
+        return tuple(
+            NameStatus(
+                name=record.name,
+                address=Address(record.address),
+                container=record.container,
+                peer=peer,
+                ttl_s=self._ttl_s(record),
+                is_present=self._hold.is_present(peer),
+                why=str(record.why),
+                at_ms=record.at_ms,
+            )
+            for (peer, _), record in self._records_of(key)
+            if isinstance(record, NameRecord)
+        )
+
+    def _read(self, peer: PeerName, keys: Iterable[str]) -> None:
+        """Take in a peer's facts under some keys."""
+        facts, domain = self._context.facts, self._context.config.domain
+        records = self._by_peer.setdefault(peer, {})
+        for key in keys:
+            record = record_of(facts, peer, key)
+            if record is not None and not (_is_sound(record) and is_within(record.name, domain)):
+                record = None
+            old = records.get(key)
+            if old == record:
+                continue
+            if old is not None:
+                del records[key]
+                self._drop(peer, key, old)
+            if record is not None:
+                records[key] = record
+                name = _name_of(record)
+                self._by_name.setdefault(name, {})[peer, key] = record
+                self._changed[name] = None
+        if not records:
+            del self._by_peer[peer]
+
+    def _drop(self, peer: PeerName, key: str, record: Record) -> None:
+        name = _name_of(record)
+        entries = self._by_name[name]
+        del entries[peer, key]
+        if not entries:
+            del self._by_name[name]
+        self._changed[name] = None
+
+    def _mark_changed(self, peer: PeerName) -> None:
+        for record in self._by_peer.get(peer, {}).values():
+            self._changed[_name_of(record)] = None
+
+    def _send_changes(self) -> None:
+        news = []
+        for key in sorted(self._changed):
+            self._described.pop(key, None)
+            answers = self._answers(key)
+            if answers == self._told.get(key, NameAnswers(key)):
+                continue
+            news.append(answers)
+            if answers == NameAnswers(key):
+                del self._told[key]
+            else:
+                self._told[key] = answers
+        self._changed.clear()
+        if not self._context.config.dns:
+            return
+        self._has_caught_up = self._has_caught_up or (self._context.in_sync and self._has_copied_records())
+        is_whole, is_partial = self._is_asked, not self._has_caught_up
+        if is_whole:
+            news = [self._told[key] for key in sorted(self._told)]
+        if is_whole or news or (self._is_partial_at_server and not is_partial):
+            self._is_asked, self._is_partial_at_server = False, is_partial
+            self._context.emit(ServeNames(tuple(news), is_whole, is_partial))
+
+    def _has_copied_records(self) -> bool:
+        """Return False while the records of hosts on Weave Net are missing. Its gateway's first fact follows them."""
+        return not self._context.config.runs_gateway or self._context.facts.has(MigrationRecord)
+
+    def _answers(self, key: str) -> NameAnswers:
+        hosts: dict[tuple[int, str, int], HostAnswer] = {}
+        services: dict[tuple[int, int, str, int], ServiceAnswer] = {}
+        texts: dict[str, TextAnswer] = {}
+        for (peer, _), record in self._records_of(key):
+            if not self._hold.is_present(peer):
+                continue
+            rank, ttl_s = int(peer != self._context.me), self._ttl_s(record)
+            match record:
+                case NameRecord():
+                    host = HostAnswer(record.name, Address(record.address), ttl_s, rank, Mark.ALIAS in record.why.marks)
+                    hosts[rank, record.name, record.address] = host
+                case PortRecord():
+                    service = ServiceAnswer(record.name, record.port, record.priority, record.weight, ttl_s, rank)
+                    services[record.priority, rank, record.name, record.port] = service
+                case TextRecord():
+                    texts.update((text, TextAnswer(text, ttl_s)) for text in record.texts)
+        # If two hosts have given one name the same address by mistake, it is answered once.
+        once: dict[tuple[str, int], HostAnswer] = {}
+        for (_, name, address), host in sorted(hosts.items()):
+            once.setdefault((name, address), host)
+        return NameAnswers(
+            key,
+            tuple(once.values())[:ANSWERS_MAX],
+            tuple(services[place] for place in sorted(services))[:ANSWERS_MAX],
+            tuple(texts[text] for text in sorted(texts))[:ANSWERS_MAX],
+        )
+
+    def _records_of(self, key: str) -> list[tuple[tuple[PeerName, str], Record]]:
+        """Return the facts about a name, in order.
+
+        If containers have the name, addresses of a service with it are left out.
+        """
+        records = sorted(self._by_name.get(key, {}).items(), key=_writer_and_key)
+        if not any(_is_of_service(record) for _, record in records):
+            return records
+        others = {
+            record.address: None
+            for (peer, _), record in records
+            if isinstance(record, NameRecord) and not _is_of_service(record) and self._hold.is_present(peer)
+        }
+        if not others:
+            return records
+        return [item for item in records if not _is_of_service(item[1]) or item[1].address in others]
+
+    def _ttl_s(self, record: Record) -> int:
+        return self._context.config.dns_ttl_s if record.ttl_s < 0 else record.ttl_s
+
+
+def _writer_and_key(item: tuple[tuple[PeerName, str], Record]) -> tuple[PeerName, str]:
+    return item[0]
+
+
+def _is_of_service(record: Record) -> TypeGuard[NameRecord]:
+    return isinstance(record, NameRecord) and record.container in (EXPORTED, IMPORTED)
+
+
+def _name_of(record: Record) -> str:
+    if isinstance(record, PortRecord):
+        return key_of(f"{record.service}.{record.name}")
+    return key_of(record.name)
+
+
+def _is_sound(record: Record) -> bool:
+    """Say whether a fact is valid. Any host may have written it."""
+    if problem_of(record.name) or not -1 <= record.ttl_s <= TTL_MAX_S:
+        return False
+    match record:
+        case NameRecord():
+            return 0 < record.address < 1 << 128 and record.address != V4_MAPPED
+        case PortRecord():
+            numbers = (record.port, record.priority, record.weight)
+            is_name = not problem_of(f"{record.service}.{record.name}")
+            return is_name and record.port > 0 and all(0 <= number <= NUMBER_MAX for number in numbers)
+        case TextRecord():
+            return all(len(text.encode("utf-8", "replace")) <= TEXT_SIZE_MAX for text in record.texts)

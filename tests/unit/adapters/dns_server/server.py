@@ -1,0 +1,120 @@
+"""Runs the real process of the name server on loopback, with names from the tests instead of an agent."""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from dnslib import DNSRecord
+
+from adapters.agent.dns.process import messages_of
+from adapters.shared.dns.control import packed, send_sockets
+from adapters.shared.dns.resolv_conf import ResolvConf
+from adapters.shared.dns.sockets import open_sockets, socket_names
+from adapters.shared.options.dns import ServerOptions
+from core.dns.answer_types import HostAnswer, NameAnswers
+from core.effects import ServeNames
+from core.types import address_of
+from tests.support.timeouts import UNIT_TIMEOUT_S
+
+ROOT = Path(__file__).parents[4]
+
+
+@dataclass(slots=True)
+class Server:
+    """A worker that runs."""
+
+    host: str
+    port: int
+    pid: int
+    control: socket.socket
+
+    def serve(self, *names: NameAnswers, is_whole: bool = False) -> None:
+        """Have it answer names; a query that is sent later meets them, or comes a moment too soon."""
+        for message in messages_of(ServeNames(tuple(names), is_whole)):
+            self.control.sendall(message)
+
+    def ask(self, query: bytes, *, timeout_s: float = UNIT_TIMEOUT_S) -> bytes:
+        """Send a datagram from a new socket, and return the answer."""
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
+            asker.settimeout(timeout_s)
+            asker.connect((self.host, self.port))
+            asker.send(query)
+            return asker.recv(65_535)
+
+    def connect(self) -> socket.socket:
+        """Return a TCP connection."""
+        return socket.create_connection((self.host, self.port), UNIT_TIMEOUT_S)
+
+    def wait_for(self, name: str) -> None:
+        """Return once a name is known."""
+        query = DNSRecord.question(name, "ANY").pack()
+        deadline = time.monotonic() + UNIT_TIMEOUT_S
+        while self.ask(query)[3] & 0x0F:
+            assert time.monotonic() < deadline, f"{name} is not answered"
+
+
+def host_answers(name: str, addresses: Sequence[str], *, ttl_s: int = 1, rank: int = 0) -> NameAnswers:
+    """Return the answers of a name with these addresses."""
+    hosts = tuple(HostAnswer(name, address_of(address), ttl_s, rank) for address in addresses)
+    return NameAnswers(name.lower(), hosts)
+
+
+def ask_tcp(connection: socket.socket, *queries: bytes) -> list[bytes]:
+    """Send queries at once, and return as many answers in the order of their coming."""
+    connection.sendall(b"".join(len(query).to_bytes(2) + query for query in queries))
+    answers = []
+    for _ in queries:
+        size = int.from_bytes(_exactly(connection, 2))
+        answers.append(_exactly(connection, size))
+    return answers
+
+
+@contextmanager
+def running(resolv_conf: str = os.devnull, *, host: str = "127.0.0.1", timeout_ms: int = 5_000) -> Iterator[Server]:
+    """Run a worker on a free port."""
+    options = ServerOptions(host=host, port=free_port(host), resolv_conf=resolv_conf, timeout_ms=timeout_ms)
+    ours, theirs = socket.socketpair()
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
+    command = (sys.executable, "-m", "adapters.dns_server", options.to_text())
+    process = subprocess.Popen(command, stdin=theirs.fileno(), env=environment)
+    theirs.close()
+    try:
+        address = (host, options.port)
+        ours.sendall(packed(["upstreams", ResolvConf(resolv_conf).servers(0, [address])]))
+        send_sockets(ours, dict(zip(socket_names(address), open_sockets(address), strict=True)))
+        assert ours.recv(65_536), "it has died"
+        yield Server(host, options.port, process.pid, ours)
+        assert process.poll() is None, "it has died"
+    finally:
+        ours.close()
+        assert process.wait(UNIT_TIMEOUT_S) == 0
+
+
+def free_port(host: str) -> int:
+    """Return a port that neither UDP nor TCP uses; between now and its use somebody may take it, which is seldom."""
+    while True:
+        with socket.socket() as tcp, socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
+            tcp.bind((host, 0))
+            port: int = tcp.getsockname()[1]
+            try:
+                udp.bind((host, port))
+            except OSError:
+                continue
+            return port
+
+
+def _exactly(connection: socket.socket, size: int) -> bytes:
+    data = b""
+    while len(data) < size:
+        more = connection.recv(size - len(data))
+        assert more, "closed"
+        data += more
+    return data

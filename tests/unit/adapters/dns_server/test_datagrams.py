@@ -1,0 +1,71 @@
+"""Batches of UDP queries on loopback."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import struct
+from collections.abc import Iterator
+
+import pytest
+
+from adapters.dns_server.datagrams import BATCH, Datagrams, SocketAddress
+from adapters.dns_server.wire import UDP_SIZE_MAX
+
+
+@contextlib.contextmanager
+def bound(host: str) -> Iterator[socket.socket]:
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, socket.SOCK_DGRAM) as made:
+        made.bind((host, 0))
+        made.settimeout(10)
+        yield made
+
+
+def answer(query: bytes) -> bytes | None:
+    return {b"u": None, b"-": b""}.get(query[:1], query.upper())
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "::1"])
+def test_each_asker_gets_its_own_answer_whatever_the_others_of_the_batch_ask(host: str) -> None:
+    unusual: list[tuple[bytes, SocketAddress]] = []
+
+    def answer_on_slow_path(query: bytes, source: SocketAddress) -> bytes | None:
+        unusual.append((query, source))
+        return None if query == b"u-later" else b"unusual"
+
+    with bound(host) as listener, bound(host) as first, bound(host) as second:
+        datagrams = Datagrams(listener.family)
+        for _ in range(2):
+            for asker, queries in ((first, (b"a", b"-silent", b"u-now")), (second, (b"u-later", b"long" * 100))):
+                for query in queries:
+                    asker.sendto(query, listener.getsockname())
+            assert not datagrams.serve(listener, answer, answer_on_slow_path), "there are no more"
+            assert [first.recv(UDP_SIZE_MAX) for _ in range(2)] == [b"A", b"unusual"]
+            assert second.recv(UDP_SIZE_MAX) == b"LONG" * 100
+            assert unusual == [(b"u-now", first.getsockname()), (b"u-later", second.getsockname())]
+            unusual.clear()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="raw sockets need root")
+def test_an_answer_that_cannot_be_sent_costs_only_itself() -> None:
+    with bound("127.0.0.1") as listener, bound("127.0.0.1") as asker:
+        to = listener.getsockname()
+        asker.sendto(b"a", to)
+        with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_UDP) as raw:
+            # Nothing can be sent to port 0.
+            raw.sendto(struct.pack("!HHHH", 0, to[1], 9, 0) + b"x", ("127.0.0.1", 0))
+        asker.sendto(b"b", to)
+        Datagrams(listener.family).serve(listener, answer, lambda *_: None)
+        assert [asker.recv(UDP_SIZE_MAX) for _ in range(2)] == [b"A", b"B"]
+
+
+def test_a_full_batch_leaves_the_rest_for_the_next() -> None:
+    with bound("127.0.0.1") as listener, bound("127.0.0.1") as asker:
+        for number in range(BATCH + 1):
+            asker.sendto(b"%d" % number, listener.getsockname())
+        datagrams = Datagrams(listener.family)
+        assert datagrams.serve(listener, answer, lambda *_: None)
+        assert not datagrams.serve(listener, answer, lambda *_: None)
+        assert [int(asker.recv(UDP_SIZE_MAX)) for _ in range(BATCH + 1)] == list(range(BATCH + 1))
+        assert not datagrams.serve(listener, answer, lambda *_: None), "an empty socket is no error"

@@ -1,0 +1,261 @@
+"""The worker keeps running without its agent, and the next agent takes it over or replaces it without a gap."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import socket
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from dnslib import DNSRecord
+
+from adapters.agent.children.handover import end_processes
+from adapters.agent.dns import process
+from adapters.agent.dns.listeners import Listeners
+from adapters.agent.dns.process import NameServer, NameServerError, check_address
+from adapters.shared.agent_process import is_alive
+from adapters.shared.options.dns import ServerOptions
+from core.effects import ServeNames
+from core.events import NamesAsked
+from datapath.devices.dns_port import Namespace
+from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.unit.adapters.dns_server.server import free_port, host_answers
+
+QUERIES = 20
+"""If two servers read them, it is certain that each gets some."""
+QUERY = DNSRecord.question("web.weave.local").pack()
+NAMES = ServeNames((host_answers("web.weave.local.", ["10.32.0.1"]),), is_whole=True)
+
+
+def free_options() -> ServerOptions:
+    return ServerOptions(host="127.0.0.1", port=free_port("127.0.0.1"), resolv_conf=os.devnull)
+
+
+async def until(is_so: Callable[[], bool]) -> None:
+    async with asyncio.timeout(UNIT_TIMEOUT_S):
+        while not is_so():
+            await asyncio.sleep(0.02)
+
+
+async def answers(options: ServerOptions) -> list[str]:
+    def ask() -> list[str]:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
+            asker.settimeout(UNIT_TIMEOUT_S)
+            asker.connect((options.host, options.port))
+            asker.send(QUERY)
+            return [str(record.rdata) for record in DNSRecord.parse(asker.recv(512)).rr]
+
+    return await asyncio.to_thread(ask)
+
+
+def is_gone(pid: int) -> bool:
+    return not is_alive(pid)
+
+
+class NoRules:
+    """Leaves the firewall of this machine alone."""
+
+    def ensure(self, *_: object) -> None:
+        return
+
+
+class Agent:
+    """What an agent does with its name server."""
+
+    def __init__(self, folder: Path, options: ServerOptions, names: ServeNames = NAMES) -> None:
+        self.said: list[str] = []
+        self.asked = 0
+        self.names = names
+        self.tells = True
+        """Names are told as soon as they are asked for."""
+        self.server = NameServer(
+            options, folder, Listeners(options, (), Namespace(), NoRules()), report=self._asked, note=self._note
+        )
+        self._running = asyncio.get_running_loop().create_task(self._run())
+
+    async def _run(self) -> None:
+        await self.server.start()
+        await self.server.run()
+
+    def _asked(self, event: NamesAsked) -> None:
+        assert event == NamesAsked()
+        self.asked += 1
+        if self.tells:
+            asyncio.get_running_loop().call_soon(self.tell)
+
+    def tell(self) -> None:
+        self.server.serve(self.names)
+
+    def _note(self, level: str, text: str) -> None:
+        self.said.append(f"{level} {text}")
+
+    async def end(self, *, is_over: bool = False) -> None:
+        self._running.cancel()
+        await self.server.close(is_over=is_over)
+
+
+async def serve_die_and_serve_again(folder: Path) -> None:
+    options = free_options()
+    agent = Agent(folder, options)
+    agent.server.serve(NAMES)
+    await until(lambda: not agent.server.status.trouble)
+    assert agent.server.status.addresses == (f"127.0.0.1:{options.port}",)
+    assert await answers(options) == ["10.32.0.1"]
+    first = agent.server.pid
+    assert first is not None
+    agent.tells = False
+    os.kill(first, signal.SIGKILL)
+    await until(lambda: agent.asked == 2)
+    assert "WARN name server: its process died (status -9), another one starts" in agent.said
+    await until(lambda: not agent.server.status.trouble)
+    waiting = asyncio.ensure_future(answers(options))
+    agent.tell()
+    assert await waiting == ["10.32.0.1"], "queries wait until it knows all names"
+    second = agent.server.pid
+    await agent.end(is_over=True)
+    assert second is not None
+    assert is_gone(second)
+    assert not list(folder.iterdir())
+
+
+def test_a_worker_that_dies_is_followed_by_another_that_asks_for_all_names(tmp_path: Path) -> None:
+    asyncio.run(serve_die_and_serve_again(tmp_path))
+
+
+async def hold_starts(folder: Path) -> None:
+    agent = Agent(folder, free_options())
+    agent.tells = False
+    start = asyncio.ensure_future(agent.server.wait_until_answering())
+    await until(lambda: agent.asked == 1 and not agent.server.status.trouble)
+    assert not start.done(), "the worker has no records yet"
+    agent.tell()
+    await start
+    assert agent.server.pid is not None
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(process, "START_HOLD_S", 0.0)
+        os.kill(agent.server.pid, signal.SIGKILL)
+        await until(lambda: agent.asked == 2)
+    second = asyncio.ensure_future(agent.server.wait_until_answering())
+    await until(second.done)
+    await agent.end(is_over=True)
+
+
+def test_the_start_of_a_container_is_held_until_dns_answers_but_not_for_ever(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(process, "START_HOLD_S", 3_600.0)
+    asyncio.run(hold_starts(tmp_path))
+
+
+async def hand_over(folder: Path, second_options: Callable[[ServerOptions], ServerOptions]) -> tuple[int, int]:
+    """Have one agent follow another while names are asked for all the time; return the pids of their workers."""
+    options = free_options()
+    first = Agent(folder, options)
+    await until(lambda: not first.server.status.trouble)
+    assert await answers(options) == ["10.32.0.1"]
+    before = first.server.pid
+    await first.end()
+    assert await answers(options) == ["10.32.0.1"], "it goes on without an agent"
+    later = ServeNames((host_answers("web.weave.local.", ["10.32.0.2"]),), is_whole=True)
+    second = Agent(folder, second_options(options), later)
+    second.tells = False
+    await until(lambda: not second.server.status.trouble)
+    for _ in range(QUERIES):
+        assert await answers(options) == ["10.32.0.1"], "who does not know all names yet answers nothing"
+    second.tell()
+    seen = [await answers(options)]
+    async with asyncio.timeout(UNIT_TIMEOUT_S):
+        while seen[-1] != ["10.32.0.2"]:
+            seen.append(await answers(options))
+    assert all(answer in (["10.32.0.1"], ["10.32.0.2"]) for answer in seen), "no moment without names"
+    after = second.server.pid
+    assert before is not None
+    assert after is not None
+    if after != before:
+        await until(lambda: is_gone(before))
+        assert await answers(options) == ["10.32.0.2"]
+    await second.end(is_over=True)
+    await until(lambda: is_gone(after))
+    return before, after
+
+
+def test_the_next_agent_takes_the_worker_over(tmp_path: Path) -> None:
+    before, after = asyncio.run(hand_over(tmp_path, lambda options: options))
+    assert before == after
+
+
+def test_a_worker_with_other_options_takes_the_place_of_the_first(tmp_path: Path) -> None:
+    before, after = asyncio.run(hand_over(tmp_path, lambda options: replace(options, ttl_s=7)))
+    assert before != after
+
+
+async def tell_a_stuck_one(folder: Path) -> None:
+    options = free_options()
+    agent = Agent(folder, options)
+    await until(lambda: not agent.server.status.trouble)
+    stuck = agent.server.pid
+    assert stuck is not None
+    os.kill(stuck, signal.SIGSTOP)
+    many = tuple(host_answers(f"{'x' * 60}.n{number}.weave.local.", ["10.32.0.1"]) for number in range(20_000))
+    agent.server.serve(ServeNames(many, is_whole=True))
+    assert await asyncio.wait_for(asyncio.sleep(0, "the agent goes on"), UNIT_TIMEOUT_S)
+    os.kill(stuck, signal.SIGCONT)
+    agent.server.serve(NAMES)
+    while await answers(options) != ["10.32.0.1"]:
+        await asyncio.sleep(0.02)
+    await agent.end(is_over=True)
+
+
+def test_names_that_a_worker_does_not_take_yet_wait_without_holding_up_the_agent(tmp_path: Path) -> None:
+    asyncio.run(tell_a_stuck_one(tmp_path))
+
+
+async def check_while_it_serves(folder: Path) -> None:
+    options = free_options()
+    agent = Agent(folder, options)
+    await until(lambda: not agent.server.status.trouble)
+    await agent.server.ready()
+    await agent.end()
+    await asyncio.to_thread(check_address, options, folder)
+    await asyncio.to_thread(end_processes, folder)
+    assert not list(folder.iterdir())
+
+
+def test_the_address_of_the_worker_of_an_earlier_agent_is_ours(tmp_path: Path) -> None:
+    asyncio.run(check_while_it_serves(tmp_path))
+
+
+def test_an_address_that_was_asked_for_must_be_free(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("adapters.agent.dns.process.FREE_WAIT_S", 0.001)
+    options = free_options()
+    check_address(options, tmp_path)
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as holder:
+        holder.bind((options.host, options.port))
+        with pytest.raises(NameServerError, match=r"Unable to start dns server: listen 127.*: Address already in use"):
+            check_address(options, tmp_path)
+    check_address(ServerOptions(host="", port=options.port), tmp_path)
+
+
+async def look_at_a_worker(folder: Path) -> tuple[tuple[str, ...], str]:
+    options = replace(free_options(), resolv_conf=str(folder / "resolv.conf"))
+    Path(options.resolv_conf).write_text(f"nameserver [{options.host}]:{options.port}\nnameserver 127.0.0.9\n")
+    agent = Agent(folder, options)
+    await asyncio.wait_for(agent.server.ready(), UNIT_TIMEOUT_S)
+    found = agent.server.status.upstreams, Path(f"/proc/{agent.server.pid}/status").read_text()
+    await agent.end(is_over=True)
+    return found
+
+
+def test_one_s_own_address_is_not_asked(tmp_path: Path) -> None:
+    assert asyncio.run(look_at_a_worker(tmp_path))[0] == ("127.0.0.9:53",)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root has rights to give up")
+def test_a_worker_that_answers_has_no_rights(tmp_path: Path) -> None:
+    status = asyncio.run(look_at_a_worker(tmp_path))[1]
+    for line in ("Uid:" + "\t65534" * 4, "Gid:" + "\t65534" * 4, "CapPrm:\t" + "0" * 16, "NoNewPrivs:\t1"):
+        assert line in status

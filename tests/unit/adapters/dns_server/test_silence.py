@@ -1,0 +1,34 @@
+"""The order in which upstream servers are asked while some do not respond."""
+
+from __future__ import annotations
+
+from adapters.dns_server.upstream import SILENT_MS, TRY_MS, Silence
+
+FIRST, SECOND, THIRD = ((f"192.0.2.{number}", 53) for number in (1, 2, 3))
+ALL = ((FIRST, False), (SECOND, False), (THIRD, False))
+
+
+def test_a_server_is_silent_when_it_has_reacted_to_nothing_for_a_while() -> None:
+    silence, target = Silence(), ALL[0]
+    assert not silence.is_silent(target, 0)
+    for at_ms in (1_000, 1_500):
+        silence.note_query(target, at_ms)
+    assert not silence.is_silent(target, 1_000 + SILENT_MS - 1)
+    assert silence.is_silent(target, 1_000 + SILENT_MS)
+    silence.note_response(target)
+    assert not silence.is_silent(target, 9_000)
+    assert not silence.is_silent((FIRST, True), 9_000), "of TCP nothing is known"
+
+
+def test_silent_servers_come_last_and_now_and_then_one_comes_first() -> None:
+    silence = Silence()
+    assert silence.ordered(ALL, 0) == list(ALL)
+    silence.note_query(ALL[0], 0)
+    silence.note_query(ALL[1], 100)
+    assert silence.ordered(ALL, 100 + SILENT_MS) == [ALL[2], ALL[0], ALL[1]]
+    assert silence.ordered(ALL, TRY_MS) == [ALL[0], ALL[2], ALL[1]]
+    silence.note_query(ALL[0], TRY_MS)
+    assert silence.ordered(ALL, TRY_MS) == [ALL[2], ALL[1], ALL[0]]
+    silence.note_response(ALL[0])
+    silence.note_response(ALL[1])
+    assert silence.ordered(ALL, 2 * TRY_MS) == list(ALL)

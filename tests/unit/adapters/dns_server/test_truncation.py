@@ -1,0 +1,82 @@
+"""Truncated answers, parsed with dnslib."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from dnslib import NS, QTYPE, RR, SOA, A, DNSRecord
+from dnslib.dns import EDNS0
+
+from adapters.dns_server.truncation import truncate, udp_size
+
+
+def answer(answers: int, authorities: int = 0, others: int = 0, *, flags: str | None = None) -> bytes:
+    """Return an answer with so many records in each section; with `flags`, it has a pseudo-record in front."""
+    reply = DNSRecord.question("Many.example.com").reply()
+    for number in range(answers):
+        reply.add_answer(RR("Many.example.com", ttl=9, rdata=A(f"192.0.2.{number}")))
+    for number in range(authorities):
+        reply.add_auth(RR("example.com", QTYPE.NS, ttl=9, rdata=NS(f"ns{number}.example.com")))
+    if flags is not None:
+        reply.add_ar(EDNS0(udp_len=1_232, flags=flags))
+    for number in range(others):
+        reply.add_ar(RR(f"ns{number}.example.com", ttl=9, rdata=A(f"198.51.100.{number}")))
+    return bytes(reply.pack())
+
+
+def test_as_many_records_stay_as_have_room_and_a_flag_says_that_some_are_missing() -> None:
+    message = answer(40, 2, 2)
+    assert truncate(message, len(message)) == message
+    cut = DNSRecord.parse(truncate(message, 512))
+    assert [str(record.rdata) for record in cut.rr] == [f"192.0.2.{number}" for number in range(29)]
+    assert (cut.header.tc, cut.auth, cut.ar) == (1, [], [])
+    assert str(cut.q.qname) == "Many.example.com."
+
+
+@pytest.mark.parametrize(
+    ("message", "counts", "is_cut"),
+    [
+        (answer(20, 4, 10), (20, 4, 0), False),
+        (answer(20, 20, 4), (20, 0, 0), False),
+        (answer(20, 4, 10, flags=""), (20, 4, 1), False),
+        # Without what proves it, a signed answer is worth nothing.
+        (answer(20, 20, 4, flags="do"), (20, 0, 1), True),
+        (answer(40, flags=""), (29, 0, 1), True),
+        (answer(0, 40), (0, 0, 0), True),
+    ],
+)
+def test_what_an_answer_does_not_need_goes_first(message: bytes, counts: tuple[int, int, int], is_cut: bool) -> None:
+    cut = truncate(message, 512)
+    assert len(cut) <= 512
+    read = DNSRecord.parse(cut)
+    assert (len(read.rr), len(read.auth), len(read.ar)) == counts
+    assert bool(read.header.tc) == is_cut
+
+
+def test_that_there_is_no_such_name_stays_provable() -> None:
+    reply = DNSRecord.question("no.example.com").reply()
+    reply.add_auth(RR("example.com", QTYPE.SOA, rdata=SOA("ns.example.com", "root.example.com", (1, 2, 3, 4, 5))))
+    for number in range(40):
+        reply.add_ar(RR(f"ns{number}.example.com", rdata=A("192.0.2.1")))
+    read = DNSRecord.parse(truncate(bytes(reply.pack()), 512))
+    assert (len(read.auth), read.header.tc) == (1, 0)
+
+
+def test_what_cannot_be_read_is_no_longer_than_it_may_be() -> None:
+    noise, good = random.Random(3), answer(40, 2, 2, flags="do")
+    for _ in range(2_000):
+        message = bytearray(good)
+        for _ in range(noise.randrange(1, 20)):
+            message[noise.randrange(4, len(message))] = noise.randrange(256)
+        assert len(truncate(bytes(message), 512)) <= 512
+        head = good[: noise.randrange(12, 40)]
+        assert len(truncate(head + noise.randbytes(600), 512)) <= 512
+
+
+def test_an_asker_says_how_much_it_takes() -> None:
+    query = DNSRecord.question("example.com")
+    assert udp_size(bytes(query.pack())) == 512
+    for asked, size in ((100, 512), (1_232, 1_232), (65_535, 4_096)):
+        query.ar = [EDNS0(udp_len=asked)]
+        assert udp_size(bytes(query.pack())) == size

@@ -1,0 +1,74 @@
+"""The upstream servers in `resolv.conf`, and changes of that file."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from adapters.shared.dns.resolv_conf import CHECK_MS, LOCAL, SERVERS_MAX, ResolvConf, servers_of
+
+
+def test_servers_are_read_in_order_and_nonsense_is_passed_over() -> None:
+    content = b"""# nameserver 192.0.2.9
+search example.com
+nameserver 192.0.2.1
+nameserver\t2001:db8::1 # comment
+nameserver
+nameserver ns.example.com
+nameserver 192.0.2.1
+nameserver [127.0.0.1]:5353
+nameserver [127.0.0.1]:0
+nameserver [127.0.0.1
+\xff\xfe nameserver 192.0.2.7
+nameserver fe80::1%eth0
+"""
+    expected = (("192.0.2.1", 53), ("2001:db8::1", 53), ("127.0.0.1", 5353), ("fe80::1%eth0", 53))
+    assert servers_of(content) == expected
+    assert len(servers_of(b"".join(b"nameserver 192.0.2.%d\n" % number for number in range(100)))) == SERVERS_MAX
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        b"\xef\xbb\xbfnameserver 192.0.2.1\r\nnameserver\t192.0.2.2\r\n",
+        "\ufeffnameserver 192.0.2.1\r\nnameserver 192.0.2.2\r\n".encode("utf-16-le"),
+        b"nameserver 192.0.2.1;first\nnameserver 192.0.2.2#second",
+        b"options rotate timeout:1 attempts:1\n; nameserver 192.0.2.9\n nameserver 192.0.2.1\n\nnameserver 192.0.2.2",
+        "domain großdorf.example\nnameserver 192.0.2.1\nnameservers 192.0.2.9\nnameserver 192.0.514".encode(),
+    ],
+)
+def test_files_are_read_however_people_save_them(content: bytes) -> None:
+    assert servers_of(content) == (("192.0.2.1", 53), ("192.0.2.2", 53))
+
+
+def test_the_file_is_read_again_when_it_has_changed_but_not_at_once(tmp_path: Path) -> None:
+    file = tmp_path / "resolv.conf"
+    conf = ResolvConf(str(file))
+    assert conf.servers(0, ()) == LOCAL
+    file.write_text("nameserver 192.0.2.1\nnameserver 192.0.2.2\n")
+    assert conf.servers(CHECK_MS - 1, ()) == LOCAL
+    assert conf.servers(CHECK_MS, ()) == (("192.0.2.1", 53), ("192.0.2.2", 53))
+    assert conf.servers(CHECK_MS, {("192.0.2.1", 53)}) == (("192.0.2.2", 53),)
+    file.write_text("nameserver 192.0.2.3\n")
+    os.utime(file, ns=(1, 1))
+    assert len(conf.servers(2 * CHECK_MS - 1, ())) == 2
+    assert conf.servers(2 * CHECK_MS, ()) == (("192.0.2.3", 53),)
+
+
+def test_a_deleted_file_keeps_its_servers_and_one_without_servers_means_this_host(tmp_path: Path) -> None:
+    file = tmp_path / "resolv.conf"
+    file.write_text("nameserver 192.0.2.3\n")
+    conf = ResolvConf(str(file))
+    assert conf.servers(0, ()) == (("192.0.2.3", 53),)
+    file.unlink()
+    assert conf.servers(CHECK_MS, ()) == (("192.0.2.3", 53),)
+    file.write_text("search example.com\n")
+    assert conf.servers(2 * CHECK_MS, ()) == (("192.0.2.3", 53),), "it may be written just now"
+    assert conf.servers(3 * CHECK_MS, ()) == LOCAL
+    assert conf.servers(3 * CHECK_MS, LOCAL) == (), "that is us"
+
+
+def test_devices_list_no_servers() -> None:
+    assert ResolvConf(os.devnull).servers(0, ()) == ()

@@ -1,0 +1,105 @@
+"""Names that are removed before facts of previous incarnations arrive do not come back with them."""
+
+from __future__ import annotations
+
+from core.dns.records import Selection
+from core.dns.withdrawn import SELECTIONS_MAX, Withdrawn
+from core.effects import Answer, Effect, Ok
+from core.events import Commanded, ContainerGone, NameAdd, NameRemove, Received, RequestCancelled
+from core.facts.causes import reason_of
+from core.facts.keys import name_key, peer_key, text_key
+from core.facts.types import NameRecord, PeerRecord, TextRecord, put
+from core.protocol.messages import Buckets, Deltas, Have
+from core.types import Instant, LinkId, RequestId, address_of
+from crdt.fact import Origin
+from crdt.stream import Stream
+from tests.unit.core.playbook import HIGH, ME, Playbook, config, hello, of
+
+A = address_of("10.32.0.1")
+NAMES = (("c1", "web.weave.local."), ("c2", "web.weave.local."), ("c1", "api.weave.local."))
+
+
+class Reborn(Playbook):
+    """A second incarnation that does not know the first one's facts yet, and has a neighbour that does."""
+
+    def __init__(self) -> None:
+        super().__init__(config(targets=("10.0.0.9",)), incarnation=2)
+        self.first = Stream.empty(Origin(ME, 1)).append(
+            [
+                put(peer_key(), PeerRecord("me", "0", 6783, 0)),
+                *[
+                    put(name_key(who, name, A), NameRecord(who, name, A, -1, reason_of("dns-add"), 0))
+                    for who, name in NAMES
+                ],
+                put(text_key("c1", NAMES[0][1]), TextRecord("c1", NAMES[0][1], ("t",), -1, 0)),
+            ]
+        )
+        self.start()
+        self.link(1, target="10.0.0.9")
+        self.happens(Received(LinkId(1), hello(HIGH)))
+
+    def asks(self, number: int, command: NameRemove | NameAdd) -> list[Answer]:
+        return of(self.happens(Commanded(RequestId(number), command)), Answer)
+
+    def learns(self) -> list[Effect]:
+        """Receive all facts of the first incarnation, and catch up."""
+        origin, head = self.first.origin, self.first.head
+        self.happens(Received(LinkId(1), Buckets((0,) * 64, False)))
+        self.happens(Received(LinkId(1), Have(((origin, head.seq),))))
+        return self.happens(Received(LinkId(1), Deltas((self.first.delta(0),))))
+
+    def names(self) -> list[tuple[str, str]]:
+        return [(entry.container, entry.name) for entry in self.replica.describe(Instant(self.now_ms, 0)).names]
+
+
+def test_without_a_removal_all_names_of_the_previous_incarnation_come_back() -> None:
+    book = Reborn()
+    book.learns()
+    assert sorted(book.names()) == sorted(NAMES)
+
+
+def test_a_removed_name_does_not_come_back_and_the_request_is_answered_once_that_is_certain() -> None:
+    book = Reborn()
+    assert book.asks(1, NameRemove("c1", "WEB", ())) == []
+    assert of(book.learns(), Answer) == [Answer(RequestId(1), Ok(""))]
+    assert sorted(book.names()) == [("c1", "api.weave.local."), ("c2", "web.weave.local.")]
+    assert book.replica.facts.of(ME, TextRecord) == ()
+    assert book.asks(2, NameRemove("c2", "", ())) == [Answer(RequestId(2), Ok(""))], "now it is certain at once"
+
+
+def test_names_of_an_ended_container_do_not_come_back() -> None:
+    book = Reborn()
+    book.happens(ContainerGone("c1"))
+    book.learns()
+    assert book.names() == [("c2", "web.weave.local.")]
+
+
+def test_a_name_that_is_added_after_its_removal_stays() -> None:
+    book = Reborn()
+    book.asks(1, NameRemove("", "", ()))
+    book.asks(2, NameAdd("c1", "web", ("10.32.0.1",)))
+    assert sorted(answer.request for answer in of(book.learns(), Answer)) == [1, 2]
+    assert book.names() == [("c1", "web.weave.local.")]
+
+
+def test_a_caller_that_has_gone_away_gets_no_answer() -> None:
+    book = Reborn()
+    book.asks(1, NameRemove("c1", "web", ()))
+    book.happens(RequestCancelled(RequestId(1)))
+    assert of(book.learns(), Answer) == []
+    assert ("c1", "web.weave.local.") not in book.names()
+
+
+def test_only_the_newest_removals_are_remembered() -> None:
+    withdrawn = Withdrawn()
+    for number in range(SELECTIONS_MAX + 1):
+        withdrawn.add(Selection(f"c{number}"))
+    records = [NameRecord(f"c{number}", "a.weave.local.", A, -1, reason_of(""), 0) for number in (0, 1, SELECTIONS_MAX)]
+    assert [withdrawn.has(record) for record in records] == [False, True, True]
+
+
+def test_a_forgotten_removal_leaves_nothing_behind() -> None:
+    withdrawn = Withdrawn()
+    for number in range(3 * SELECTIONS_MAX):
+        withdrawn.add(Selection(f"c{number}"))
+    assert len(withdrawn._by_container) == SELECTIONS_MAX

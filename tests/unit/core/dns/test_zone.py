@@ -1,0 +1,76 @@
+"""All names: what a change of facts does to them, and what it costs."""
+
+from __future__ import annotations
+
+import random
+
+from core.config import Config
+from core.context import Context
+from core.dns.records import IMPORTED, KINDS
+from core.dns.zone import Zone
+from core.facts.causes import reason_of
+from core.facts.index import FactIndex
+from core.facts.keys import peer_key
+from core.facts.types import NameRecord, PeerRecord, gone, put
+from core.types import Instant, PeerName, address_of
+from crdt.fact import Fact, Origin
+from crdt.store import Store
+from tests.unit.core.playbook import reads
+
+ME, ONE, TWO = (PeerName(f"02:00:00:00:00:0{digit}") for digit in (5, 7, 9))
+A, B = address_of("10.32.0.1"), address_of("10.32.0.2")
+WEB = "Web.weave.local."
+
+
+def context_of(facts: FactIndex) -> Context:
+    return Context(Config(ME, "me"), Store(), facts, random.Random(1), Instant(1_000, 0))
+
+
+def test_a_name_that_a_new_incarnation_does_not_have_is_gone_at_once() -> None:
+    facts = FactIndex(Origin(ME, 1))
+    zone = Zone(context_of(facts))
+    record = put("dns/1", NameRecord("c1", WEB, A, -1, reason_of("attach"), 0))
+    facts.absorb(Origin(ONE, 1), (Fact(1, record.key, record.kind, record.body),))
+    reads(zone, (ONE,))
+    assert zone.answers(WEB.lower()) is not None
+    hello = put(peer_key(), PeerRecord("n", "0", 6783, 0))
+    facts.absorb(Origin(ONE, 2), (Fact(1, hello.key, hello.kind, hello.body),))
+    zone.facts_changed()
+    assert zone.answers(WEB.lower()) is None
+
+
+def test_a_name_of_a_reachable_container_does_not_lead_to_a_service_of_that_name() -> None:
+    facts = FactIndex(Origin(ME, 1))
+    zone = Zone(context_of(facts))
+    names = [NameRecord(IMPORTED, WEB, B, -1, "service", 0), NameRecord("c1", WEB, A, -1, "attach", 0)]
+    for number, (peer, record) in enumerate(zip((ONE, TWO), names, strict=True)):
+        change = put(f"dns/{number}", record)
+        facts.absorb(Origin(peer, 1), (Fact(1, change.key, change.kind, change.body),))
+
+    def answered() -> list[int]:
+        found = zone.answers(WEB.lower())
+        return [host.address for host in found.hosts] if found else []
+
+    reads(zone, (ONE, TWO))
+    assert answered() == [A]
+    assert [name.container for name in zone.describe()] == ["c1"]
+    change = gone("dns/1", NameRecord)
+    facts.absorb(Origin(TWO, 1), (Fact(2, change.key, change.kind, change.body),))
+    zone.facts_changed()
+    assert answered() == [B]
+
+
+def test_a_change_costs_only_the_names_that_it_touches() -> None:
+    facts = FactIndex(Origin(ME, 1))
+    for number in range(300):
+        change = put(f"dns/{number}", NameRecord("c", f"n{number}.weave.local.", A, -1, reason_of("attach"), 0))
+        facts.absorb(Origin(ONE, 1), (Fact(number + 1, change.key, change.kind, change.body),))
+    news = facts.watch_keys(KINDS)
+    assert len(news[ONE]) == 300
+    news.clear()
+    change = gone("dns/7", NameRecord)
+    facts.absorb(Origin(ONE, 1), (Fact(301, change.key, change.kind, change.body),))
+    assert {peer: tuple(keys) for peer, keys in news.items()} == {ONE: ("dns/7",)}
+    change = put(peer_key(), PeerRecord("n", "0", 6783, 0))
+    facts.absorb(Origin(TWO, 1), (Fact(1, change.key, change.kind, change.body),))
+    assert TWO not in news
