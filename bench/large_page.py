@@ -19,7 +19,7 @@ from bench.figures import cpu_seconds
 from bench.page import FRAME_COUNT, FRAMES
 
 ROOT = Path(__file__).parents[1]
-SERVER = ROOT / "tests" / "unit" / "adapters" / "agent" / "page" / "sample_network.py"
+SERVER = ROOT / "tests" / "unit" / "adapters" / "agent" / "web_ui" / "sample_network.py"
 HOSTS, CONTAINERS = 200, 5_000
 LARGEST = (1_000, 30_000)
 """Hosts and containers with which the start is measured, that of the browser included."""

@@ -14,7 +14,8 @@ from core.version import VERSION
 from crdt.fact import Delta, Origin
 
 WEAVE_NET = PeerName("weave-net")
-"""The placeholder peer that owns the ranges of hosts that still run Weave Net (`core.membership.migration`). It never connects."""
+"""The placeholder peer that owns the ranges of hosts that still run Weave Net (`core.membership.migration`). It never
+connects."""
 TARGETS_MAX = 4096
 """Hosts that an operator can name to dial: as many as there can be peers."""
 EPHEMERAL_MS = 600_000

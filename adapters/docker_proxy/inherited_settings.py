@@ -1,7 +1,7 @@
 """Finds the settings that a new container inherits from its host and from its image.
 
 The daemon may remap a container's users. Name server and search domains go into its settings only if the daemon's files
-cannot be seen from here, so that `resolver.py` cannot write them.
+cannot be seen from here, so that `dns_resolver.py` cannot write them.
 
 The daemon may know an image and not say what is in it: Docker 28 and 29 with the image store of containerd do so when a
 part of the image is missing that nobody needs, such as a layer in the form in which it was downloaded. Older daemons

@@ -1,7 +1,7 @@
 """The file format of recordings (`--record`): every event that a replica received, with a digest of its effects.
 
-The agent writes a recording (`adapters/agent/storage/recorder.py`), and the simulator replays it to check that the replica
-produces the same effects. The recording is complete, because a replica has no other inputs.
+The agent writes a recording (`adapters/agent/storage/recorder.py`), and the simulator replays it to check that the
+replica produces the same effects. The recording is complete, because a replica has no other inputs.
 
 A file consists of `MAGIC` and a sequence of records: `Begun`, one `Found` for each stream in the journal, alternating
 `Told` and `Decided`, and finally `Failed` or `Ended` if the agent had time to write it. Each record has a 4-byte

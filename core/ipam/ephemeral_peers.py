@@ -1,4 +1,5 @@
-"""Finds the peers that were launched with `--ephemeral`. `core.membership.ephemeral_hosts` has the rules that apply to them."""
+"""Finds the peers that were launched with `--ephemeral`. `core.membership.ephemeral_hosts` has the rules that apply to
+them."""
 
 from __future__ import annotations
 

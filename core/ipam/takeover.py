@@ -18,8 +18,8 @@ Rules:
 - In a large network it waits instead, until each host has answered once (`TakeoverRecord.attempts`). Peers that die
   meanwhile cannot answer, so they join it as targets, and other hosts begin no takeover. Each target leaves it when it
   is removed or back. After a restart all hosts are asked again: their fences may have passed to another remover.
-- The takeover of ephemeral hosts (`core.membership.ephemeral_hosts`) waits in the same way, in a network of any size. A target
-  that has joined it only because it cannot answer is held until its own timeout is over.
+- The takeover of ephemeral hosts (`core.membership.ephemeral_hosts`) waits in the same way, in a network of any size. A
+  target that has joined it only because it cannot answer is held until its own timeout is over.
 - With `force`, it goes on after `FORCE_MS` without the missing hosts. This is the operator's risk: addresses that the
   dead peers granted to a missing host may be assigned twice.
 

@@ -1,7 +1,7 @@
 """Kernel objects between the network and the outside: rules of an exposed host, its addresses, and ports of services.
 
-They are data, like those of `core.kernel.objects`, whose header says what all have in common. `datapath/firewall/nat.py` and
-`datapath/firewall/services.py` create them.
+They are data, like those of `core.kernel.objects`, whose header says what all have in common.
+`datapath/firewall/nat.py` and `datapath/firewall/services.py` create them.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The eBPF programs and their maps: loads them, and reads and writes the maps.
 
 `Programs` is created once per agent. The driver then uses it for routes, broadcast trees, subnets and counters, and
-attaches its programs to interfaces (`datapath.bpf.tc_filters`). The source of the programs is `bpf/weave.bpf.c`; the layout
-of the maps here must match its structs.
+attaches its programs to interfaces (`datapath.bpf.tc_filters`). The source of the programs is `bpf/weave.bpf.c`; the
+layout of the maps here must match its structs.
 
 Maps survive the agent: the attached programs hold them, so they live as long as the overlay port, and no BPF file
 system is needed. A new agent takes the maps from the programs that it finds attached, loads its own programs with these

@@ -1,8 +1,8 @@
 """`weave attach-bridge`: joins our bridge to another bridge of this host by a veth pair.
 
 The agent calls `try_join` when the command asks for it, and `weave reset` removes all such pairs. The replica does not
-know them; `datapath.devices.bridge_loops` blocks one that closes a loop. Our bridge treats frames from the other bridge like
-frames from the host itself.
+know them; `datapath.devices.bridge_loops` blocks one that closes a loop. Our bridge treats frames from the other bridge
+like frames from the host itself.
 """
 
 from __future__ import annotations

@@ -9,9 +9,11 @@ rule drops or rejects everything, ours comes just before it.
 Each rule is added only where it is needed:
 
     marked(bridge)  Two rules that accept packets to and from our bridge if they have the mark that our table sets on an
-                    exposed host (`datapath.firewall.nat`). The mark alone would not do, because Cilium and Calico use its bit.
+                    exposed host (`datapath.firewall.nat`). The mark alone would not do, because Cilium and Calico use
+                    its bit.
     TRANSLATED      Accepts marked packets whose destination was translated. It exists only while a service forwards to
-                    an endpoint outside the network (`datapath.firewall.services`), since such packets never pass our bridge.
+                    an endpoint outside the network (`datapath.firewall.services`), since such packets never pass our
+                    bridge.
     within(bridge)  Accepts packets that stay on our bridge. They pass this hook only where `bridge-nf-call-iptables` is
                     on, as Docker sets it. These are broadcast and multicast packets, because our programs redirect all
                     others past the bridge.

@@ -10,8 +10,8 @@ The rules are those of Weave Net (net/bridge.go, chains WEAVE and WEAVE-EXPOSE).
                  bridge, only translated packets pass. All packets from the bridge pass. But the kernel does not
                  translate packets that it calls invalid, so these neither leave nor enter a masqueraded subnet.
     unmark       Exists only where other firewalls would drop packets that pass here. Those packets are marked so that
-                 the others accept them (`datapath.firewall.iptables_accept`). This chain runs after the others and clears the
-                 mark.
+                 the others accept them (`datapath.firewall.iptables_accept`). This chain runs after the others and
+                 clears the mark.
     postrouting  Masquerades traffic of masqueraded and closed subnets in both directions: outside, containers appear as
                  this host; to containers, the outside appears as this host. Exceptions are multicast and the ranges
                  of local containers, if the user asks for that. Translated connections between containers of one subnet

@@ -9,8 +9,8 @@ Services (`datapath.firewall.services`) have a table of their own, because their
                           address comes before the same port of all addresses.
     postrouting, input    For callers on loopback, see `datapath.firewall.loopback`.
 
-`datapath.firewall.nat` lets translated packets pass, and masquerades callers from outside. The whole table is replaced in one
-transaction. Its priorities come before those of services and of netavark.
+`datapath.firewall.nat` lets translated packets pass, and masquerades callers from outside. The whole table is replaced
+in one transaction. Its priorities come before those of services and of netavark.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ elements as well, which no random number reaches, so that `observe` returns what
                           one address comes before the same port of all addresses, and serves only clients in the
                           containers' network. Callers on loopback are led only for the ports in the set `loopback`.
     postrouting           Connections through a port of all addresses that leave the containers' network again are
-                          masqueraded; otherwise the answers would not come back through this host. `datapath.firewall.nat` does
-                          the same for connections into the network.
+                          masqueraded; otherwise the answers would not come back through this host.
+                          `datapath.firewall.nat` does the same for connections into the network.
     input                 Keeps containers away from loopback (`datapath.firewall.loopback`).
     forward, unmark       Exist only where other firewalls would drop these packets; they are marked, so that the others
                           accept them (`datapath.firewall.iptables_accept`).

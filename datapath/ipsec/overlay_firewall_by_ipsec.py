@@ -1,6 +1,7 @@
 """The overlay firewall for kernels whose nftables has no tables for IPv4 and IPv6: IPsec policies that drop packets.
 
-`datapath.firewall.overlay_firewall` calls this module in place of its own table. The effect is the same, with three differences:
+`datapath.firewall.overlay_firewall` calls this module in place of its own table. The effect is the same, with three
+differences:
 
 - VXLAN does not pass inside ESP, so encrypted frames take the sleeve. Otherwise, flushing all IPsec policies would
   remove the encryption and the firewall at once.

@@ -1,7 +1,7 @@
 """XFRM, the kernel's IPsec: adds, removes and lists security associations and policies.
 
-It supports only what ESP for one UDP port needs. `datapath.ipsec.esp` and `datapath.ipsec.overlay_firewall_by_ipsec` call it, and
-decide which of the objects are ours; this module knows nothing of neighbours or sessions.
+It supports only what ESP for one UDP port needs. `datapath.ipsec.esp` and `datapath.ipsec.overlay_firewall_by_ipsec`
+call it, and decide which of the objects are ours; this module knows nothing of neighbours or sessions.
 
 The functions work in the network namespace of the calling thread. Messages are packed here field by field, in the
 machine's byte order; `datapath.netlink.client` exchanges them with the kernel.

@@ -1,6 +1,7 @@
 """Changes interfaces, addresses and routes in the network namespace of the calling thread.
 
-It builds the netlink messages by hand, as `datapath.devices.interfaces` does to read. A request takes some 20 µs this way.
+It builds the netlink messages by hand, as `datapath.devices.interfaces` does to read. A request takes some 20 µs this
+way.
 """
 
 from __future__ import annotations

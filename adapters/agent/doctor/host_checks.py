@@ -1,7 +1,7 @@
 """Checks everything that an agent needs from its host except the kernel: ports, name lookup, clock and disk.
 
-`weave doctor` calls `host_findings`; `datapath/checks/diagnostics.py` checks the kernel. If an agent runs, its troubles are
-reported, too. Nothing is changed, and no check takes longer than a second or two. Names are looked up on threads,
+`weave doctor` calls `host_findings`; `datapath/checks/diagnostics.py` checks the kernel. If an agent runs, its troubles
+are reported, too. Nothing is changed, and no check takes longer than a second or two. Names are looked up on threads,
 because a resolver that does not answer blocks for long.
 """
 

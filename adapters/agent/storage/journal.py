@@ -10,8 +10,8 @@ reports an error, the whole transaction is undone; later ones are tried all the 
 Guarantee: when the process is killed, no confirmed commit is lost. After a power failure, no confirmed commit that
 asked for a sync is lost.
 
-The thread also writes the history (`adapters/agent/storage/history.py`), after the commits and only while nobody waits for the
-disk.
+The thread also writes the history (`adapters/agent/storage/history.py`), after the commits and only while nobody waits
+for the disk.
 """
 
 from __future__ import annotations

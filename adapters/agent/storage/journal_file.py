@@ -1,7 +1,7 @@
 """The file of the journal: an SQLite database with one row for each fact and each stream.
 
-`adapters/agent/storage/journal.py` opens it, commits to it and closes it; threads, the queue and the lock are there. With one
-row for each fact, the cost of a commit depends on the size of the change, not on the size of the store.
+`adapters/agent/storage/journal.py` opens it, commits to it and closes it; threads, the queue and the lock are there.
+With one row for each fact, the cost of a commit depends on the size of the change, not on the size of the store.
 
 Invariant: after the same deltas, the file holds the same facts of a stream as `Store.join` would. So a delta that does
 not connect to the facts in the file is refused, together with everything in the same commit.

@@ -2,7 +2,8 @@
 
 Marking changes only the name and the alias of a veth pair's host end, which Weave Net ignores. The interface keeps its
 index, addresses and connections. An agent finds it at its start, as it finds its own interfaces after the loss of its
-journal (`core.attach.orphans`). The aliases are those of `datapath.devices.container_interfaces` and `datapath.devices.libnetwork_veth`.
+journal (`core.attach.orphans`). The aliases are those of `datapath.devices.container_interfaces` and
+`datapath.devices.libnetwork_veth`.
 """
 
 from __future__ import annotations

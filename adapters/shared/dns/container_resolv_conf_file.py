@@ -1,4 +1,5 @@
-"""Reads and changes the `resolv.conf` that Docker keeps for a container; `resolv_conf.py` transforms its text.
+"""Reads and changes the `resolv.conf` that Docker keeps for a container; `container_resolv_conf.py` transforms its
+text.
 
 Docker records the hash of what it wrote in `resolv.conf.hash`, and treats a file that differs as the container's own.
 Docker 28 then gives its embedded DNS server no upstream servers. So our changes update the hash, too, and the hash

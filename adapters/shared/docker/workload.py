@@ -1,7 +1,7 @@
 """Extracts a Docker container's identity for network policy: its name, labels and policy namespace.
 
-The proxy and `weave attach` send it with every attach request, and the agent publishes it (`core/policy/workloads.py`) before
-the container is connected.
+The proxy and `weave attach` send it with every attach request, and the agent publishes it (`core/policy/workloads.py`)
+before the container is connected.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ DEFAULT = "default"
 KEY_MAX, VALUE_MAX = 317, 63
 """The maximum lengths of a Kubernetes label's key and value. No policy can select longer ones."""
 LABELS_MAX, SIZE_MAX = 96, 3_072
-"""Limits on a container's label count and total bytes: below those of `core.policy.workloads`, and above normal use. Images
-add labels with long descriptions and licences.
+"""Limits on a container's label count and total bytes: below those of `core.policy.workloads`, and above normal use.
+Images add labels with long descriptions and licences.
 """
 
 

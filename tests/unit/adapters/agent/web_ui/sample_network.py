@@ -1,7 +1,7 @@
 """Serves the page with a made-up network of any size, to test it and to look at it: no agent, no root, no kernel.
 
-`python tests/unit/adapters/agent/web_ui/sample_network.py PORT HOSTS CONTAINERS` serves until it is ended. The names are
-those of Docker, Compose and Kubernetes, so that labels are as long as in real networks. Equal arguments make equal
+`python tests/unit/adapters/agent/web_ui/sample_network.py PORT HOSTS CONTAINERS` serves until it is ended. The names
+are those of Docker, Compose and Kubernetes, so that labels are as long as in real networks. Equal arguments make equal
 networks.
 """
 
