@@ -24,6 +24,7 @@ from core.facts.index import FactIndex
 from core.facts.pod_names import with_pod_names
 from core.kernel.objects import KernelObject
 from core.kernel.plan import AttachmentId
+from core.log_level import LogLevel
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import CLUSTER, NOBODY, Instant, PeerName, RequestId
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, Change, Delta, Origin, size_of
@@ -234,7 +235,7 @@ class Context:
         assert name in MARKS, f"{name} is not in the list of marks"
         self.marks[name] = self.marks.get(name, 0) + 1
 
-    def note(self, level: str, text: str) -> None:
+    def note(self, level: LogLevel, text: str) -> None:
         self.effects.append(Note(level, with_pod_names(text, self.facts)))
 
     def timer(self, name: str, after_ms: int | None) -> None:
@@ -244,15 +245,15 @@ class Context:
     def answer(self, request: RequestId, text: str = "") -> None:
         """Answer a request, once everything that this `apply` writes is on disk."""
         if request == CLUSTER:
-            self.note("INFO", text)
+            self.note(LogLevel.INFO, text)
         elif request != NOBODY:
             self.after_commit.append(Answer(request, Ok(text)))
 
     def refuse(self, request: RequestId, why: str) -> None:
         """Refuse a request at once."""
         if request == NOBODY:
-            self.note("INFO", f"for services this host has no address yet: {why}")
+            self.note(LogLevel.INFO, f"for services this host has no address yet: {why}")
         elif request == CLUSTER:
-            self.note("INFO", f"addresses of deleted nodes are not taken over yet: {why}")
+            self.note(LogLevel.INFO, f"addresses of deleted nodes are not taken over yet: {why}")
         else:
             self.effects.append(Answer(request, Refusal(why)))

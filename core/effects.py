@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from core.dns.answer_types import NameAnswers
 from core.kernel.objects import Op
 from core.kernel.part import Part
+from core.log_level import LogLevel
 from core.protocol.messages import Message
 from core.services.health_checks import Check
 from core.types import Address, LinkId, RequestId, Ticket
@@ -163,8 +164,7 @@ class Answer:
 class Note:
     """Write a line to the log."""
 
-    level: str
-    """`DEBU`, `INFO`, `WARN` or `ERRO`."""
+    level: LogLevel
     text: str
 
 

@@ -21,6 +21,7 @@ from adapters.agent.storage.journal import Journal
 from adapters.shared.clock import now
 from core.effects import Announce, DumpKernel, Effect, Execute, LookAtKernel, Note, Persist, SetTimer
 from core.events import Event, Persisted, PersistFailed, Started, TimerFired
+from core.log_level import LogLevel, WriteLog
 from core.types import Instant, Ticket
 
 T = TypeVar("T")
@@ -36,9 +37,7 @@ class StateMachine(Protocol):
 class Loop:
     """Runs one replica. All methods belong to the asyncio thread."""
 
-    def __init__(
-        self, replica: StateMachine, journal: Journal, driver: Driver, *, note: Callable[[str, str], None]
-    ) -> None:
+    def __init__(self, replica: StateMachine, journal: Journal, driver: Driver, *, note: WriteLog) -> None:
         """Create the loop on the asyncio thread. `note` gets level and text of each line for the log."""
         self.is_over = False
         """The user wants no agent on this host, and not only a restart."""
@@ -150,6 +149,6 @@ class Loop:
         """Handle an exception that nobody caught: a bug, or an error of the system such as "too many open files"."""
         error = context.get("exception")
         if error is None or isinstance(error, OSError):
-            self._note("WARN", f"{context['message']}: {error}" if error else context["message"])
+            self._note(LogLevel.WARNING, f"{context['message']}: {error}" if error else context["message"])
         else:
             self.fail(error, context["message"])

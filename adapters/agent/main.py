@@ -88,6 +88,7 @@ from core.config import Config
 from core.defaults import MTU_OVERHEAD
 from core.health.diagnostic import Finding
 from core.kernel.desired import name_server_addresses
+from core.log_level import LogLevel
 from core.replica import Replica
 from core.types import IPV6
 from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
@@ -201,7 +202,7 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
     )
     name_notes = keep_name(settings.data, config.peer, is_given=settings.name_is_given)
     for text in filter(None, (warning, *journal.recovered_notes, *name_notes)):
-        log.write("WARN", text)
+        log.write(LogLevel.WARNING, text)
     entropy = secrets.randbits(128)
     replica = Replica(config, recovered, random.Random(entropy))
     state_machine: StateMachine = replica
@@ -310,11 +311,11 @@ async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config,
         asyncio.get_running_loop().add_signal_handler(number, loop.stop)
     for part in parts:
         await part.start()
-    log.write("INFO", f"weave {config.version}; our name is {config.peer}({config.nickname})")
+    log.write(LogLevel.INFO, f"weave {config.version}; our name is {config.peer}({config.nickname})")
     if config.has_password and not config.esp:
-        log.write("INFO", f"VXLAN cannot be encrypted here, the sleeve carries all: {why_no_esp()}")
+        log.write(LogLevel.INFO, f"VXLAN cannot be encrypted here, the sleeve carries all: {why_no_esp()}")
     how = "via untrusted networks is encrypted" if config.has_password else "is unencrypted"
-    log.write("INFO", f"Communication between peers {how}.")
+    log.write(LogLevel.INFO, f"Communication between peers {how}.")
     loop.begin(parts)
     works = [asyncio.create_task(_work(part, log)) for part in parts]
     works.append(asyncio.create_task(tell_when_ready(parts, log, tell)))
@@ -323,7 +324,7 @@ async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config,
     try:
         tell_manager()
         await loop.run()
-        log.write("INFO", "stopping; the kernel goes on forwarding")
+        log.write(LogLevel.INFO, "stopping; the kernel goes on forwarding")
     finally:
         for work in works:
             work.cancel()
@@ -337,7 +338,9 @@ async def _work(part: AgentPart, log: Log) -> None:
             await part.run()
             return
         except OSError as error:
-            log.write("WARN", f"{type(part).__name__}: {error.strerror or error}; trying again in {RETRY_S:g} s")
+            log.write(
+                LogLevel.WARNING, f"{type(part).__name__}: {error.strerror or error}; trying again in {RETRY_S:g} s"
+            )
             await asyncio.sleep(RETRY_S)
 
 
@@ -355,11 +358,11 @@ async def tell_when_ready(parts: Sequence[AgentPart], log: Log, tell: Callable[[
             await asyncio.wait(late.values(), timeout=READY_TIMEOUT_S)
         missing = " and ".join(name for name, waiting in late.items() if not waiting.done())
         if missing:
-            log.write("WARN", f"the agent works; still waiting for {missing}")
+            log.write(LogLevel.WARNING, f"the agent works; still waiting for {missing}")
         tell(f"ok\nnot ready yet: {missing}; who asks for it waits" if missing else "ok")
         await asyncio.gather(*late.values())
         if missing:
-            log.write("INFO", f"{missing}: ready")
+            log.write(LogLevel.INFO, f"{missing}: ready")
     finally:
         for waiting in late.values():
             waiting.cancel()

@@ -21,7 +21,6 @@ from aiohttp import web
 from adapters.agent.http.commands import answer
 from adapters.agent.part import AgentPart, Audience, Entry, Route, routes_for
 from adapters.agent.requests import Requests
-from adapters.shared.docker.events import Note
 from adapters.shared.http_client import connected
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net.api import TIMEOUT_S, RouterApi, RouterError
@@ -32,6 +31,7 @@ from core.effects import Refusal
 from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, SetRemainingHosts
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
+from core.log_level import LogLevel, WriteLog
 from core.membership.migration import DnsRecord, RetainedRecords, progress, remaining, unclaimed, usurpers
 from core.replica import Replica
 from core.types import IPV4, PeerName, address_text, family_of
@@ -51,7 +51,9 @@ EnsureLink = Callable[[str, str], bool]
 class MigrationPart(AgentPart):
     """Does nothing on a host that was not migrated."""
 
-    def __init__(self, settings: Settings, replica: Replica, requests: Requests, link: EnsureLink, note: Note) -> None:
+    def __init__(
+        self, settings: Settings, replica: Replica, requests: Requests, link: EnsureLink, note: WriteLog
+    ) -> None:
         self._config = settings.config
         self._socket = gateway_socket(settings.data)
         self._api = RouterApi(f"unix://{self._socket}")
@@ -114,14 +116,16 @@ class MigrationPart(AgentPart):
                 is_lasting = time.monotonic() - self._worked_s > QUIET_S
                 failure, pause_s = (str(error), POLL_S) if is_lasting else ("", RETRY_S)
             if failure != self._failure:
-                self._note("WARN" if failure else "INFO", f"migration gateway: {failure or 'working again'}")
+                self._note(
+                    LogLevel.WARNING if failure else LogLevel.INFO, f"migration gateway: {failure or 'working again'}"
+                )
             self._failure = failure
             await asyncio.sleep(pause_s)
 
     async def _synchronise(self) -> None:
         """Raises: OSError, RouterError."""
         if await asyncio.to_thread(lambda: self._link(self._config.bridge, self._netns())):
-            self._note("INFO", "the migration gateway is linked to the bridge")
+            self._note(LogLevel.INFO, "the migration gateway is linked to the bridge")
         is_due = time.monotonic() >= self._report_due_s
         if self._report is None or is_due:
             self._report = await asyncio.to_thread(self._api.report)
@@ -158,7 +162,7 @@ class MigrationPart(AgentPart):
         """A refusal, as of a name that Weave Net accepts and DNS does not, concerns only that command."""
         reply = await self._requests.command(command)
         if isinstance(reply, Refusal):
-            self._note("DEBU", f"migration gateway: {reply.why}")
+            self._note(LogLevel.DEBUG, f"migration gateway: {reply.why}")
 
     def _netns(self) -> str:
         """Return the network namespace of the process that serves the gateway's API. Raises: OSError."""

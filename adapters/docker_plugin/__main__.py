@@ -30,6 +30,7 @@ from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.http_client import RequestError
 from adapters.shared.log import ChildLog
 from adapters.shared.options.docker_plugin import LOCAL, PluginOptions, from_text
+from core.log_level import LogLevel
 
 SET_UP_S = 10.0
 """How long the start of the agent waits until Docker has created the default network."""
@@ -155,9 +156,9 @@ class Plugin:
                     if peer not in told:
                         await agent.connect(peer)
                         told[peer] = None
-                        _note("INFO", f"{peer} is of our swarm: connecting to it")
+                        _note(LogLevel.INFO, f"{peer} is of our swarm: connecting to it")
             except RequestError as error:
-                _note("DEBU", f"no peers from the swarm yet: {error}")
+                _note(LogLevel.DEBUG, f"no peers from the swarm yet: {error}")
             await asyncio.sleep(PEERS_S)
 
 

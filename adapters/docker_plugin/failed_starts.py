@@ -14,14 +14,14 @@ from typing import Any
 
 from adapters.docker_plugin.networks import Networks
 from adapters.shared.docker.client import Docker, DockerError, Missing
-from adapters.shared.docker.events import Note
+from core.log_level import LogLevel, WriteLog
 
 POLICIES = ("always", "unless-stopped", "on-failure")
 CONTAINER_FILE = "containers/{}/config.v2.json"
 """Path of Docker's own description of a container, below the data directory of the daemon."""
 
 
-async def start_failed(docker: Docker, networks: Networks, note: Note) -> bool:
+async def start_failed(docker: Docker, networks: Networks, note: WriteLog) -> bool:
     """Try each of them once; return whether all have started. Raises: DockerError."""
     failed = list(filter(None, await asyncio.gather(*(_if_failed(docker, one) for one in await docker.exited()))))
     ours = [found for found in failed if await _is_on_ours(docker, networks, found)]
@@ -32,9 +32,9 @@ async def start_failed(docker: Docker, networks: Networks, note: Note) -> bool:
         name = found["Name"].removeprefix("/")
         try:
             await docker.start(found["Id"])
-            note("INFO", f"container {name} is started, which Docker had failed to do")
+            note(LogLevel.INFO, f"container {name} is started, which Docker had failed to do")
         except DockerError as error:
-            note("WARN", f"container {name} does not start: {error}")
+            note(LogLevel.WARNING, f"container {name} does not start: {error}")
             is_all = False
     return is_all
 

@@ -20,6 +20,7 @@ from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_plugin import LOCAL
 from core.defaults import NAME_SERVER_SUBNET
 from core.kernel.desired import inner_ifname
+from core.log_level import LogLevel, WriteLog
 
 CONNECTED = 1
 """Route type of libnetwork: a route without a next hop."""
@@ -48,7 +49,7 @@ class NetworkDriver:
         free_later: Callable[[str], None],
         found: Callable[[str], Awaitable[None]],
         name: Callable[[str, str], Awaitable[None]],
-        note: Callable[[str, str], None],
+        note: WriteLog,
     ) -> None:
         """`multicast` applies to networks without that option. `found` is called with the address of another host.
 
@@ -164,7 +165,7 @@ class NetworkDriver:
         spaces = [item.get("AddressSpace") for item in data if isinstance(item, dict)] if isinstance(data, list) else []
         if self._scope == LOCAL and DOCKER_SPACE in spaces:
             text = "addresses of a network come from Docker, which knows of this host only"
-            self._note("WARN", f"{text}: make it with --ipam-driver as with --driver")
+            self._note(LogLevel.WARNING, f"{text}: make it with --ipam-driver as with --driver")
 
     async def _wants_multicast(self, network: str) -> bool:
         known = self._networks.multicast(network)
@@ -174,7 +175,9 @@ class NetworkDriver:
         try:
             is_wanted = wants_multicast(await self._ask_options(network), self._multicast, self._note)
         except RequestError as error:
-            self._note("WARN", f"options of network {network[:12]} are unknown, the usual ones count: {error}")
+            self._note(
+                LogLevel.WARNING, f"options of network {network[:12]} are unknown, the usual ones count: {error}"
+            )
             return self._multicast
         self._networks.add(network, multicast=is_wanted)
         return is_wanted

@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.docker.client import Docker, DockerError
+from core.log_level import LogLevel, WriteLog
 
 MULTICAST = "works.weave.multicast"
 """The option with which containers send multicast through their interface on the network."""
@@ -39,7 +40,7 @@ KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 class Networks:
     """The networks that Docker has created on this host, and the failed releases."""
 
-    def __init__(self, path: Path | None, note: Callable[[str, str], None]) -> None:
+    def __init__(self, path: Path | None, note: WriteLog) -> None:
         """Read the file, if there is one. `note` gets level and text of a line for the log."""
         self._path = path
         self._multicast: dict[str, bool] = {}
@@ -58,7 +59,7 @@ class Networks:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError, KeyError) as error:
-            note("WARN", f"{path} is not readable, options of networks count as not given: {error!r}")
+            note(LogLevel.WARNING, f"{path} is not readable, options of networks count as not given: {error!r}")
 
     def add(self, network: str, *, multicast: bool) -> None:
         """Store a network. Raises: PluginError."""
@@ -119,12 +120,12 @@ class Networks:
             raise PluginError(f"{self._path}: {error.strerror}", 500) from error
 
 
-def wants_multicast(options: Body, default: bool, note: Callable[[str, str], None]) -> bool:
+def wants_multicast(options: Body, default: bool, note: WriteLog) -> bool:
     """Return whether the options of a network (`docker network create -o`) ask for multicast. Raises: PluginError."""
     is_wanted = default
     for name, value in options.items():
         if name != MULTICAST:
-            note("WARN", f"unrecognized option {name[:80]!r} of a network")
+            note(LogLevel.WARNING, f"unrecognized option {name[:80]!r} of a network")
         elif str(value) in TRUE:
             is_wanted = True
         elif str(value) in FALSE:
@@ -137,9 +138,7 @@ def wants_multicast(options: Body, default: bool, note: Callable[[str, str], Non
 class DefaultNetwork:
     """The default network of one Docker daemon."""
 
-    def __init__(
-        self, docker: Docker, note: Callable[[str, str], None], *, drivers: tuple[str, ...], subnet: str
-    ) -> None:
+    def __init__(self, docker: Docker, note: WriteLog, *, drivers: tuple[str, ...], subnet: str) -> None:
         """`drivers` are Docker's names of our drivers. The network uses the last one; there is none if `subnet` is
         empty."""
         self._docker = docker
@@ -157,15 +156,15 @@ class DefaultNetwork:
             try:
                 await self._docker.create_network(NAME, driver, self._subnet, {MULTICAST: "true"})
             except DockerError as error:
-                self._note("WARN", f"Docker does not make the network {NAME}: {error}")
+                self._note(LogLevel.WARNING, f"Docker does not make the network {NAME}: {error}")
                 return
-            self._note("INFO", f"Docker has the network {NAME}, {self._subnet}")
+            self._note(LogLevel.INFO, f"Docker has the network {NAME}, {self._subnet}")
             await self._move_stopped_containers()
             return
         config = (found.get("IPAM") or {}).get("Config") or [{}]
         if found.get("Driver") != driver or config[0].get("Subnet") != self._subnet:
             text = f"Docker has a network {NAME} that is another than ours, which is {self._subnet}"
-            self._note("WARN", f"{text}: remove it with 'docker network rm {NAME}', and ours takes its place")
+            self._note(LogLevel.WARNING, f"{text}: remove it with 'docker network rm {NAME}', and ours takes its place")
 
     async def remove(self) -> None:
         """Remove the network, unless a container uses it."""
@@ -176,7 +175,7 @@ class DefaultNetwork:
             if found is not None and found.get("Driver") in self._drivers:
                 await self._docker.remove_network(NAME)
         except DockerError as error:
-            self._note("WARN", f"the network {NAME} stays, 'docker network rm' may remove it: {error}")
+            self._note(LogLevel.WARNING, f"the network {NAME} stays, 'docker network rm' may remove it: {error}")
 
     async def _move_stopped_containers(self) -> None:
         """Move stopped containers from the removed network to this one. Raises: DockerError."""
@@ -189,7 +188,9 @@ class DefaultNetwork:
                 await self._docker.reconnect(container, NAME, settings_to_keep(container, settings))
             except DockerError as error:
                 text = f"container {container[:12]} is not on the new network {NAME}"
-                self._note("WARN", f"{text}: 'docker network connect {NAME} {container[:12]}' may help: {error}")
+                self._note(
+                    LogLevel.WARNING, f"{text}: 'docker network connect {NAME} {container[:12]}' may help: {error}"
+                )
 
 
 def settings_to_keep(container: str, settings: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -21,6 +21,7 @@ from adapters.docker_plugin.ipam_driver import IpamDriver
 from adapters.docker_plugin.network_driver import NetworkDriver
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.agent_client import AWAY, AgentError
+from core.log_level import LogLevel, WriteLog
 
 BODY_SIZE_MAX = 1024 * 1024
 """Bytes. The longest requests of Docker contain lists of a container's ports."""
@@ -76,7 +77,7 @@ def methods_of(network: NetworkDriver, ipam: IpamDriver | None) -> Mapping[str, 
 class PluginServer:
     """The server on one socket."""
 
-    def __init__(self, path: Path, methods: Mapping[str, Method], note: Callable[[str, str], None]) -> None:
+    def __init__(self, path: Path, methods: Mapping[str, Method], note: WriteLog) -> None:
         """`path` is the file of the socket. `note` gets level and text of a line for the log."""
         self._path = path
         self._methods = methods
@@ -134,10 +135,10 @@ class PluginServer:
                 body = _parse(await request.read())
             return _response(200, await method(body))
         except PluginError as error:
-            self._note("WARN", f"{name}: {error}")
+            self._note(LogLevel.WARNING, f"{name}: {error}")
             return _failure(error)
         except AgentError as error:
-            self._note("WARN", f"{name}: {error}")
+            self._note(LogLevel.WARNING, f"{name}: {error}")
             # Docker takes 404 for a method that does not exist.
             return _failure(PluginError(str(error), AWAY if error.status == AWAY else 400))
         except web.HTTPRequestEntityTooLarge:

@@ -21,8 +21,9 @@ from adapters.shared.agent_client import Agent
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.dns_names import dns_names
-from adapters.shared.docker.events import EventWatcher, Note
+from adapters.shared.docker.events import EventWatcher
 from adapters.shared.http_client import RequestError
+from core.log_level import LogLevel, WriteLog
 
 YOUNG_S = 45.0
 """An address or interface that is younger may still be needed, although Docker does not list it yet: Docker requests
@@ -44,7 +45,7 @@ class Watch(EventWatcher):
         docker: Docker,
         agent: Agent,
         networks: Networks,
-        note: Note,
+        note: WriteLog,
         *,
         default: DefaultNetwork,
         domain: str,
@@ -126,7 +127,7 @@ class Watch(EventWatcher):
                     await self._agent.name(ENDPOINT + endpoint, names)
         except (RequestError, TimeoutError) as error:
             # The names will be registered after the event of its start.
-            self._note("DEBU", f"endpoint {endpoint[:12]} has no names yet: {error}")
+            self._note(LogLevel.DEBUG, f"endpoint {endpoint[:12]} has no names yet: {error}")
 
     async def _register(self, container: str) -> None:
         """Register the names of a container for its endpoints, and remove all other names of these."""
@@ -158,7 +159,9 @@ class Watch(EventWatcher):
                 self._unknown_since_s.pop(endpoint, None)
             elif endpoint in failed or self._is_old(self._unknown_since_s.setdefault(endpoint, now_s)):
                 await self._agent.gone(ENDPOINT + endpoint)
-                self._note("INFO", f"endpoint {endpoint[:12]} is not Docker's any more: its interface is removed")
+                self._note(
+                    LogLevel.INFO, f"endpoint {endpoint[:12]} is not Docker's any more: its interface is removed"
+                )
             else:
                 is_all = False
         for item in leases:
@@ -167,7 +170,7 @@ class Watch(EventWatcher):
             # If the address was assigned after the failed release, it belongs to another container now.
             if failed.get(item.address, 0.0) > item.since_s or self._is_old(item.since_s):
                 await self._agent.free(item.holder, item.address)
-                self._note("INFO", f"{item.address} is not Docker's any more: it is free")
+                self._note(LogLevel.INFO, f"{item.address} is not Docker's any more: it is free")
             else:
                 is_all = False
         self._unknown_since_s = {item: at_s for item, at_s in self._unknown_since_s.items() if item in endpoints}

@@ -28,6 +28,7 @@ from adapters.shared.docker.client import Docker
 from adapters.shared.docker.proxy import NAMED_ADDRESSES, ProxyError, remove_path, tls_contexts
 from adapters.shared.log import ChildLog
 from adapters.shared.options.docker_proxy import ProxyOptions, from_text
+from core.log_level import LogLevel
 
 CLIENTS_MAX = 4096
 """Connections at once; each has two sockets and no buffer of its own. The agent has raised the limit of descriptors."""
@@ -84,7 +85,9 @@ class Proxy:
         try:
             proxy_addresses.publish(Path(self._options.control).parent, addresses)
         except OSError as error:
-            _note("WARN", f"cannot publish the proxy's addresses, so 'weave env' works only for root: {error}")
+            _note(
+                LogLevel.WARNING, f"cannot publish the proxy's addresses, so 'weave env' works only for root: {error}"
+            )
 
     async def _see_out(self) -> None:
         while self._clients:
@@ -97,7 +100,7 @@ class Proxy:
                 connection, _ = await loop.sock_accept(listener)
             except OSError as error:
                 # No descriptors left, or the client is gone already.
-                _note("WARN", f"a client cannot be served: {error}")
+                _note(LogLevel.WARNING, f"a client cannot be served: {error}")
                 await asyncio.sleep(0.1)
                 continue
             if len(self._clients) >= CLIENTS_MAX:
@@ -139,7 +142,7 @@ def main() -> int:
     try:
         asyncio.run(_main(options, agent, setup))
     except ProxyError as error:
-        _note("ERRO", str(error))
+        _note(LogLevel.ERROR, str(error))
         return 1
     return 0
 

@@ -26,7 +26,6 @@ from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.container_resolv_conf_file import uses_our_server
 from adapters.shared.docker.client import Docker, Missing
 from adapters.shared.docker.dns_names import has_shared_hostname
-from adapters.shared.docker.events import Note
 from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.proxy import MOUNT, WAIT_NO_MULTICAST
 from adapters.shared.docker.sandbox import namespace_of
@@ -35,6 +34,7 @@ from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_proxy import ProxyOptions
 from core.ipam.obstacles import Obstacle
+from core.log_level import LogLevel, WriteLog
 
 HOST = "host"
 """Network mode of containers without a network of their own."""
@@ -65,7 +65,7 @@ class Entry:
 class Attacher:
     """All containers of one daemon."""
 
-    def __init__(self, docker: Docker, agent: Agent, options: ProxyOptions, note: Note) -> None:
+    def __init__(self, docker: Docker, agent: Agent, options: ProxyOptions, note: WriteLog) -> None:
         self._docker = docker
         self._agent = agent
         self._options = options
@@ -241,7 +241,7 @@ class Attacher:
             if pid := await self._pid(container):
                 say(pid, text)
         except OSError as error:
-            self._note("WARN", f"nothing can be written into the log of container {container[:12]}: {error}")
+            self._note(LogLevel.WARNING, f"nothing can be written into the log of container {container[:12]}: {error}")
 
     async def kill(self, container: str) -> None:
         """Kill the first process of a container: its restart policy may try again. Raises: RequestError."""
@@ -265,7 +265,7 @@ class Attacher:
             # Without a name server the container could resolve no names for its whole life.
             raise
         except RequestError as error:
-            self._note("WARN", f"containers get no name server: {error}")
+            self._note(LogLevel.WARNING, f"containers get no name server: {error}")
             return ""
 
     def wants(self, found: Mapping[str, Any]) -> tuple[str, ...] | None:
@@ -353,7 +353,7 @@ class Attacher:
         try:
             write_resolver(found, server, self._options.dns_domain)
         except HostsError as error:
-            self._note("WARN", f"container {found['Id'][:12]} keeps its resolv.conf: {error}")
+            self._note(LogLevel.WARNING, f"container {found['Id'][:12]} keeps its resolv.conf: {error}")
 
     async def _write_hosts(self, found: Mapping[str, Any], addresses: tuple[str, ...]) -> None:
         """Write the file before the interface comes: the container's program may read it at once."""
@@ -366,7 +366,7 @@ class Attacher:
         try:
             write_hosts(str(found["HostsPath"]), container, text)
         except HostsError as error:
-            self._note("WARN", f"container {container[:12]} does not find its own name: {error}")
+            self._note(LogLevel.WARNING, f"container {container[:12]} does not find its own name: {error}")
 
     async def _find_addresses(self, container: str, addresses: tuple[str, ...]) -> list[str]:
         """Return the bare addresses that a container will get for those it wants. Raises: RequestError."""

@@ -15,7 +15,7 @@ from typing import Any
 
 from adapters.docker_proxy.create import wanted_addresses
 from adapters.shared.docker.client import Docker, Missing
-from adapters.shared.docker.events import Note
+from core.log_level import LogLevel, WriteLog
 
 NAMED_MAX = 4_096
 """Addresses that the agent is told: four for each port of a bridge."""
@@ -24,7 +24,7 @@ NAMED_MAX = 4_096
 class NamedAddresses:
     """The addresses in the settings of one daemon's containers."""
 
-    def __init__(self, docker: Docker, path: Path, note: Note) -> None:
+    def __init__(self, docker: Docker, path: Path, note: WriteLog) -> None:
         self._docker = docker
         self._path = path
         self._note = note
@@ -34,7 +34,7 @@ class NamedAddresses:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError) as error:
-            note("WARN", f"{path} is not readable, fixed addresses are unknown until Docker answers: {error}")
+            note(LogLevel.WARNING, f"{path} is not readable, fixed addresses are unknown until Docker answers: {error}")
 
     def all(self) -> list[str]:
         """Return the bare addresses."""
@@ -52,7 +52,9 @@ class NamedAddresses:
             self._path.with_suffix(".new").write_text(json.dumps(known))
             self._path.with_suffix(".new").replace(self._path)
         except OSError as error:
-            self._note("WARN", f"{self._path}: {error.strerror}; after a boot, fixed addresses may go to others")
+            self._note(
+                LogLevel.WARNING, f"{self._path}: {error.strerror}; after a boot, fixed addresses may go to others"
+            )
         return True
 
     async def _ask(self, container: str) -> list[str]:

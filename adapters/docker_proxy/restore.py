@@ -11,10 +11,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
 from adapters.shared.agent_client import Agent, Kept, NotRunning
-from adapters.shared.docker.events import Note
 from adapters.shared.docker.sandbox import namespace_of
 from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
+from core.log_level import LogLevel, WriteLog
 
 PATIENCE_S = 3.0
 """For an address that is to be had again; then another one of its subnet does."""
@@ -23,7 +23,7 @@ PATIENCE_S = 3.0
 class Restorer:
     """Asks the agent what it has kept of a container."""
 
-    def __init__(self, agent: Agent, pid_of: Callable[[str], Awaitable[int]], note: Note) -> None:
+    def __init__(self, agent: Agent, pid_of: Callable[[str], Awaitable[int]], note: WriteLog) -> None:
         """`pid_of` returns the first process of a container, given by its id; 0 if it does not run."""
         self._agent = agent
         self._pid_of = pid_of
@@ -45,7 +45,7 @@ class Restorer:
             if problem:
                 instead = ", but another address" if has_other else ""
                 text = f"container {container[:12]} does not get back {cidr}, which it had by 'weave attach'{instead}"
-                self._note("WARN", f"{text}: {problem}")
+                self._note(LogLevel.WARNING, f"{text}: {problem}")
         networks = (found.get("NetworkSettings") or {}).get("Networks") or {}
         own = [network.get(name) for network in networks.values() for name in ("IPAddress", "GlobalIPv6Address")]
         await self._agent.names_back(container, [address for address in own if address])

@@ -14,8 +14,9 @@ from adapters.docker_proxy.dns_resolver import DOCKERS_OWN
 from adapters.docker_proxy.named_addresses import NamedAddresses
 from adapters.shared.agent_client import Agent
 from adapters.shared.docker.client import Docker, DockerEvent
-from adapters.shared.docker.events import RETRY_FACTOR, RETRY_FIRST_S, RETRY_MAX_S, EventWatcher, Note, Work
+from adapters.shared.docker.events import RETRY_FACTOR, RETRY_FIRST_S, RETRY_MAX_S, EventWatcher, Work
 from adapters.shared.docker.sandbox import control_groups
+from core.log_level import LogLevel, WriteLog
 
 DOCKER_ID = re.compile("[0-9a-f]{64}")
 
@@ -26,7 +27,7 @@ class Watch(EventWatcher):
     KINDS = ("container", "network")
     ACTIONS = ("create", "start", "die", "destroy", "rename", "connect")
 
-    def __init__(self, docker: Docker, agent: Agent, attacher: Attacher, named: NamedAddresses, note: Note) -> None:
+    def __init__(self, docker: Docker, agent: Agent, attacher: Attacher, named: NamedAddresses, note: WriteLog) -> None:
         super().__init__(docker, note)
         self._agent = agent
         self._attacher = attacher
@@ -104,7 +105,7 @@ class Watch(EventWatcher):
                 # Its program runs already.
                 self.begin(self._attach_patiently, container)
                 return
-            self._note("WARN", f"container {container[:12]} is killed, it cannot be on the network: {error}")
+            self._note(LogLevel.WARNING, f"container {container[:12]} is killed, it cannot be on the network: {error}")
             await self._attacher.tell(container, f"this container is killed, it cannot be on the network: {error}")
             await self._attacher.kill(container)
 
@@ -116,7 +117,7 @@ class Watch(EventWatcher):
                 await self._attacher.ensure(container)
                 break
             except AttachError as error:
-                self._note("WARN", f"container {container[:12]} cannot be on the network yet: {error}")
+                self._note(LogLevel.WARNING, f"container {container[:12]} cannot be on the network yet: {error}")
                 if pause_s == RETRY_FIRST_S:
                     await self._attacher.tell(container, f"this container cannot be on the network yet: {error}")
             await asyncio.sleep(pause_s)

@@ -22,10 +22,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TextIO
 
-LEVELS = ("debug", "info", "warning", "error")
+from core.log_level import LogLevel
+
+LEVELS = tuple(level.name.lower() for level in LogLevel)
 """Values of `--log-level`."""
-TAGS = ("DEBU", "INFO", "WARN", "ERRO")
-"""The prefix of a line of each of these levels, as in Weave Net."""
 SIZE_MAX = 4 * 1024 * 1024
 """The maximum size of the file and of its rotated copy, in bytes."""
 MAINTENANCE_S = 5.0
@@ -40,7 +40,7 @@ LINES_MAX = 256
 class _Line:
     """A recently written line."""
 
-    level: str
+    level: LogLevel
     until_s: float
     """Until then repetitions are only counted; on the monotonic clock."""
     count: int = 0
@@ -65,12 +65,12 @@ class Log:
         self._path = path
         self._out = out
         self._clock_s = clock_s
-        self._tags = TAGS[LEVELS.index(level) :]
+        self._levels = tuple(LogLevel)[LEVELS.index(level) :]
         self._lines: OrderedDict[str, _Line] = OrderedDict()
 
-    def write(self, level: str, text: str) -> None:
-        """Write a line, or count it if it is repeated; `level` is one of TAGS."""
-        if level not in self._tags:
+    def write(self, level: LogLevel, text: str) -> None:
+        """Write a line, or count it if it is repeated."""
+        if level not in self._levels:
             return
         now_s, line = self._clock_s(), self._lines.get(text)
         if line is not None and now_s < line.until_s:
@@ -115,7 +115,7 @@ class Log:
         # All processes have opened the file with O_APPEND, so they continue at its new end.
         os.ftruncate(fd, 0)
 
-    def _print(self, level: str, text: str) -> None:
+    def _print(self, level: LogLevel, text: str) -> None:
         if not text.isprintable():
             # Names come from other hosts; an embedded newline could forge a log line.
             text = "".join(sign if sign.isprintable() else ascii(sign)[1:-1] for sign in text)
@@ -136,6 +136,6 @@ class ChildLog:
         """Write lines of this level and above from now on."""
         self._log = Log(None, sys.stderr, level=level)
 
-    def note(self, tag: str, text: str) -> None:
-        """Write a line, or count it if it is repeated; `tag` is one of TAGS."""
-        self._log.write(tag, f"{self._name}: {text}")
+    def note(self, level: LogLevel, text: str) -> None:
+        """Write a line, or count it if it is repeated."""
+        self._log.write(level, f"{self._name}: {text}")

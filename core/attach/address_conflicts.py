@@ -31,6 +31,7 @@ from core.events import AddressesProbed
 from core.facts.keys import attachment_key, read_attachment_key, read_turn_key, turn_key
 from core.facts.types import AttachmentRecord, TurnRecord, gone, put
 from core.kernel.plan import EXPOSED, AttachmentId
+from core.log_level import LogLevel
 from core.types import Address, PeerName, address_text
 
 TIMER = "contests/ask"
@@ -217,7 +218,7 @@ class AddressConflicts(Component):
             if is_waiting:
                 self._write(address, 0)
             if self._winners.pop(address, None) is not None and is_given:
-                self._context.note("INFO", f"{address_text(address)} is back at its container here")
+                self._context.note(LogLevel.INFO, f"{address_text(address)} is back at its container here")
             return was_lost
         self._winners[address] = winner
         if is_waiting and address not in self._waiting and address not in self._waiting_since_restart:
@@ -227,7 +228,9 @@ class AddressConflicts(Component):
         if not was_lost:
             self._context.mark("contests.lost")
             text = f"{address_text(address)} is taken from its container here: {winner} has given it to another"
-            self._context.note("WARN", f"{text}; detach it there, or attach it here again once that host is gone")
+            self._context.note(
+                LogLevel.WARNING, f"{text}; detach it there, or attach it here again once that host is gone"
+            )
         return not was_lost
 
 

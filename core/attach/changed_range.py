@@ -23,6 +23,7 @@ from core.facts.keys import address_key, attachment_key, closed_key, decided_key
 from core.facts.types import AddressRecord, AttachmentRecord, ClosedRecord, SeedAccepted, UnmaskedRecord
 from core.ipam.universe import Universe
 from core.kernel.plan import EXPOSED
+from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered
 from core.types import NOBODY, Cidr, cidr_of
 
@@ -81,9 +82,9 @@ class ChangedRange(Component):
         context.following.append(DetachAsked(NOBODY, *EXPOSED, (str(old),)))
         change = f"the address range is now {universe}, so {old} on the bridge"
         if new is None:
-            context.note("WARN", f"{change} is removed; 'weave expose' allocates an address in the new range")
+            context.note(LogLevel.WARNING, f"{change} is removed; 'weave expose' allocates an address in the new range")
             return
-        context.note("INFO", f"{change} becomes {new}")
+        context.note(LogLevel.INFO, f"{change} becomes {new}")
         masquerade = context.facts.get(context.me, unmasked_key(str(old.subnet)), UnmaskedRecord) is None
         is_closed = context.facts.get(context.me, closed_key(str(old.subnet)), ClosedRecord) is not None
         context.following.append(

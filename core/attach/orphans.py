@@ -42,6 +42,7 @@ from core.kernel.nat_objects import BridgeAddress, Edge
 from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, HandedPair, KernelObject
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
+from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered
 from core.types import Cidr, cidr_of
 
@@ -183,7 +184,7 @@ class Orphans(Component):
 
         def claimed(result: tuple[Cidr, ...] | str) -> None:
             if isinstance(result, str):
-                self._context.note("WARN", f"an address on a Docker network may be in use twice: {result}")
+                self._context.note(LogLevel.WARNING, f"an address on a Docker network may be in use twice: {result}")
 
         for cidr in map(cidr_of, orphan.addresses if self._is_imported else ()):
             if self._allocator.leases.at(cidr.address) is None:
@@ -200,7 +201,7 @@ class Orphans(Component):
                 self._context.kernel.dirty()
                 self._context.mark("strays.refused")
                 text = f"{what} is in the kernel, and nothing is known of it: it is taken away, for {result}; attach it"
-                self._context.note("WARN", f"{text} again to get another address")
+                self._context.note(LogLevel.WARNING, f"{text} again to get another address")
                 return
             has_route = any(isinstance(one, EndpointRoute) and one.destination == MULTICAST for one in orphan.objects)
             at_ms = self._context.at.wall_ms
@@ -212,7 +213,9 @@ class Orphans(Component):
                 self._context.write(put(unmasked_key(subnet), UnmaskedRecord(subnet, at_ms)))
             for subnet in orphan.closed:
                 self._context.write(put(closed_key(subnet), ClosedRecord(subnet, at_ms)))
-            self._context.note("INFO", f"{what} was found in the kernel, and nothing was known of it: it is kept")
+            self._context.note(
+                LogLevel.INFO, f"{what} was found in the kernel, and nothing was known of it: it is kept"
+            )
 
         return claimed
 

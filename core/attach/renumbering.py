@@ -37,6 +37,7 @@ from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import Callback
 from core.ipam.removed_peers import Position, position
 from core.kernel.plan import EXPOSED, AttachmentId
+from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered
 from core.types import NOBODY, Address, Cidr, PeerName, address_text
 
@@ -122,7 +123,7 @@ class Renumbering(Component):
         def done(result: tuple[Cidr, ...] | str) -> None:
             what = f"{address_text(old.address)} of {ident} is in use on {PeerLabels(self._context).of(rival)}"
             if isinstance(result, str):
-                self._context.note("WARN", f"{what}, and cannot be replaced: {result}; restart the container")
+                self._context.note(LogLevel.WARNING, f"{what}, and cannot be replaced: {result}; restart the container")
                 return
             del self._asked[old.address]
             carriers = self._carriers(ident, old)
@@ -132,7 +133,9 @@ class Renumbering(Component):
             for attachment, record in carriers.items():
                 self._add(attachment, record, old, result[0])
             self._copy_names(ident, old.address, result[0].address)
-            self._context.note("WARN", f"{what}, in the network that this host has rejoined: it now has {result[0]}")
+            self._context.note(
+                LogLevel.WARNING, f"{what}, in the network that this host has rejoined: it now has {result[0]}"
+            )
 
         return done
 

@@ -19,6 +19,7 @@ from core.ipam.removed_peers import removed_peers
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
+from core.log_level import LogLevel
 
 
 class StaleExposure(Component):
@@ -50,5 +51,5 @@ class StaleExposure(Component):
         self._context.mark("returned.not-exposed")
         had = " ".join(record.addresses)
         text = f"this host was removed while it was down, and {had} may be somebody else's: it is not exposed any more"
-        self._context.note("WARN", f"{text}; 'weave expose' gives it another address")
+        self._context.note(LogLevel.WARNING, f"{text}; 'weave expose' gives it another address")
         self._context.following.append(ContainerGone(EXPOSED[0], is_removed=True))

@@ -27,6 +27,7 @@ from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import name_key, port_key, text_key
 from core.facts.types import NameRecord, PortRecord, TextRecord, gone, put
 from core.kernel.plan import EXPOSED
+from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered
 from core.types import CONTAINER_SIZE_MAX, Address, RequestId, address_of, address_text
 from crdt.fact import FACT_BODY_SIZE_MAX
@@ -127,7 +128,7 @@ class Registry(Component):
             try:
                 name = absolute(text, self._context.config.domain)
             except BadName as error:
-                self._context.note("DEBU", f"name {text[:64]!r} of {container} is not registered: {error}")
+                self._context.note(LogLevel.DEBUG, f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
             for address in addresses:
                 record = NameRecord(container, name, address, -1, ALIAS if index else ATTACH, self._context.at.wall_ms)
@@ -169,7 +170,7 @@ class Registry(Component):
             key = _key_of(record)
             excess = self._excess(((key, record),))
             if excess:
-                self._context.note("WARN", f"name {record.name} of {container} does not come back: {excess}")
+                self._context.note(LogLevel.WARNING, f"name {record.name} of {container} does not come back: {excess}")
                 return
             self._write(key, record)
             self._kept.drop(kept)
@@ -203,7 +204,7 @@ class Registry(Component):
             try:
                 name = absolute(text, self._context.config.domain)
             except BadName as error:
-                self._context.note("INFO", f"name {text[:64]!r} of {container} is not registered: {error}")
+                self._context.note(LogLevel.INFO, f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
             why = EXPOSE if container == EXPOSED[0] else ALIAS if index else ATTACH
             at_ms = self._context.at.wall_ms
@@ -213,7 +214,7 @@ class Registry(Component):
             )
             excess = self._excess(wanted)
             if excess:
-                self._context.note("WARN", f"name {name} of {container} is not registered: {excess}")
+                self._context.note(LogLevel.WARNING, f"name {name} of {container} is not registered: {excess}")
                 break
             for key, record in wanted:
                 if self._context.facts.get(self._context.me, key, NameRecord) is None:
@@ -221,7 +222,7 @@ class Registry(Component):
                     keys.append(key)
             warning = self._services.shadowed_service(wanted[0][1]) if wanted else ""
             if warning:
-                self._context.note("WARN", warning)
+                self._context.note(LogLevel.WARNING, warning)
         return tuple(keys)
 
     def undone(self, keys: tuple[str, ...]) -> None:

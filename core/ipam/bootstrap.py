@@ -41,6 +41,7 @@ from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
 from core.ipam.ring_membership import ring_id_of as ring_id_of
 from core.ipam.universe import Universe
+from core.log_level import LogLevel
 from core.mesh.named_targets import named_targets
 from core.types import Address, PeerName
 
@@ -233,7 +234,7 @@ class Bootstrap:
             self._adopt(own.value)
             if given and given != own.value:
                 self._context.note(
-                    "WARN",
+                    LogLevel.WARNING,
                     f"--ipalloc-init seed={','.join(given)} is ignored: the range was divided among "
                     f"{','.join(own.value)} before; 'weave reset' forgets that",
                 )

@@ -28,6 +28,7 @@ from core.ipam.obstacles import Obstacle
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import AddressesFound, AllocationFailed, Delay, PendingAllocation
 from core.kernel.objects import Endpoint
+from core.log_level import LogLevel
 from core.types import Address, address_text
 
 TIMER = "ipam/squatter"
@@ -189,7 +190,7 @@ class DuplicateAddressDetection:
     def _remember(self, address: Address, mac: str) -> None:
         self._context.mark("probes.answered")
         if address not in self.foreign_addresses:
-            self._context.note("WARN", f"{self._describe_use(address, mac)}: see 'weave status ipam'")
+            self._context.note(LogLevel.WARNING, f"{self._describe_use(address, mac)}: see 'weave status ipam'")
         self.foreign_addresses.pop(address, None)
         if len(self.foreign_addresses) >= FOREIGN_ADDRESSES_MAX:
             del self.foreign_addresses[next(iter(self.foreign_addresses))]

@@ -30,6 +30,7 @@ from core.ipam.allocator import Allocator
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring_membership import ring_id_of
+from core.log_level import LogLevel
 from core.types import Address, Cidr
 
 TIMER = "founder/window"
@@ -119,7 +120,7 @@ class Founder(Component):
                 cidr = Cidr(Address(lease.address), lease.prefix)
                 self._allocator.leases.restate(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
         context.note(
-            "WARN",
+            LogLevel.WARNING,
             "this host was launched without peers and began to allocate addresses alone, but the range is shared by an "
             f"older network, first divided among {PeerLabels(context).listed(names)}: it has joined that one. Its "
             "containers keep their addresses, except those that are in use there",

@@ -25,6 +25,7 @@ from core.ipam.peer_names import PeerLabels
 from core.ipam.ring import Ring
 from core.ipam.space import Space
 from core.ipam.space_requests import Outcome, SpaceRequests, WantedRange
+from core.log_level import LogLevel
 from core.types import Address, Cidr, RequestId, Subnet, address_text
 
 STILL_ON_WEAVE_NET = (
@@ -296,6 +297,8 @@ class AllocationTimeouts:
         if reasons and reasons != self._reported:
             ident, reason = next(iter(reasons.items()))
             others = f" (and {len(reasons) - 1} others)" if len(reasons) > 1 else ""
-            self._context.note("WARN", f"{ident}{others} waits for an address: {reason}; see 'weave status ipam'")
+            self._context.note(
+                LogLevel.WARNING, f"{ident}{others} waits for an address: {reason}; see 'weave status ipam'"
+            )
         self._reported = reasons
         return ()

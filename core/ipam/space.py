@@ -27,6 +27,7 @@ from core.facts.keys import ring_key, ring_prefix
 from core.facts.types import NOBODY, EphemeralRecord, RetiredRecord, RingClaim, gone, put
 from core.ipam.leases import Leases, RemoteLeases
 from core.ipam.ring import RANK_MAX, OwnedRange, Ring, is_sound, rank_of
+from core.log_level import LogLevel
 from core.types import Address, PeerName, address_text
 from crdt.fact import size_of
 from crdt.intervals import IntervalMap
@@ -237,7 +238,7 @@ class Space:
             left -= size_of(put(ring_key(self._ring.ring_id, lo), claim))
             if left < 0:
                 text = "others have cut our ranges into more pieces than fit into what it can say; the rest is left out"
-                self._context.note("WARN", f"{text}, from {address_text(lo)} on")
+                self._context.note(LogLevel.WARNING, f"{text}, from {address_text(lo)} on")
                 return
             yield lo, hi, (generation, epoch, owner, why, at)
 

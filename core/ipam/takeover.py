@@ -46,6 +46,7 @@ from core.ipam.ring import Ring
 from core.ipam.space import Space
 from core.ipam.takeover_votes import attempts_of, removable, takeovers, unanswered
 from core.ipam.universe import amount
+from core.log_level import LogLevel
 from core.types import PeerName, RequestId
 
 UNDER_WAY = "another removal is under way here: 'weave status ipam' shows what it waits for"
@@ -366,7 +367,7 @@ class Takeover:
             if self._request is not None and peer in self._names:
                 self._results[peer] = line
             else:
-                context.note("INFO", line)
+                context.note(LogLevel.INFO, line)
         self._go_on_without(record, group)
         if self._request is not None and len(self._results) == len(self._names):
             context.answer(self._request, "\n".join(self._results[peer] for peer in self._names))
@@ -378,7 +379,7 @@ class Takeover:
             self._context.refuse(self._request, "\n".join((*self._results.values(), why)))
             self._request, targets = None, (*targets, *self._names)
         elif why:
-            self._context.note("WARN", f"the removal was given up: {why}")
+            self._context.note(LogLevel.WARNING, f"the removal was given up: {why}")
         self._go_on_without(record, targets)
 
     def _go_on_without(self, record: TakeoverRecord, targets: Collection[str]) -> None:

@@ -54,6 +54,7 @@ from core.kernel.plan import (
     vanish_with,
 )
 from core.kernel.policy_objects import PolicyChange, PolicyGate, PolicyPort
+from core.log_level import LogLevel
 
 RUN_TIMER = "reconcile"
 DUMP_TIMER = "reconcile/dump"
@@ -393,7 +394,9 @@ class Reconciler(Component):
             delay_ms = RETRY_MAX_MS
             if not result.is_over and (before is None or before.result != result):
                 name = " ".join(op.object.key)
-                self._context.note("WARN", f"kernel refused to {op.verb.value} {name}: {result.why}; {result.hint}")
+                self._context.note(
+                    LogLevel.WARNING, f"kernel refused to {op.verb.value} {name}: {result.why}; {result.hint}"
+                )
         else:
             doubled_ms = RETRY_MIN_MS if before is None else before.delay_ms * 2
             delay_ms = min(max(doubled_ms, result.after_ms), RETRY_MAX_MS)

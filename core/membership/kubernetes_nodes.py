@@ -41,6 +41,7 @@ from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import TARGETS_MAX, electorate, may_wait
 from core.ipam.removed_peers import removed_peers
 from core.ipam.takeover_votes import takeovers, unanswered
+from core.log_level import LogLevel
 from core.mesh.mesh import Mesh
 from core.types import CLUSTER, IPV4, PeerName, address_of, family_of
 
@@ -143,7 +144,7 @@ class ClusterNodes(Component):
         alarms = self.alarms()
         for alarm in alarms:
             if alarm not in self._logged:
-                self._context.note("WARN", alarm)
+                self._context.note(LogLevel.WARNING, alarm)
         self._logged = alarms
         self._context.timer(TIMER, CHECK_MS)
 
@@ -218,7 +219,7 @@ class ClusterNodes(Component):
         new = [peer for peer in lost if peer not in self._lost_ms]
         if new:
             text = f"their addresses are taken over when they have been out of reach for {GONE_MS // 1000} s"
-            self._context.note("INFO", f"nodes were deleted: {self._labels.listed(new)}; {text}")
+            self._context.note(LogLevel.INFO, f"nodes were deleted: {self._labels.listed(new)}; {text}")
         self._lost_ms = {peer: self._lost_ms.get(peer, now_ms) for peer in lost}
         self.wants_list = bool(self._due()) and now_ms >= self._retry_at_ms
         if not lost:
@@ -282,7 +283,7 @@ class ClusterNodes(Component):
         due, context = self._due(), self._context
         if not due:
             return
-        context.note("INFO", f"taking over the addresses of deleted nodes: {self._labels.listed(due)}")
+        context.note(LogLevel.INFO, f"taking over the addresses of deleted nodes: {self._labels.listed(due)}")
         self.wants_list = False
         self._retry_at_ms = context.at.mono_ms + self._retry_ms
         self._retry_ms = min(self._retry_ms * 2, RETRY_MAX_MS)

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 
 from core.context import Context
 from core.health.problems import Problem
+from core.log_level import LogLevel
 from core.mesh.status import NameClash
 from core.protocol.messages import Hello
 from core.types import HostPort, PeerName
@@ -97,7 +98,7 @@ class DuplicatePeers:
         refused_host = f"{hello.nickname} at {remote.host}"
         dispute = self._dispute(hello.peer)
         if dispute is None:
-            self._context.note("WARN", f"two hosts have the name {hello.peer}; {refused_host} is refused")
+            self._context.note(LogLevel.WARNING, f"two hosts have the name {hello.peer}; {refused_host} is refused")
         if kept is not None:
             self._disputes.pop(hello.peer, None)
             while len(self._disputes) >= DISPUTES_MAX:
@@ -114,7 +115,7 @@ class DuplicatePeers:
         me, now = self._context.me, self._context.at.mono_ms
         why = f"another host has our name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
         if self._duplicate is None:
-            self._context.note("WARN", why)
+            self._context.note(LogLevel.WARNING, why)
         self._duplicate = _Duplicate(remote.host, why, now + DISPUTE_MS)
         self._context.bar(why, DISPUTE_MS)
         return why

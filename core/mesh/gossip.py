@@ -22,6 +22,7 @@ from core.component import Component
 from core.context import Context
 from core.effects import Send
 from core.events import Misbehaved, Persisted
+from core.log_level import LogLevel
 from core.mesh.dialler import Dialler
 from core.mesh.pending_requests import ASK_AGAIN_MS, PendingRequests
 from core.mesh.session import Closed
@@ -370,7 +371,7 @@ class Gossip(Component):
     def _alarm(self, text: str) -> None:
         if text not in self._alarms and len(self._alarms) < ALARMS_MAX:
             self._alarms[text] = None
-            self._context.note("ERRO", text)
+            self._context.note(LogLevel.ERROR, text)
 
 
 def _batches(deltas: list[Delta]) -> Iterator[tuple[Delta, ...]]:

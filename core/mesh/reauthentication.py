@@ -23,6 +23,7 @@ from zlib import crc32
 from core.component import Component
 from core.context import Context
 from core.effects import Dial, Send
+from core.log_level import LogLevel
 from core.mesh.session import RENEWAL_TIMER, RENEWALS_MAX, Session
 from core.mesh.sessions import Sessions
 from core.protocol.messages import Renew
@@ -56,7 +57,9 @@ class Renewal(Component):
             return
         before_ms, self._offset_ms = self._offset_ms, at.wall_ms - at.mono_ms
         if before_ms is not None and abs(self._offset_ms - before_ms) > JUMP_MS:
-            context.note("INFO", f"the clock has jumped by {(self._offset_ms - before_ms) / 1000:+.0f} s: new keys")
+            context.note(
+                LogLevel.INFO, f"the clock has jumped by {(self._offset_ms - before_ms) / 1000:+.0f} s: new keys"
+            )
             self._look_ms = at.mono_ms
             for session in self._sessions.all():
                 session.renew_by(at.mono_ms)

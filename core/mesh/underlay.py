@@ -19,6 +19,7 @@ from core.events import UnderlaySeen
 from core.facts.index import FactIndex
 from core.facts.keys import underlay_key
 from core.facts.types import AttachmentRecord, UnderlayRecord, put
+from core.log_level import LogLevel
 from core.types import IPV6, Address, PeerName, cidr_of
 
 RISE_TIMER = "underlay/rise"
@@ -100,7 +101,9 @@ class Underlay(Component):
     def _set_mtu(self, mtu: int) -> None:
         context = self._context
         if mtu != context.config.mtu:
-            context.note("INFO", f"the MTU changes from {context.config.mtu} to {mtu}, to fit the links between hosts")
+            context.note(
+                LogLevel.INFO, f"the MTU changes from {context.config.mtu} to {mtu}, to fit the links between hosts"
+            )
             context.config = replace(context.config, mtu=mtu)
             context.kernel.dirty()
 

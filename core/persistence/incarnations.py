@@ -25,6 +25,7 @@ from core.dns.registry import Registry
 from core.facts.keys import peer_key
 from core.facts.types import NAMES, AttachmentRecord, LinkRecord, PeerRecord, TargetList, TargetRecord, put
 from core.ipam.allocator import Allocator
+from core.log_level import LogLevel
 from core.mesh.mesh import Mesh
 from core.persistence.pending_writes import PendingWrites
 from core.persistence.previous_incarnations import ADOPTED, previous_facts, previous_incarnations
@@ -102,7 +103,7 @@ class Incarnations(Component):
         me = Origin(context.me, max(seen, context.facts.me.incarnation) + 1)
         context.mark("replica.reborn")
         context.note(
-            "WARN",
+            LogLevel.WARNING,
             f"peers know more of us than our journal does: it was rolled back; we go on as life {me.incarnation}",
         )
         present = tuple(NAMES[kind] for kind in (PeerRecord, LinkRecord, TargetRecord, TargetList))

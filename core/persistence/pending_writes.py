@@ -21,6 +21,7 @@ from core.component import Component
 from core.context import Context
 from core.effects import Answer, Effect, Persist, Refusal
 from core.events import Persisted, PersistFailed
+from core.log_level import LogLevel
 from core.types import Ticket
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, Change, Delta, Origin, size_of
 from crdt.store import Joined, Stale
@@ -80,7 +81,7 @@ class PendingWrites(Component):
         if event.ticket == self._retry:
             self._retry, self.trouble = None, ""
             context.mark("commits.disk-recovered")
-            context.note("INFO", "the journal is writable again")
+            context.note(LogLevel.INFO, "the journal is writable again")
         context.saved = commit.own
         if commit.own is not None:
             result = context.store.join(commit.own)
@@ -95,7 +96,7 @@ class PendingWrites(Component):
         if not self.trouble:
             self._context.mark("commits.disk-refused")
             text = f"cannot save: {event.reason}; changes are not sent to peers until the journal recovers"
-            self._context.note("ERRO", text)
+            self._context.note(LogLevel.ERROR, text)
         self._retry, self.trouble = None, event.reason
         self._context.timer(DISK, DISK_RETRY_MS)
 

@@ -21,6 +21,7 @@ from core.context import RESERVE, Context
 from core.events import PoliciesListed, PolicyRemove, PolicySet
 from core.facts.keys import node_key, policy_key
 from core.facts.types import NodeRecord, PolicyRecord, gone, put
+from core.log_level import LogLevel
 from core.policy.digest import digest
 from core.policy.model import Policy, policy_within
 from core.policy.parse import API_VERSIONS, DEFAULT_NAMESPACE, closed_policy_of, identity_of, label_name, policy_of
@@ -215,7 +216,7 @@ class PolicyRegistry:
             try:
                 key, canonical = _canonical(_loaded(document))
             except PolicyError as error:
-                self._context.note("WARN", f"a policy or namespace of the API server cannot be read: {error}")
+                self._context.note(LogLevel.WARNING, f"a policy or namespace of the API server cannot be read: {error}")
                 continue
             old = before.get(key)
             if old is None or old.document != canonical:
@@ -249,11 +250,13 @@ class PolicyRegistry:
             name = key.partition("/")[2]
             if not self._context.room:
                 why = "this host has too many facts; remove containers, names or services"
-                self._context.note("WARN", f"policy {name} is not kept for hosts without the API server: {why}")
+                self._context.note(
+                    LogLevel.WARNING, f"policy {name} is not kept for hosts without the API server: {why}"
+                )
                 continue
             if not fits(document):
                 why = "allows nothing on hosts without the API server: it is too large for them; write several policies"
-                self._context.note("WARN", f"policy {name} {why}")
+                self._context.note(LogLevel.WARNING, f"policy {name} {why}")
             self._write(key, document, KUBERNETES, self._cluster)
         self._forget_old()
 

@@ -13,6 +13,7 @@ from typing import TypeVar
 from core.effects import Ok, Refusal
 from core.events import AttachAsked, Commanded, ContainerGone, DetachAsked
 from core.kernel.objects import Op, OpResult
+from core.log_level import LogLevel
 from core.protocol.messages import Message
 from crdt.fact import Fact, Origin
 from sim.action import Action
@@ -135,7 +136,7 @@ class Noted:
     at_us: int
     """Virtual microseconds from the beginning."""
     host: int
-    level: str
+    level: LogLevel
     """`DEBU`, `INFO`, `WARN` or `ERRO`."""
     text: str
     """One line."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 from core.effects import Ok
 from core.events import AttachAsked
+from core.log_level import LogLevel
 from sim.action import Tone
 from sim.faults.containers import EndContainer
 from sim.report.describe import Describer
@@ -35,7 +36,7 @@ LINES_MAX = 4_000
 """More is nothing that anybody reads; the newest are shown."""
 TEXT_SIZE = 110
 """Characters of facts on a line; of more, the first and how many there are besides."""
-ALARMS = ("WARN", "ERRO")
+ALARMS = (LogLevel.WARNING, LogLevel.ERROR)
 COLUMN_MIN = 10
 """Characters of a host's column: the longest word in it, and air."""
 TIME_WIDTH = 10

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from adapters.agent.children.docker_process import ALONE_S, DockerProcess, NoProcess, Note, Sockets
+from adapters.agent.children.docker_process import ALONE_S, DockerProcess, NoProcess, Sockets
 from adapters.agent.children.handover import PLUGIN, LastingProcess, command_of
 from adapters.agent.part import AgentPart, Entry
 from adapters.shared.docker.plugin_listener import open_listener
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
+from core.log_level import WriteLog
 
 
-def docker_plugin(settings: Settings, note: Note) -> AgentPart:
+def docker_plugin(settings: Settings, note: WriteLog) -> AgentPart:
     """Return the component that runs the plugin or, if it is disabled, stops a leftover one."""
     options = settings.of(PluginOptions)
     return NoProcess(PLUGIN, settings.runtime) if options is None else DockerPlugin(options, settings.runtime, note)
@@ -21,7 +22,7 @@ def docker_plugin(settings: Settings, note: Note) -> AgentPart:
 class DockerPlugin(DockerProcess):
     """The Docker network plugin's process."""
 
-    def __init__(self, options: PluginOptions, runtime: Path, note: Note) -> None:
+    def __init__(self, options: PluginOptions, runtime: Path, note: WriteLog) -> None:
         command = command_of("adapters.docker_plugin", options.to_text())
         process = LastingProcess(PLUGIN, command, runtime, alone_s=ALONE_S)
         super().__init__(process, "the plugin for Docker's networks", note)

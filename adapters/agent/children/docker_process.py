@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 from adapters.agent.children.handover import LastingProcess, TakeoverError, end_processes
@@ -22,12 +22,11 @@ from adapters.agent.children.supervisor import Supervisor
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.docker.plugin_listener import ListenError
 from adapters.shared.docker.proxy import ProxyError
+from core.log_level import WriteLog
 
 ALONE_S = 600.0
 """How long they keep running without an agent: longer than an upgrade, or an agent's startup on a busy host."""
 
-Note = Callable[[str, str], None]
-"""Logs a message, given its level and text."""
 Sockets = Mapping[str, socket.socket]
 """Listening sockets, by address."""
 
@@ -35,7 +34,7 @@ Sockets = Mapping[str, socket.socket]
 class DockerProcess(AgentPart):
     """The base class for the proxy and plugin processes."""
 
-    def __init__(self, process: LastingProcess, name: str, note: Note) -> None:
+    def __init__(self, process: LastingProcess, name: str, note: WriteLog) -> None:
         self.name = name
         self._process = process
         self._sockets: Sockets = {}

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from aiohttp import web
 
-from adapters.agent.children.docker_process import ALONE_S, DockerProcess, NoProcess, Note, Sockets
+from adapters.agent.children.docker_process import ALONE_S, DockerProcess, NoProcess, Sockets
 from adapters.agent.children.handover import PROXY, LastingProcess, command_of
 from adapters.agent.part import AgentPart, Audience, Entry, Route, StartError
 from adapters.shared import saved_config
@@ -28,6 +28,7 @@ from adapters.shared.docker.tls import Tls, running_daemon
 from adapters.shared.options.docker_access import alarm_of
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.options.settings import Settings
+from core.log_level import LogLevel, WriteLog
 
 SHIMS = Path(__file__).parents[2] / "shared/docker/shim"
 BACKLOG = 1024
@@ -36,7 +37,7 @@ POLL_S, SETTLED_POLL_S = 0.25, 2.0
 """How often to look for the daemon. It takes longer than `POLL_S` to start serving its API."""
 
 
-def docker_proxy(settings: Settings, note: Note) -> AgentPart:
+def docker_proxy(settings: Settings, note: WriteLog) -> AgentPart:
     """Return the agent's part for the proxy."""
     if settings.proxy is None:
         return NoProcess(PROXY, settings.runtime)
@@ -49,7 +50,7 @@ class DockerProxy(DockerProcess):
     At boot it starts before the daemon, from which it copies the TLS settings and the permissions of the socket.
     """
 
-    def __init__(self, options: ProxyOptions, runtime: Path, data: Path, note: Note) -> None:
+    def __init__(self, options: ProxyOptions, runtime: Path, data: Path, note: WriteLog) -> None:
         super().__init__(_process(options, runtime), "the proxy for Docker", note)
         self._options = options
         self._runtime = runtime
@@ -109,7 +110,9 @@ class DockerProxy(DockerProcess):
                     for path in paths:
                         _set_permissions(path, permissions)
                 except OSError as error:
-                    self._note("WARN", f"cannot copy the permissions of {docker} to the proxy's socket: {error}")
+                    self._note(
+                        LogLevel.WARNING, f"cannot copy the permissions of {docker} to the proxy's socket: {error}"
+                    )
             copied = permissions
             await asyncio.sleep(SETTLED_POLL_S if is_settled else POLL_S)
 
@@ -133,11 +136,11 @@ class DockerProxy(DockerProcess):
             if tls != saved_config.docker_tls(self._data):
                 saved_config.update(self._data, lambda saved: replace(saved, docker_tls=tls))
         except OSError as error:
-            self._note("WARN", saved_config.unsaved_warning(self._data, error))
+            self._note(LogLevel.WARNING, saved_config.unsaved_warning(self._data, error))
 
     async def _restart_with(self, tls: Tls) -> None:
         """Replace the process with one that uses TLS. If that cannot start, there is no proxy."""
-        self._note("INFO", "Docker has started with TLS; restarting the proxy with the same settings")
+        self._note(LogLevel.INFO, "Docker has started with TLS; restarting the proxy with the same settings")
         await self.close(is_over=True)
         self._options = replace(self._options, tls=tls.files, tls_verify=tls.is_verifying)
         super().__init__(_process(self._options, self._runtime), self.name, self._note)
@@ -145,7 +148,7 @@ class DockerProxy(DockerProcess):
             await self.start()
         except StartError as error:
             self._trouble = f"the proxy for Docker is down: {error}; fix this, then run 'weave upgrade --force'"
-            self._note("ERRO", self._trouble)
+            self._note(LogLevel.ERROR, self._trouble)
 
 
 def place_shims(directory: Path, *, is_waiting: bool) -> None:

@@ -13,6 +13,7 @@ import time
 from collections.abc import Awaitable, Callable
 
 from adapters.agent.children.handover import LastingProcess
+from core.log_level import LogLevel, WriteLog
 
 RESTART_S = 1.0
 """The restart delay for a process that ran for less than this time, so that a crash loop does not keep the host busy.
@@ -27,9 +28,7 @@ Follow = Callable[[socket.socket], Awaitable[str]]
 class Supervisor:
     """The supervisor of one process."""
 
-    def __init__(
-        self, process: LastingProcess, name: str, note: Callable[[str, str], None], *, connect: Connect, follow: Follow
-    ) -> None:
+    def __init__(self, process: LastingProcess, name: str, note: WriteLog, *, connect: Connect, follow: Follow) -> None:
         """`name` appears in log messages; `note` logs a message, given its level and text."""
         self._process = process
         self._name = name
@@ -60,9 +59,9 @@ class Supervisor:
             except (OSError, RuntimeError) as error:
                 # At the host's process limit, creating a thread also fails, with a RuntimeError.
                 reason = error.strerror if isinstance(error, OSError) else error
-                self._note("ERRO", f"{self._name}: its process cannot be started: {reason}")
+                self._note(LogLevel.ERROR, f"{self._name}: its process cannot be started: {reason}")
             else:
                 text = f"{why} (status {status})" if status is not None else why
-                self._note("WARN", f"{self._name}: {text}, another one starts")
+                self._note(LogLevel.WARNING, f"{self._name}: {text}, another one starts")
             if time.monotonic() - began_s < RESTART_S:
                 await asyncio.sleep(RESTART_S)

@@ -32,6 +32,7 @@ from core.dns.answer_types import NameAnswers
 from core.dns.status import STARTING, ServerStatus
 from core.effects import Effect, ServeNames
 from core.events import NamesAsked
+from core.log_level import LogLevel, WriteLog
 
 ALONE_S = 86_400.0
 """How long a worker keeps answering without an agent. Resolvers, too, may use expired answers for a day and longer if
@@ -102,7 +103,7 @@ class NameServer(AgentPart):
         listeners: Listeners,
         *,
         report: Callable[[NamesAsked], None],
-        note: Callable[[str, str], None],
+        note: WriteLog,
     ) -> None:
         """Create it on the asyncio thread, without a worker yet. `report` is called whenever a worker needs all names.
 
@@ -208,7 +209,9 @@ class NameServer(AgentPart):
             if (listeners.sockets, listeners.trouble) != (sockets, trouble):
                 self._send(listeners.sockets)
                 where = ", ".join(self.status.addresses) or "no address yet"
-                self._note("INFO", f"name server: {where}{f' ({listeners.trouble})' if listeners.trouble else ''}")
+                self._note(
+                    LogLevel.INFO, f"name server: {where}{f' ({listeners.trouble})' if listeners.trouble else ''}"
+                )
             if is_serving and self._is_serving:
                 self._process.retire_predecessors()
                 self._is_ready.set()

@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from adapters.agent.part import AgentPart
 from core.effects import Effect, ProbeAddresses
 from core.events import AddressesProbed
+from core.log_level import LogLevel, WriteLog
 from core.types import Address, address_of, address_text
 
 WAIT_S = 0.010
@@ -55,9 +56,7 @@ class _Probe:
 class AddressProber(AgentPart):
     """Tracks outstanding probes. Used on the asyncio thread."""
 
-    def __init__(
-        self, prober: Prober, report: Callable[[AddressesProbed], None], note: Callable[[str, str], None]
-    ) -> None:
+    def __init__(self, prober: Prober, report: Callable[[AddressesProbed], None], note: WriteLog) -> None:
         self._prober = prober
         self._report = report
         self._note = note
@@ -86,7 +85,7 @@ class AddressProber(AgentPart):
             trouble = f"the network cannot be asked whether addresses are in use: {error.strerror or error}"
             if trouble != self._trouble:
                 self._trouble = trouble
-                self._note("DEBU" if error.errno in NO_BRIDGE else "WARN", trouble)
+                self._note(LogLevel.DEBUG if error.errno in NO_BRIDGE else LogLevel.WARNING, trouble)
             self._asyncio.call_soon(self._report, AddressesProbed(effect.probe, ()))
             return
         self._trouble = ""

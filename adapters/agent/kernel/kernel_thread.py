@@ -18,6 +18,7 @@ from core.events import Event, KernelDumped, OpsDone
 from core.kernel.objects import KernelObject, Op, OpResult
 from core.kernel.part import EVERYTHING, Part
 from core.kernel.plan import held_back
+from core.log_level import LogLevel, WriteLog
 
 T = TypeVar("T")
 RETRY_MIN_S, RETRY_MAX_S = 0.5, 10.0
@@ -55,7 +56,7 @@ class KernelThread:
         *,
         report: Callable[[Event], None],
         fail: Callable[[BaseException, str], None],
-        note: Callable[[str, str], None],
+        note: WriteLog,
     ) -> None:
         """Create the thread. Must be called on the asyncio thread, where all three callbacks will run.
 
@@ -122,7 +123,7 @@ class KernelThread:
         if self._is_closed:
             return
         text = f"the kernel cannot be looked at, so containers' interfaces wait: {trouble}; trying again"
-        self._note("WARN", f"{text} in {self._retry_s:g} s")
+        self._note(LogLevel.WARNING, f"{text} in {self._retry_s:g} s")
         self._retry = self._asyncio.call_later(self._retry_s, self.observe, part)
         self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)
 

@@ -24,13 +24,14 @@ from urllib.parse import quote
 
 from adapters.agent.kubernetes.access import Access, access_for
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError
-from adapters.agent.kubernetes.node_agent import Note, read_cluster_identity
+from adapters.agent.kubernetes.node_agent import read_cluster_identity
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.options.kubernetes import CLUSTER_FILE, KubernetesOptions
 from adapters.shared.options.settings import Settings
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord, parse
+from core.log_level import LogLevel, WriteLog
 from crdt.fact import Origin
 
 SAME_SERVER_S = 2.0
@@ -87,7 +88,7 @@ def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Call
 class ClusterChange(AgentPart):
     """Saves the identity of the cluster, or raises an alarm if it is not the one to which the journal belongs."""
 
-    def __init__(self, data: Path, access: Access, identity: Callable[[], Awaitable[str]], note: Note) -> None:
+    def __init__(self, data: Path, access: Access, identity: Callable[[], Awaitable[str]], note: WriteLog) -> None:
         """`data` is the directory of the journal. `identity` waits until the API server has reported it."""
         self._data = data
         self._access = access
@@ -108,11 +109,11 @@ class ClusterChange(AgentPart):
                 "this node, run 'weave reset' on it, and restart its agent. If the cluster was only rebuilt around "
                 f"the same nodes, delete {self._data / CLUSTER_FILE} and restart the agent"
             )
-            self._note("WARN", self._alarm)
+            self._note(LogLevel.WARNING, self._alarm)
             return
         current = Membership(cluster, self._access.fingerprint(), saved.former_peers if saved else ())
         if current != saved and (warning := await asyncio.to_thread(_try_to_save, self._data, current)):
-            self._note("WARN", warning)
+            self._note(LogLevel.WARNING, warning)
 
 
 async def _current_cluster(access: Access, known: Membership) -> str:

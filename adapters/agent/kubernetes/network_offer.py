@@ -18,6 +18,7 @@ from adapters.agent.runtimes.cni.request import REFUSED, CniError
 from adapters.agent.runtimes.connector import Connector
 from core.effects import Refusal
 from core.events import Prime
+from core.log_level import LogLevel, WriteLog
 
 RETRY_S = 5.0
 
@@ -31,7 +32,7 @@ class NetworkOffer(AgentPart):
         connector: Connector,
         address: str,
         offer: Callable[[], Awaitable[None]],
-        note: Callable[[str, str], None],
+        note: WriteLog,
     ) -> None:
         """`address` is the one that the host is to have; empty for any.
 
@@ -58,8 +59,8 @@ class NetworkOffer(AgentPart):
             except CniError as error:
                 why = str(error)
                 if self._address and error.code == REFUSED:
-                    self._note("ERRO", f"this host cannot have {self._address} in the network: {why}")
+                    self._note(LogLevel.ERROR, f"this host cannot have {self._address} in the network: {why}")
                     self._address = ""
                     continue
-            self._note("WARN", f"this node is not ready for pods yet: {why}")
+            self._note(LogLevel.WARNING, f"this node is not ready for pods yet: {why}")
             await asyncio.sleep(RETRY_S)

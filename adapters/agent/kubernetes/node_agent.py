@@ -38,6 +38,7 @@ from adapters.agent.part import AgentPart
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
 from core.events import Command, Event, NodesListed, WorkloadIs
+from core.log_level import LogLevel, WriteLog
 from core.policy.workloads import workloads_of
 from core.replica import Replica
 from core.types import PeerName
@@ -52,7 +53,6 @@ NODES, PODS, NAMESPACES = "/api/v1/nodes", "/api/v1/pods", "/api/v1/namespaces"
 FIRST_NAMESPACE = "kube-system"
 """Every cluster has it from the beginning, and never gets another one: its identity is that of the cluster."""
 
-Note = Callable[[str, str], None]
 Ask = Callable[[Command], Awaitable[Ok | Refusal]]
 """Has a command of the replica carried out, and returns the answer."""
 
@@ -81,7 +81,7 @@ class AgentSide:
 
 
 def node_agent(
-    options: KubernetesOptions, replica: Replica, ask: Ask, report: Callable[[Event], None], note: Note
+    options: KubernetesOptions, replica: Replica, ask: Ask, report: Callable[[Event], None], note: WriteLog
 ) -> NodeAgent:
     """Return the part of an agent that talks to the API server. Raises: AccessError."""
 
@@ -116,7 +116,7 @@ async def read_cluster_identity(client: ApiClient) -> str:
 class NodeAgent(AgentPart):
     """Connects one agent with the API server of its cluster."""
 
-    def __init__(self, access: Access, options: KubernetesOptions, agent: AgentSide, note: Note) -> None:
+    def __init__(self, access: Access, options: KubernetesOptions, agent: AgentSide, note: WriteLog) -> None:
         """`note` gets level and text of lines for the log."""
         self.access = access
         self.with_host_port: dict[str, None] = {}
@@ -305,7 +305,10 @@ class NodeAgent(AgentPart):
             try:
                 await self._client.patch(f"{NODES}/{self._node}/status", {"status": {"conditions": [condition]}})
             except ApiError as error:
-                self._note("WARN", f"cannot say in the status of node {self._node} that its network is there: {error}")
+                self._note(
+                    LogLevel.WARNING,
+                    f"cannot say in the status of node {self._node} that its network is there: {error}",
+                )
                 self._is_unmarked.set()
                 await pause(RETRY_S)
 
@@ -360,7 +363,7 @@ class NodeAgent(AgentPart):
                 workload = self._unpublished.pop(next(iter(self._unpublished)))
                 reply = await self._agent.ask(workload)
                 if isinstance(reply, Refusal):
-                    self._note("WARN", f"labels and ports of a pod are not published: {reply.why}")
+                    self._note(LogLevel.WARNING, f"labels and ports of a pod are not published: {reply.why}")
 
     # Helpers.
 
@@ -371,7 +374,13 @@ class NodeAgent(AgentPart):
         else:
             self._troubles.pop(what, None)
         if bool(self._troubles) != was_away:
-            self._note(*(("WARN", self.alarm()) if self._troubles else ("INFO", "the API server answers again")))
+            self._note(
+                *(
+                    (LogLevel.WARNING, self.alarm())
+                    if self._troubles
+                    else (LogLevel.INFO, "the API server answers again")
+                )
+            )
 
 
 def _title(item: Json) -> str:

@@ -7,7 +7,7 @@ import os
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.cluster_change import ClusterChange
 from adapters.agent.kubernetes.network_offer import NetworkOffer
-from adapters.agent.kubernetes.node_agent import Ask, NodeAgent, Note
+from adapters.agent.kubernetes.node_agent import Ask, NodeAgent
 from adapters.agent.kubernetes.node_plugins import NodePlugins
 from adapters.agent.kubernetes.service_ranges import ServiceRanges
 from adapters.agent.kubernetes.uninstall import Removal
@@ -15,9 +15,10 @@ from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.connector import Connector
 from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.settings import Settings
+from core.log_level import WriteLog
 
 
-def node_parts(node: NodeAgent, settings: Settings, ask: Ask, connector: Connector, note: Note) -> list[AgentPart]:
+def node_parts(node: NodeAgent, settings: Settings, ask: Ask, connector: Connector, note: WriteLog) -> list[AgentPart]:
     """Return all of them, `node` included."""
     options, universe = settings.of(KubernetesOptions), settings.config.universe
     assert options is not None, "this host is a node"

@@ -19,6 +19,7 @@ from collections.abc import Callable, Mapping
 
 from adapters.agent.kubernetes.api_client import MISSING, ApiClient, ApiError, Json, pause
 from core.ipam.bootstrap import NAMES_MAX
+from core.log_level import LogLevel, WriteLog
 
 NAMESPACE, NAME = "kube-system", "weave-net"
 FOLDER = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
@@ -42,7 +43,7 @@ class RangeDivision:
         universe: str,
         division: Callable[[], tuple[str, ...]],
         report: Callable[[tuple[str, ...]], None],
-        note: Callable[[str, str], None],
+        note: WriteLog,
     ) -> None:
         """`universe` is the range; empty if the server does not keep how it is divided.
 
@@ -100,7 +101,7 @@ class RangeDivision:
             "an address before it does: apply the manifest of this version"
         )
         if is_new:
-            self._note("WARN", self.trouble)
+            self._note(LogLevel.WARNING, self.trouble)
 
 
 async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ import asyncio
 import contextlib
 import shutil
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from adapters.agent.kubernetes.api_client import REFUSALS, ApiClient, ApiError, Json, metadata_of
@@ -22,6 +22,7 @@ from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni.install import NETWORKS, InstallError, remove_network, remove_plugin
 from adapters.shared.options.settings import runtime_directory
+from core.log_level import LogLevel, WriteLog
 
 VARIABLE = "WEAVE_DAEMONSET"
 """Names the agent's DaemonSet, as `kube-system/weave-net`. Without it no node is cleaned."""
@@ -39,7 +40,7 @@ ANSWER_S, PAUSE_S = 3.0, 0.5
 class Removal(AgentPart):
     """Decides whether the node is cleaned when its agent has ended; `is_removed` has the result."""
 
-    def __init__(self, client: ApiClient, env: Mapping[str, str], note: Callable[[str, str], None]) -> None:
+    def __init__(self, client: ApiClient, env: Mapping[str, str], note: WriteLog) -> None:
         """`note` gets level and text for the log."""
         self._client = client
         self._mark = _mark(env)
@@ -64,11 +65,12 @@ class Removal(AgentPart):
     async def close(self, *, is_over: bool = False) -> None:
         """Decide."""
         if self._is_deleted and await self._has_lost_rights():
-            self._note("INFO", "weavenet was removed from the cluster: cleaning this node")
+            self._note(LogLevel.INFO, "weavenet was removed from the cluster: cleaning this node")
             self._mark.touch()
         elif self._is_deleted:
             self._note(
-                "INFO", f"DaemonSet {self._name} was deleted, but its rights may be there: pods keep their network"
+                LogLevel.INFO,
+                f"DaemonSet {self._name} was deleted, but its rights may be there: pods keep their network",
             )
         if self._following is not None:
             self._following.cancel()

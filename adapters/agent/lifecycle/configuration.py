@@ -22,6 +22,7 @@ from adapters.shared.join_token import resembles_token
 from adapters.shared.launch_options import is_resume, record_data_directory
 from adapters.shared.options.settings import split_peers
 from adapters.shared.saved_config import Encryption, SavedConfig
+from core.log_level import LogLevel, WriteLog
 
 SHOWN_VARIABLES = (
     *("WEAVE_PORT", "WEAVE_MTU", "WEAVE_NO_FASTDP", "WEAVE_HTTP_ADDR", "WEAVE_STATUS_ADDR", "WEAVE_DATA_DIR"),
@@ -38,7 +39,7 @@ SYNC_POLL_S = 0.2
 class Configuration(AgentPart):
     """The configuration of the running agent."""
 
-    def __init__(self, start: Start, is_in_sync: Callable[[], bool], note: Callable[[str, str], None]) -> None:
+    def __init__(self, start: Start, is_in_sync: Callable[[], bool], note: WriteLog) -> None:
         """`is_in_sync` returns whether the replica has started to write its own facts to the journal."""
         self._start = start
         self._is_in_sync = is_in_sync
@@ -75,7 +76,7 @@ class Configuration(AgentPart):
     async def run(self) -> None:
         """Record the start, which has succeeded by now, and later that the journal has the peers."""
         for warning in self._warnings:
-            self._note("WARN", warning)
+            self._note(LogLevel.WARNING, warning)
         if self._start.saved is None:
             return
         # Not on a thread: the command must not learn that the agent is ready before this is on disk.
@@ -108,7 +109,7 @@ class Configuration(AgentPart):
             saved_config.update(data, change, is_unit=self._start.is_unit)
             record_data_directory(data, os.environ)
         except (OSError, LaunchError) as error:
-            self._note("WARN", saved_config.unsaved_warning(data, error))
+            self._note(LogLevel.WARNING, saved_config.unsaved_warning(data, error))
             return False
         return True
 

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 
 from core.effects import Ok, Refusal
 from core.events import Command, HandBack
+from core.log_level import LogLevel, WriteLog
 
 SHUTDOWN_QUERIES = (
     (("systemctl", "is-system-running"), ("stopping",)),
@@ -24,9 +25,7 @@ HAND_BACK_TIMEOUT_S = 8
 """The replica answers earlier, unless the disk hangs. All timeouts together are less than `weave stop` waits."""
 
 
-async def hand_back_at_shutdown(
-    command: Callable[[Command], Awaitable[Ok | Refusal]], note: Callable[[str, str], None]
-) -> None:
+async def hand_back_at_shutdown(command: Callable[[Command], Awaitable[Ok | Refusal]], note: WriteLog) -> None:
     """Hand the addresses back if the machine is shutting down, and log the result."""
     if not await asyncio.to_thread(is_shutting_down):
         return
@@ -35,10 +34,10 @@ async def hand_back_at_shutdown(
     except TimeoutError:
         reply = Refusal(f"nothing was saved within {HAND_BACK_TIMEOUT_S} seconds")
     if isinstance(reply, Ok):
-        note("INFO", f"the machine is shutting down: {reply.text}")
+        note(LogLevel.INFO, f"the machine is shutting down: {reply.text}")
     else:
         text = f"the machine is shutting down, and its free addresses may not have been handed back: {reply.why}"
-        note("WARN", f"{text}; the other hosts take them over if it does not return")
+        note(LogLevel.WARNING, f"{text}; the other hosts take them over if it does not return")
 
 
 def is_shutting_down() -> bool:

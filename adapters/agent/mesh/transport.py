@@ -36,6 +36,7 @@ from core.effects import Dial, Effect, Hangup, Send
 from core.errors import PeerFault
 from core.events import DialFailed, Event, LinkDown, LinkUp, Misbehaved, Received
 from core.health.problems import Problem, socket_problem
+from core.log_level import LogLevel, WriteLog
 from core.protocol.messages import Message
 from core.protocol.wire import encode
 from core.types import HostPort, LinkId, host_port_of
@@ -91,7 +92,7 @@ class Transport(AgentPart):
         key: bytes | None = None,
         keyring: Keyring | None = None,
         take_stream: Callable[[bytes, socket.socket], object] = lambda *_: None,
-        note: Callable[[str, str], None] = lambda *_: None,
+        note: WriteLog = lambda *_: None,
     ) -> None:
         """Prepare to listen on `port` of `host`, or of all addresses if `host` is empty.
 
@@ -133,7 +134,7 @@ class Transport(AgentPart):
     async def start(self) -> None:
         """Start to listen for connections. Raises: TransportError."""
         if self._authenticator.warning:
-            self._note("WARN", self._authenticator.warning)
+            self._note(LogLevel.WARNING, self._authenticator.warning)
         try:
             if self._host:
                 self._server = await asyncio.start_server(self._on_accept, self._host, self._port, limit=READ_SIZE)
@@ -190,7 +191,7 @@ class Transport(AgentPart):
             self._spawn(_close(connection.reader, connection.writer), self._closing)
 
     def _hang_up(self, effect: Hangup) -> None:
-        self._note("INFO", f"link {effect.link}: hanging up: {effect.reason}")
+        self._note(LogLevel.INFO, f"link {effect.link}: hanging up: {effect.reason}")
         self.hangup(effect.link)
 
     async def _dial(self, target: str) -> None:

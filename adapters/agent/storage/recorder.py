@@ -38,6 +38,7 @@ from core.formats.recording import (
     decisions_of,
     encode,
 )
+from core.log_level import LogLevel, WriteLog
 from core.types import Instant
 
 QUEUE_SIZE_MAX = 16 * 1024 * 1024
@@ -49,14 +50,13 @@ REASON_SIZE_MAX = 200
 CLOSE_WAIT_S = 5.0
 """How long shutdown waits for a hung disk."""
 
-Note = Callable[[str, str], None]
-"""Logs a message, given its level and text."""
-
 
 class Recorder:
     """One recording. Used on the asyncio thread."""
 
-    def __init__(self, path: Path, *, size_max: int, note: Note, create: Callable[[Path], int] | None = None) -> None:
+    def __init__(
+        self, path: Path, *, size_max: int, note: WriteLog, create: Callable[[Path], int] | None = None
+    ) -> None:
         """Prepare a recording of at most `size_max` bytes at `path`. No file is touched before `begin`.
 
         `create` returns the descriptor of the file to write to, or raises OSError. By default, the file is a new one
@@ -83,9 +83,9 @@ class Recorder:
                 self._path.unlink(missing_ok=True)
                 raise
         except OSError as error:
-            self._note("WARN", f"nothing is recorded to {self._path}: {error.strerror}")
+            self._note(LogLevel.WARNING, f"nothing is recorded to {self._path}: {error.strerror}")
             return
-        self._note("INFO", f"recording to {self._path}, at most {self._size_max} bytes")
+        self._note(LogLevel.INFO, f"recording to {self._path}, at most {self._size_max} bytes")
         self._writer, self._is_recording = _Writer(fd), True
 
     def record_event(self, at: Instant, event: Event) -> None:
@@ -159,7 +159,7 @@ class Recorder:
 
     def _note_end(self, why: str) -> None:
         self._is_end_noted = True
-        self._note("WARN", f"recording to {self._path} has stopped: {why}; what is there can be replayed")
+        self._note(LogLevel.WARNING, f"recording to {self._path} has stopped: {why}; what is there can be replayed")
 
 
 class RecordedReplica:

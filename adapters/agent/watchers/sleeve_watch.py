@@ -9,6 +9,7 @@ from typing import Protocol
 from adapters.agent.part import AgentPart
 from core.events import Event, KernelChanged
 from core.kernel.part import THE_HOST
+from core.log_level import LogLevel, WriteLog
 
 
 class Sleeve(Protocol):
@@ -31,7 +32,7 @@ class Sleeve(Protocol):
 class SleeveWatch(AgentPart):
     """Reads the messages of the sleeve process."""
 
-    def __init__(self, sleeve: Sleeve, report: Callable[[Event], None], note: Callable[[str, str], None]) -> None:
+    def __init__(self, sleeve: Sleeve, report: Callable[[Event], None], note: WriteLog) -> None:
         self._sleeve = sleeve
         self._report = report
         self._note = note
@@ -51,5 +52,5 @@ class SleeveWatch(AgentPart):
             self._report(event)
         if self._sleeve.deaths > deaths:
             why = self._sleeve.trouble or "no reason given"
-            self._note("WARN", f"the sleeve's process died, another one starts: {why}")
+            self._note(LogLevel.WARNING, f"the sleeve's process died, another one starts: {why}")
             self._report(KernelChanged(THE_HOST))

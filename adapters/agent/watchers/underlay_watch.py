@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from adapters.agent.part import AgentPart
 from adapters.shared.options.settings import MTU_OVERHEAD
 from core.events import Event, UnderlaySeen
+from core.log_level import LogLevel, WriteLog
 from core.mesh.underlay import ADDRESSES_MAX
 from core.replica import Replica
 
@@ -51,7 +52,7 @@ class UnderlayWatch(AgentPart):
 class Upkeep(AgentPart):
     """Runs a periodic job that returns a problem or an empty string. A problem is logged and raised as an alarm."""
 
-    def __init__(self, job: Callable[[], str], pause_s: float, note: Callable[[str, str], None]) -> None:
+    def __init__(self, job: Callable[[], str], pause_s: float, note: WriteLog) -> None:
         self._job = job
         self._pause_s = pause_s
         self._note = note
@@ -66,5 +67,7 @@ class Upkeep(AgentPart):
         while True:
             before, self._trouble = self._trouble, await asyncio.to_thread(self._job)
             if self._trouble != before:
-                self._note("WARN" if self._trouble else "INFO", self._trouble or f"no longer so: {before}")
+                self._note(
+                    LogLevel.WARNING if self._trouble else LogLevel.INFO, self._trouble or f"no longer so: {before}"
+                )
             await asyncio.sleep(self._pause_s)

@@ -17,14 +17,13 @@ from adapters.shared.agent_client import AgentError
 from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.daemon_wait import DaemonWait
 from adapters.shared.http_client import NOT_FOUND, RequestError
+from core.log_level import LogLevel, WriteLog
 
 RECONNECT_S = 1.0
 """The delay between attempts while the agent is down; it usually restarts within moments."""
 RETRY_FIRST_S, RETRY_FACTOR, RETRY_MAX_S = 2.0, 1.5, 60.0
 """The exponential backoff for failed jobs, which are retried indefinitely. Source: Weave Net."""
 
-Note = Callable[[str, str], None]
-"""Logs a message, given its level and text."""
 Work = Callable[[str], Awaitable[None]]
 """Reconciles one container by its ID, or all containers if the ID is empty. Raises: RequestError."""
 
@@ -36,7 +35,7 @@ class EventWatcher:
     """The event types to watch, as in `docker events --filter type=…`."""
     ACTIONS: tuple[str, ...] = ()
 
-    def __init__(self, docker: Docker, note: Note) -> None:
+    def __init__(self, docker: Docker, note: WriteLog) -> None:
         self._docker = docker
         self._is_away = False
         self._note = note
@@ -63,7 +62,9 @@ class EventWatcher:
                 is_agent = isinstance(why, AgentError)
                 if not self._is_away:
                     who = "the agent" if is_agent else "Docker"
-                    self._note("WARN", f"{who} is away, it is waited for: {str(why) or 'its events have ended'}")
+                    self._note(
+                        LogLevel.WARNING, f"{who} is away, it is waited for: {str(why) or 'its events have ended'}"
+                    )
                 self._is_away = True
                 if not is_agent:
                     self.on_docker_away()
@@ -122,7 +123,9 @@ class EventWatcher:
                     if error.status == NOT_FOUND:
                         # The container has been removed, which produces an event of its own.
                         continue
-                    self._note("DEBU", f"{container[:12] or 'all containers'}: tried again soon, because {error}")
+                    self._note(
+                        LogLevel.DEBUG, f"{container[:12] or 'all containers'}: tried again soon, because {error}"
+                    )
                     with contextlib.suppress(TimeoutError):
                         # A new event or a new agent cuts the backoff short. Up to Python 3.11, `asyncio.wait_for` would
                         # swallow a simultaneous cancellation, and `close` would hang.

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 
 from core.effects import Refusal
+from core.log_level import LogLevel
 from sim.action import Tone
 from sim.report.describe import Describer
 from sim.report.grouping import BURST_US, Batch, Flight, batches, flights
@@ -166,7 +167,7 @@ def _flags(log: RunLog, words: Describer) -> Iterator[Flag]:
             text = f"{missed.event.container} is gone"
             yield Flag(missed.at_us, missed.host, text, "quiet", (f"{names[missed.host]} notices: {text}",))
     for noted in log.all(Noted):
-        if noted.level in ("WARN", "ERRO"):
+        if noted.level in (LogLevel.WARNING, LogLevel.ERROR):
             text = words.plain(noted.text)
             yield Flag(noted.at_us, noted.host, "warning", "warning", (f"{names[noted.host]}: {text}",))
     yield from _ends(log)

@@ -27,6 +27,7 @@ from core.events import (
 )
 from core.formats.recording import MAGIC, Begun, Ended, Failed, Found, Told, _bodies, decisions_of, encode
 from core.kernel.reconciler import RUN_TIMER
+from core.log_level import LogLevel
 from core.replica import Replica
 from core.types import HostPort, Instant, LinkId, RequestId, Ticket
 from core.version import VERSION
@@ -61,7 +62,7 @@ class Talkative(Replica):
     """Decides the same, in other words."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        return [Note("INFO", "something new"), *super().apply(event, at)]
+        return [Note(LogLevel.INFO, "something new"), *super().apply(event, at)]
 
 
 class Hasty(Replica):

@@ -57,6 +57,7 @@ from core.events import (
 )
 from core.ipam.universe import universe_of
 from core.kernel.objects import Again, Bridge, Done, Identity, KernelObject, Op, OpResult, Verb
+from core.log_level import LogLevel
 from core.protocol.messages import Heartbeat
 from core.replica import Replica
 from core.types import Instant, PeerName, RequestId, ShortId, Ticket
@@ -166,7 +167,7 @@ class Stage(AgentPart):
         if effect.request in self.answers:
             self.answers[effect.request].set_result(effect.reply)
 
-    def _note(self, level: str, text: str) -> None:
+    def _note(self, level: LogLevel, text: str) -> None:
         self.said.append((level, text))
 
 
@@ -187,14 +188,14 @@ def run(test: Callable[[], Awaitable[None]]) -> None:
 def test_effects_are_carried_out_from_left_to_right(tmp_path: Path) -> None:
     async def test() -> None:
         effects: list[Effect] = [
-            Note("INFO", "one"),
+            Note(LogLevel.INFO, "one"),
             Answer(RequestId(1), Ok("two")),
-            Note("WARN", "three"),
+            Note(LogLevel.WARNING, "three"),
             Answer(RequestId(2), Refusal("four")),
         ]
         async with staged(tmp_path, {Started: effects}) as (stage, _):
             stage.start()
-            assert stage.said == [("INFO", "one"), Ok("two"), ("WARN", "three"), Refusal("four")]
+            assert stage.said == [(LogLevel.INFO, "one"), Ok("two"), (LogLevel.WARNING, "three"), Refusal("four")]
 
     run(test)
 
@@ -214,12 +215,15 @@ def test_what_happens_before_the_start_waits_for_it(tmp_path: Path) -> None:
 def test_an_event_caused_by_an_effect_comes_after_all_effects(tmp_path: Path) -> None:
     async def test() -> None:
         replica = Scripted(
-            {Started: [Note("INFO", "first"), Note("INFO", "second")], KernelChanged: [Note("INFO", "x")]}
+            {
+                Started: [Note(LogLevel.INFO, "first"), Note(LogLevel.INFO, "second")],
+                KernelChanged: [Note(LogLevel.INFO, "x")],
+            }
         )
         stage = Stage(tmp_path)
         note = stage._note
 
-        def echo(level: str, text: str) -> None:
+        def echo(level: LogLevel, text: str) -> None:
             note(level, text)
             if text == "first":
                 stage.loop.report(KernelChanged())
@@ -349,7 +353,7 @@ def test_links_are_dialled_spoken_on_and_hung_up(tmp_path: Path) -> None:
         stage.loop.report(KernelChanged())
         assert await replica.next(Received) == Received(into, Heartbeat())
         assert await replica.next(LinkDown) == LinkDown(into, "EOF")
-        assert ("INFO", f"link {out}: hanging up: done") in stage.said
+        assert (LogLevel.INFO, f"link {out}: hanging up: done") in stage.said
         await stage.close()
         assert len(replica.all(LinkDown)) == 1
 
@@ -431,7 +435,9 @@ def test_what_the_operating_system_refuses_is_no_bug(tmp_path: Path) -> None:
                 "exception": OSError(24, "Too many open files"),
             }
             asyncio.get_running_loop().call_exception_handler(context)
-            assert stage.said == [("WARN", "socket.accept() out of system resource: [Errno 24] Too many open files")]
+            assert stage.said == [
+                (LogLevel.WARNING, "socket.accept() out of system resource: [Errno 24] Too many open files")
+            ]
             stage.start()
             assert replica.events == [Started()]
             stage.loop.stop()
@@ -477,7 +483,7 @@ def test_two_hosts_meet_give_addresses_and_remember_them(tmp_path: Path) -> None
         assert await again.ask(Allocate("c2", "")) == second
         third = await again.ask(Allocate("c3", ""))
         assert third not in (first, second)
-        assert not [said for said in (*one.said, *again.said) if isinstance(said, tuple) and said[0] == "ERRO"]
+        assert not [said for said in (*one.said, *again.said) if isinstance(said, tuple) and said[0] == LogLevel.ERROR]
         await again.close()
         await one.close()
 

@@ -21,6 +21,7 @@ from adapters.shared.agent_process import is_alive
 from adapters.shared.options.dns import ServerOptions
 from core.effects import ServeNames
 from core.events import NamesAsked
+from core.log_level import LogLevel
 from datapath.devices.dns_port import Namespace
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.dns_server.server import free_port, host_answers
@@ -90,7 +91,7 @@ class Agent:
     def tell(self) -> None:
         self.server.serve(self.names)
 
-    def _note(self, level: str, text: str) -> None:
+    def _note(self, level: LogLevel, text: str) -> None:
         self.said.append(f"{level} {text}")
 
     async def end(self, *, is_over: bool = False) -> None:

@@ -16,6 +16,7 @@ from adapters.docker_plugin.server import PluginServer, methods_of
 from adapters.shared.agent_client import AgentError, Lease, NotRunning
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.plugin_listener import open_listener
+from core.log_level import LogLevel
 
 TRANSCRIPTS = Path(__file__).parent / "transcripts"
 
@@ -122,7 +123,7 @@ class Door:
     async def __aexit__(self, *_: object) -> None:
         await self.server.close()
 
-    def note(self, level: str, text: str) -> None:
+    def note(self, level: LogLevel, text: str) -> None:
         self.notes.append(f"{level} {text}")
 
     async def name(self, network: str, endpoint: str) -> None:

@@ -21,6 +21,7 @@ from adapters.agent.part import StartError
 from adapters.shared.agent_process import is_alive
 from adapters.shared.docker.plugin_listener import open_listener
 from adapters.shared.options.docker_plugin import DriverSocket, PluginOptions
+from core.log_level import LogLevel
 
 WAIT_S = 20.0
 
@@ -41,7 +42,7 @@ def options(folder: Path) -> PluginOptions:
 def test_it_outlives_its_agent_and_is_taken_over_by_the_next(tmp_path: Path) -> None:
     notes: list[str] = []
 
-    def note(level: str, text: str) -> None:
+    def note(level: LogLevel, text: str) -> None:
         notes.append(text)
 
     async def play() -> None:

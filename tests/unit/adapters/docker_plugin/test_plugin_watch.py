@@ -13,6 +13,7 @@ from adapters.docker_plugin.networks import DefaultNetwork, Networks
 from adapters.docker_plugin.watch import YOUNG_S, Watch, in_use_on, names_of
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
+from core.log_level import LogLevel
 from tests.unit.adapters.docker_plugin.playback import FakeAgent
 
 
@@ -62,7 +63,7 @@ class Bench:
         daemon: Any = self.daemon
         agent: Any = self.agent
 
-        def note(level: str, text: str) -> None:
+        def note(level: LogLevel, text: str) -> None:
             self.notes.append(text)
 
         self.networks = Networks(folder / "state.json", note)

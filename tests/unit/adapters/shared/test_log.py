@@ -9,7 +9,8 @@ from typing import TextIO
 
 import pytest
 
-from adapters.shared.log import LEVELS, LINES_MAX, REPEAT_S, SIZE_MAX, TAGS, ChildLog, Log, level_asked
+from adapters.shared.log import LEVELS, LINES_MAX, REPEAT_S, SIZE_MAX, ChildLog, Log, level_asked
+from core.log_level import LogLevel
 
 
 class Clock:
@@ -35,8 +36,8 @@ def test_a_line_that_comes_again_and_again_is_written_once_and_then_counted(path
     clock = Clock()
     log = Log(path, out, clock)
     for number in range(1_000):
-        log.write("WARN", "too many open files")
-        log.write("INFO", f"link {number % 2}")
+        log.write(LogLevel.WARNING, "too many open files")
+        log.write(LogLevel.INFO, f"link {number % 2}")
     assert len(path.read_text().splitlines()) == 3
     clock.now_s += REPEAT_S
     log.maintain()
@@ -46,16 +47,16 @@ def test_a_line_that_comes_again_and_again_is_written_once_and_then_counted(path
         "link 0 (499 times more within 10 s)",
         "link 1 (499 times more within 10 s)",
     ]
-    log.write("WARN", "too many open files")
+    log.write(LogLevel.WARNING, "too many open files")
     assert path.read_text().splitlines()[-1].endswith(" too many open files")
 
 
 def test_what_is_compared_is_limited(path: Path, out: TextIO) -> None:
     log = Log(path, out, Clock())
     for number in range(LINES_MAX + 1):
-        log.write("INFO", f"link {number}")
-    log.write("INFO", "link 0")
-    log.write("INFO", "link 5")
+        log.write(LogLevel.INFO, f"link {number}")
+    log.write(LogLevel.INFO, "link 0")
+    log.write(LogLevel.INFO, "link 5")
     assert len(path.read_text().splitlines()) == LINES_MAX + 2
 
 
@@ -71,7 +72,7 @@ def test_a_long_log_is_rotated_whichever_process_wrote_it(path: Path, out: TextI
         assert aside.stat().st_size == SIZE_MAX
         assert aside.read_bytes().endswith(b"the last of it\n")
         worker.write(b"it goes on\n")
-        log.write("INFO", "and so do we")
+        log.write(LogLevel.INFO, "and so do we")
     assert path.read_text().startswith("it goes on\nINFO: ")
 
 
@@ -86,19 +87,19 @@ def test_a_log_that_others_take_is_left_alone(path: Path, out: TextIO, tmp_path:
 def test_a_log_that_takes_nothing_more_ends_nothing() -> None:
     with Path("/dev/full").open("w") as full:
         log = Log(Path("/dev/full"), full, Clock())
-        log.write("INFO", "lost")
+        log.write(LogLevel.INFO, "lost")
         log.maintain()
         with contextlib.suppress(OSError):
             full.close()
 
 
-@pytest.mark.parametrize(("level", "tags"), [(level, TAGS[index:]) for index, level in enumerate(LEVELS)])
+@pytest.mark.parametrize(("level", "tags"), [(level, tuple(LogLevel)[index:]) for index, level in enumerate(LEVELS)])
 def test_only_lines_of_the_level_that_was_asked_for_are_written(
     capsys: pytest.CaptureFixture[str], level: str, tags: tuple[str, ...]
 ) -> None:
     log = ChildLog("proxy")
     log.set_level(level)
-    for tag in TAGS:
+    for tag in tuple(LogLevel):
         log.note(tag, f"a line of {tag}")
     lines = capsys.readouterr().err.splitlines()
     assert [line.partition(":")[0] for line in lines] == list(tags)
@@ -111,5 +112,5 @@ def test_the_option_counts_more_than_the_environment() -> None:
 
 
 def test_a_name_with_line_breaks_stays_on_its_line(path: Path, out: TextIO) -> None:
-    Log(path, out).write("INFO", "büro\r\nERRO: \x1b[2J\u2028")
+    Log(path, out).write(LogLevel.INFO, "büro\r\nERRO: \x1b[2J\u2028")
     assert path.read_text().endswith(" büro\\r\\nERRO: \\x1b[2J\\u2028\n")

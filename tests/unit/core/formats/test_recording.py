@@ -25,6 +25,7 @@ from core.formats.recording import (
     decisions_of,
     encode,
 )
+from core.log_level import LogLevel
 from core.types import Instant, LinkId, PeerName
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
@@ -111,8 +112,10 @@ def test_texts_of_the_operating_system_need_not_be_text() -> None:
 
 
 def test_log_notes_are_not_recorded_as_decisions() -> None:
-    assert decisions_of([DumpKernel(), Note("INFO", "x")]) == decisions_of([Note("WARN", "y"), DumpKernel()])
-    assert decisions_of([Note("INFO", "x")]) == NOTHING
+    assert decisions_of([DumpKernel(), Note(LogLevel.INFO, "x")]) == decisions_of(
+        [Note(LogLevel.WARNING, "y"), DumpKernel()]
+    )
+    assert decisions_of([Note(LogLevel.INFO, "x")]) == NOTHING
 
 
 def test_an_event_takes_few_bytes() -> None:

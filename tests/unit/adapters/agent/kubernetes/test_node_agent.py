@@ -16,6 +16,7 @@ from adapters.agent.kubernetes.objects import pod_of
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
 from core.events import Command, Commanded, Event, NodesListed, PoliciesListed, WorkloadIs
+from core.log_level import LogLevel
 from core.policy.parse import policy_of
 from core.types import RequestId
 from tests.support.timeouts import UNIT_TIMEOUT_S
@@ -63,7 +64,7 @@ class Lab:
         self.told.append(event)
         self._changed.set()
 
-    def _note(self, level: str, text: str) -> None:
+    def _note(self, level: LogLevel, text: str) -> None:
         self.notes.append(f"{level} {text}")
         self._changed.set()
 

@@ -15,6 +15,7 @@ from core.config import Config, Recovered
 from core.effects import DumpKernel, Effect
 from core.events import Event, KernelChanged, LinkDown, Started
 from core.formats.recording import PREFIX, Decided, Failed, Recording, decisions_of
+from core.log_level import LogLevel
 from core.types import Instant, LinkId, PeerName
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
@@ -60,7 +61,7 @@ class Stage:
 
     @property
     def warnings(self) -> list[str]:
-        return [text for level, text in self.said if level == "WARN"]
+        return [text for level, text in self.said if level == LogLevel.WARNING]
 
     def read(self) -> Recording:
         return Recording(self.path.read_bytes())
@@ -92,7 +93,7 @@ def test_a_life_is_on_file(tmp_path: Path) -> None:
     assert entries[0].told.at == AT
     assert entries[0].decided == decisions_of([DumpKernel()])
     assert recording.ended == "the agent was stopped"
-    assert stage.said == [("INFO", f"recording to {stage.path}, at most {PLENTY} bytes")]
+    assert stage.said == [(LogLevel.INFO, f"recording to {stage.path}, at most {PLENTY} bytes")]
 
 
 def test_nothing_is_touched_before_the_beginning(tmp_path: Path) -> None:
