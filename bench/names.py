@@ -24,7 +24,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from adapters.agent.dns.process import messages_of
+from adapters.agent.dns.process import encode_effect
 from adapters.dns_server.wire import A, name_bytes
 from adapters.shared.dns.control import send_sockets
 from adapters.shared.dns.sockets import open_sockets, socket_names
@@ -242,7 +242,7 @@ def _spans(server: Server) -> Iterator[float]:
 
 
 def _tell(server: Server, names: tuple[NameAnswers, ...], *, is_whole: bool = False) -> None:
-    for message in messages_of(ServeNames(names, is_whole)):
+    for message in encode_effect(ServeNames(names, is_whole)):
         server.control.sendall(message)
 
 

@@ -30,8 +30,8 @@ from adapters.agent.storage.history import History
 from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.agent.web_ui.event_stream import EventStream
 from adapters.agent.web_ui.live_source import LiveSource
-from adapters.agent.web_ui.past import PictureHistory
-from adapters.agent.web_ui.routes import PageRoutes
+from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared.clock import now
 from adapters.shared.options.settings import parse
 from bench.browser import Browser
@@ -142,7 +142,7 @@ async def serve(port: int, folder: Path) -> None:
     around = _NoKernel()
     status, kernel = StatusReader(replica, around, None, ()), KernelAccess(around, around)  # type: ignore[arg-type]  # a fake
     events, past = EventStream(LiveSource(replica, status, kernel)), HistoryRoutes(settings, replica)
-    page = PageRoutes(events, PictureHistory.of(settings), past.answer)
+    page = WebUiRoutes(events, TopologyHistory.of(settings), past.answer)
     await HttpServer(settings, [page, past, StatusRoutes(status, kernel)], around).start()  # type: ignore[arg-type]
     number = 0
     while True:

@@ -19,17 +19,17 @@ from pathlib import Path
 
 from bench.networks import MTU, PREFIX, Network, compile_c, sh
 from core.kernel.objects import (
-    AlreadySo,
     Bridge,
+    BroadcastTree,
     Done,
     Endpoint,
     EndpointAddress,
     EndpointUp,
-    Hop,
     Identity,
     KernelObject,
+    NextHop,
     Op,
-    Tree,
+    Unchanged,
     Verb,
     VxlanPort,
 )
@@ -67,7 +67,7 @@ class _Host:
     def do(self, verb: Verb, *items: KernelObject) -> None:
         for item in items:
             result = self._thread.submit(self._driver.execute, Op(verb, item)).result()
-            if result not in (Done(), AlreadySo()):
+            if result not in (Done(), Unchanged()):
                 raise RuntimeError(f"{item}: {result}")
 
     def close(self) -> None:
@@ -191,9 +191,9 @@ def _hosts() -> Iterator[tuple[tuple[_Host, _Host], tuple[Network, ...]]]:
                 Bridge("weave", f"02:00:00:00:03:{host.number:02x}", MTU),
                 VxlanPort(f"vxlan-{PORT}", PORT, MTU, "weave"),
                 Identity(host.number),
-                Hop(neighbour.number, neighbour.number, f"{UNDERLAY}.{neighbour.number}", PORT),
-                Tree(host.number, None, ((neighbour.number, f"{UNDERLAY}.{neighbour.number}"),)),
-                Tree(neighbour.number, f"{UNDERLAY}.{neighbour.number}", ()),
+                NextHop(neighbour.number, neighbour.number, f"{UNDERLAY}.{neighbour.number}", PORT),
+                BroadcastTree(host.number, None, ((neighbour.number, f"{UNDERLAY}.{neighbour.number}"),)),
+                BroadcastTree(neighbour.number, f"{UNDERLAY}.{neighbour.number}", ()),
             )
         for number, name in enumerate(names):
             sh("ip", "netns", "add", name)

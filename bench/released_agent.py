@@ -20,6 +20,7 @@ from core.effects import Effect, Persist
 from core.events import Event
 from core.facts.index import FactIndex
 from core.formats.serialization import codec_of
+from core.formats.stored_names import stored_name
 from core.types import Instant
 from crdt.store import Joined, Pool, Store
 
@@ -54,7 +55,7 @@ class Release:
 
     def its(self, value: Any, without: str = "") -> Any:
         """Return a dataclass of today in the release's form, without the fields that are newer."""
-        kind = self._find(f"{type(value).__module__}.{type(value).__name__}")
+        kind = self._find(f"{type(value).__module__}.{stored_name(type(value))}")
         plain = codec_of(type(value)).plain(value)
         assert isinstance(plain, dict)
         if isinstance(value, Config):

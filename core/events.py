@@ -74,7 +74,7 @@ class Received:
 
 
 @dataclass(frozen=True, slots=True)
-class Misbehaved:
+class ProtocolViolated:
     """Bytes arrived that are no message. The shell has stopped reading that connection."""
 
     link: LinkId
@@ -139,7 +139,7 @@ class RequestCancelled:
 
 
 @dataclass(frozen=True, slots=True)
-class AttachAsked:
+class AttachRequested:
     """Somebody wants to attach a container, or to give it more addresses (`weave attach`, the proxy, the plugin)."""
 
     request: RequestId
@@ -170,13 +170,13 @@ class AttachAsked:
     """A person asked for it, so a Docker container gets the addresses again at its next start."""
     settings: InterfaceRecord | None = None
     """What the interface gets beside its addresses; None for nothing."""
-    workload: WorkloadIs | None = None
+    workload: SetWorkload | None = None
     """What runs in the container, published before the interface is up because policies go by it. Its own `container`
     does not count. None leaves what is published as it is."""
 
 
 @dataclass(frozen=True, slots=True)
-class DetachAsked:
+class DetachRequested:
     """Somebody wants to take addresses, or the whole interface, from a container."""
 
     request: RequestId
@@ -211,7 +211,7 @@ class KernelDumped:
 
 
 @dataclass(frozen=True, slots=True)
-class PeersTalked:
+class PeerTrafficSeen:
     """This host or its containers have sent unicast frames to other hosts. Reported each second in large networks."""
 
     short_ids: tuple[int, ...]
@@ -230,7 +230,8 @@ class OpsDone:
     """The operations of one `Execute` have been tried, in order."""
 
     results: tuple[tuple[Op, OpResult], ...]
-    """Each with its result. After a failure the others are tried, except those of the same attachment (`held_back`)."""
+    """Each with its result. After a failure the others are tried, except those of the same attachment
+    (`blocked_by_failure`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,7 +245,7 @@ class AddressesProbed:
 
 
 @dataclass(frozen=True, slots=True)
-class NamesAsked:
+class DnsServerStarted:
     """A name server has started. It knows no names yet, and wants all of them."""
 
 
@@ -261,7 +262,7 @@ class EndpointsChecked:
 
 
 @dataclass(frozen=True, slots=True)
-class UnderlaySeen:
+class UnderlayChanged:
     """The host's own interfaces were read, and something has changed."""
 
     addresses: tuple[str, ...]
@@ -405,7 +406,7 @@ class FreeIdle:
 
 
 @dataclass(frozen=True, slots=True)
-class DockerSeen:
+class SetDockerState:
     """Tell the allocator whether Docker answers, and which addresses its containers ask for."""
 
     is_answering: bool
@@ -454,7 +455,7 @@ class NameRemove:
 
 
 @dataclass(frozen=True, slots=True)
-class NamesAre:
+class SetNames:
     """Register exactly these names for a container's interfaces. Names given by hand stay."""
 
     container: str
@@ -464,7 +465,7 @@ class NamesAre:
 
 
 @dataclass(frozen=True, slots=True)
-class KeptLookup:
+class LookupSavedSettings:
     """Return what a running container has not got back yet of what people gave it; see `KeptForRestart.describe`."""
 
     container: str
@@ -474,7 +475,7 @@ class KeptLookup:
 
 
 @dataclass(frozen=True, slots=True)
-class NamesBack:
+class RestoreNames:
     """Register again the names that people gave a container. It runs again, with all addresses that it got back."""
 
     container: str
@@ -526,7 +527,7 @@ class ServiceRemove:
 
 
 @dataclass(frozen=True, slots=True)
-class WorkloadIs:
+class SetWorkload:
     """Publish what runs in a container. Asked again, it replaces what was published."""
 
     container: str
@@ -589,19 +590,19 @@ Command = (
     | Lookup
     | Free
     | FreeIdle
-    | DockerSeen
+    | SetDockerState
     | Leave
     | HandBack
     | NameAdd
     | NameRemove
-    | NamesAre
-    | KeptLookup
-    | NamesBack
+    | SetNames
+    | LookupSavedSettings
+    | RestoreNames
     | NameLookup
     | ServiceSet
     | ServiceBind
     | ServiceRemove
-    | WorkloadIs
+    | SetWorkload
     | PolicySet
     | PolicyRemove
     | PolicyExplain
@@ -610,7 +611,7 @@ Command = (
 
 
 @dataclass(frozen=True, slots=True)
-class Commanded:
+class CommandReceived:
     """A command arrived on the control socket."""
 
     request: RequestId
@@ -624,25 +625,25 @@ Event = (
     | DialFailed
     | LinkDown
     | Received
-    | Misbehaved
+    | ProtocolViolated
     | TimerFired
     | Persisted
     | PersistFailed
     | PathUp
     | PathDown
     | RequestCancelled
-    | AttachAsked
-    | DetachAsked
+    | AttachRequested
+    | DetachRequested
     | ContainerGone
     | KernelDumped
     | KernelChanged
-    | PeersTalked
+    | PeerTrafficSeen
     | OpsDone
     | AddressesProbed
-    | NamesAsked
+    | DnsServerStarted
     | EndpointsChecked
-    | UnderlaySeen
+    | UnderlayChanged
     | NodesListed
     | PoliciesListed
-    | Commanded
+    | CommandReceived
 )

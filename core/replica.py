@@ -42,7 +42,7 @@ that the kernel lacks now.
 
 The way of `weave attach`, from the event that starts it to the effect that ends it:
 
-1. `AttachAsked` arrives: `adapters/agent/http/attach_routes.py` has received the request of the command.
+1. `AttachRequested` arrives: `adapters/agent/http/attach_routes.py` has received the request of the command.
 2. `Attachments.attach` checks it, publishes the container's labels, and asks the `Allocator` for addresses. If this
    host has none left, the allocator asks other hosts (`Send`), and step 3 waits for their answer. Meanwhile the veth
    pair is made (`Interfaces.begin`); it has no address and is down.
@@ -87,15 +87,15 @@ from core.effects import Effect
 from core.events import (
     AddressesProbed,
     Allocate,
-    AttachAsked,
+    AttachRequested,
     Claim,
     Command,
-    Commanded,
+    CommandReceived,
     Connect,
     ContainerGone,
-    DetachAsked,
+    DetachRequested,
     DialFailed,
-    DockerSeen,
+    DnsServerStarted,
     EndpointsChecked,
     Event,
     FinishMigration,
@@ -103,25 +103,21 @@ from core.events import (
     Free,
     FreeIdle,
     HandBack,
-    KeptLookup,
     KernelChanged,
     KernelDumped,
     Leave,
     LinkDown,
     LinkUp,
     Lookup,
-    Misbehaved,
+    LookupSavedSettings,
     NameAdd,
     NameLookup,
     NameRemove,
-    NamesAre,
-    NamesAsked,
-    NamesBack,
     NodesListed,
     OpsDone,
     PathDown,
     PathUp,
-    PeersTalked,
+    PeerTrafficSeen,
     Persisted,
     PersistFailed,
     PoliciesListed,
@@ -130,24 +126,28 @@ from core.events import (
     PolicyRemove,
     PolicySet,
     Prime,
+    ProtocolViolated,
     Received,
     RemovePeers,
     RequestCancelled,
+    RestoreNames,
     ServiceBind,
     ServiceRemove,
     ServiceSet,
+    SetDockerState,
+    SetNames,
     SetRemainingHosts,
+    SetWorkload,
     Started,
     TimerFired,
-    UnderlaySeen,
-    WorkloadIs,
+    UnderlayChanged,
 )
 from core.facts.index import FactIndex
 from core.ipam.absences import Absences
 from core.ipam.address_requests import AddressRequests
 from core.ipam.allocator import Allocator
 from core.ipam.founder import Founder
-from core.ipam.quorum import electorate
+from core.ipam.quorum import required_voters
 from core.ipam.takeover_votes import TakeoverVotes
 from core.kernel.desired import in_order
 from core.kernel.objects import KernelObject
@@ -178,7 +178,7 @@ from crdt.store import Joined, Pool, Store
 EventHandlers = dict[type[Event], tuple[Callable[[Any], None], ...]]
 CommandHandlers = dict[type[Command], Callable[[RequestId, Any], None]]
 
-GROWING = Allocate | Claim | NameAdd | NamesAre | ServiceSet | ServiceBind | WorkloadIs | PolicySet
+GROWING = Allocate | Claim | NameAdd | SetNames | ServiceSet | ServiceBind | SetWorkload | PolicySet
 """Commands that add facts to our stream, whose size is limited."""
 UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave | HandBack
 """Commands that are refused while nothing can be saved. Otherwise they would be refused later, and still take effect
@@ -304,10 +304,10 @@ class Replica:
             DialFailed: (mesh.dialler.dial_failed,),
             LinkDown: (mesh.sessions.link_down,),
             Received: (self._received,),
-            Misbehaved: (mesh.sessions.misbehaved,),
+            ProtocolViolated: (mesh.sessions.protocol_violated,),
             PathUp: (mesh.transport_selection.path_up, self._gratuitous_arp.path_up),
             PathDown: (mesh.transport_selection.path_down,),
-            PeersTalked: (mesh.sparse_graph.talked,),
+            PeerTrafficSeen: (mesh.sparse_graph.talked,),
             TimerFired: (self._timer_fired,),
             Persisted: (
                 self._pending_writes.persisted,
@@ -316,15 +316,15 @@ class Replica:
                 attachments.persisted,
             ),
             PersistFailed: (self._pending_writes.failed,),
-            Commanded: (self._commanded,),
+            CommandReceived: (self._commanded,),
             RequestCancelled: (
                 self._address_requests.cancelled,
                 self.allocator.cancelled,
                 waiting.cancelled,
                 self.names.cancelled,
             ),
-            AttachAsked: (waiting.asked,),
-            DetachAsked: (waiting.asked,),
+            AttachRequested: (waiting.asked,),
+            DetachRequested: (waiting.asked,),
             ContainerGone: (
                 waiting.container_gone,
                 self.orphans.container_gone,
@@ -336,7 +336,7 @@ class Replica:
                 mesh.kernel_dumped,
                 self._ipsec_rekey.find_lost,
                 self.orphans.kernel_dumped,
-                attachments.find_vanished,
+                attachments.detect_exited_containers,
                 self._stale_exposure.kernel_dumped,
                 self.services.kernel_dumped,
                 self.reconciler.kernel_dumped,
@@ -354,8 +354,8 @@ class Replica:
             ),
             AddressesProbed: (self.allocator.probed, self._address_conflicts.probed),
             EndpointsChecked: (self.services.checked,),
-            UnderlaySeen: (self._underlay.seen,),
-            NamesAsked: (self.zone.asked,),
+            UnderlayChanged: (self._underlay.seen,),
+            DnsServerStarted: (self.zone.asked,),
             NodesListed: (self.cluster_nodes.listed,),
             PoliciesListed: (self.policy.registry.listed,),
         }
@@ -377,15 +377,15 @@ class Replica:
             Lookup: requests.lookup,
             Free: requests.free,
             FreeIdle: requests.free_idle,
-            DockerSeen: requests.docker_seen,
+            SetDockerState: requests.docker_seen,
             NameAdd: names.add,
             NameRemove: names.remove,
             NameLookup: names.lookup,
-            NamesAre: self.attachments.name,
-            NamesBack: names.restore_names,
-            KeptLookup: self.attachments.look_up_kept,
+            SetNames: self.attachments.name,
+            RestoreNames: names.restore_names,
+            LookupSavedSettings: self.attachments.look_up_saved_settings,
             **dict.fromkeys((ServiceSet, ServiceBind, ServiceRemove), services.perform),
-            WorkloadIs: self._workloads.publish,
+            SetWorkload: self._workloads.publish,
             **dict.fromkeys((PolicySet, PolicyRemove, PolicyExplain, PolicyDropsExplain), self.policy.perform),
         }
 
@@ -428,7 +428,7 @@ class Replica:
                 part.timer(event.name)
                 return
 
-    def _commanded(self, event: Commanded) -> None:
+    def _commanded(self, event: CommandReceived) -> None:
         """Have a command carried out, unless there is no room for what it adds, or it cannot be saved."""
         request, command = event.request, event.command
         excess = self._context.excess() if isinstance(command, GROWING) else ""
@@ -528,7 +528,7 @@ class Replica:
 
     def voters(self) -> tuple[PeerName, ...]:
         """Return the peers that must answer before any peer is removed, this host included, sorted by name."""
-        return electorate(self._context, ())
+        return required_voters(self._context, ())
 
     def describe(self, at: Instant) -> Status:
         """Take a snapshot for people and scripts. O(all facts)."""

@@ -1,6 +1,6 @@
 """The kernel driver: observes and changes weavenet's objects in this host's kernel.
 
-The reconciler calls `observe` or `observe_part` to learn what is there, and `execute` with one operation at a time.
+The reconciler calls `observe` or `observe_scope` to learn what is there, and `execute` with one operation at a time.
 Both use the types of `core.kernel.objects`, so observed and desired objects can be compared directly. The other
 modules of this package do the work, one for each kind of kernel object; this one calls them.
 
@@ -19,42 +19,42 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from core.defaults import DOCKER_BRIDGE, NAME_SERVER_DEVICE
+from core.defaults import DNS_SERVER_DEVICE, DOCKER_BRIDGE
 from core.health.drop_counters import Counters
-from core.kernel.anti_spoofing import AgentPorts, TakenMacs
-from core.kernel.nat_objects import BridgeAddress, Edge, Services
+from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
+from core.kernel.nat_objects import BridgeAddress, NatRules, Services
 from core.kernel.objects import (
     FASTDP,
     SLEEVE,
-    AlreadySo,
-    Association,
     Bridge,
+    BroadcastTree,
     DirectedArp,
+    DnsPort,
     Done,
     Endpoint,
     EndpointAddress,
     EndpointRoute,
     EndpointUp,
-    Guard,
-    HandedPair,
-    Hop,
+    EspAssociation,
+    EspPolicy,
     Identity,
     KernelObject,
-    NameServerPort,
+    LibnetworkVeth,
+    NextHop,
     Op,
     OpResult,
+    OverlayFirewall,
+    PlaintextPeer,
     Refused,
-    Seal,
     Tap,
-    Tree,
-    Trust,
     Tunnel,
+    Unchanged,
     Verb,
     VxlanPort,
 )
 from core.kernel.part import EVERYTHING, Part
-from core.kernel.policy_objects import PolicyChange, PolicyDrop, PolicyGate, PolicyPort, PolicyTables
-from core.kernel.subnets import Territory
+from core.kernel.policy_objects import EgressFirewall, PolicyChange, PolicyDrop, PolicyPort, PolicyTables
+from core.kernel.subnets import IsolatedSubnet
 from core.types import ShortId
 from datapath.bpf import network_policy
 from datapath.bpf.network_policy import PolicyObject
@@ -69,7 +69,7 @@ from datapath.devices import (
     libnetwork_veth,
     tap,
 )
-from datapath.devices.bridge_loops import LoopGuard
+from datapath.devices.bridge_loops import LoopDetector
 from datapath.devices.gratuitous_arp import announce
 from datapath.devices.host_devices import ObjectConflict
 from datapath.devices.interfaces import Interface
@@ -84,8 +84,8 @@ from datapath.firewall import (
     untracked_vxlan,
 )
 from datapath.firewall.nftables_cache import NftablesCache
-from datapath.ipsec.esp import Esp, SecretOf
-from datapath.kernel_errors import HINTS, OPERATING, is_passing, number_of, result_of
+from datapath.ipsec.esp import Esp, SecretLookup
+from datapath.kernel_errors import HINTS, OPERATING_ERRORS, is_transient, number_of, result_of
 from datapath.netns import has_ended
 from datapath.sleeve.process import Sleeve
 
@@ -116,7 +116,7 @@ class KernelDriver:
         *,
         host: str = "",
         docker_bridge: str = DOCKER_BRIDGE,
-        secret_of: SecretOf = lambda _: None,
+        secret_of: SecretLookup = lambda _: None,
         local_address_of: Callable[[str], str] = lambda _: "",
         sleeve: Sleeve | None = None,
     ) -> None:
@@ -137,7 +137,7 @@ class KernelDriver:
         self.has_nat_rules = False
         """The host is exposed. Other threads may read this."""
         self.name_server_namespace = dns_port.Namespace()
-        self.loops = LoopGuard(bridge)
+        self.loops = LoopDetector(bridge)
         """Other threads may use this."""
         self.untracked_vxlan = untracked_vxlan.UntrackedVxlan(port)
         """Other threads may use this."""
@@ -158,10 +158,10 @@ class KernelDriver:
             self._opened_nftables_cache.close()
 
     def observe(self) -> tuple[KernelObject, ...]:
-        """Return all objects of ours. Raises: OSError, as `observe_part`."""
-        return self.observe_part(EVERYTHING)
+        """Return all objects of ours. Raises: OSError, as `observe_scope`."""
+        return self.observe_scope(EVERYTHING)
 
-    def observe_part(self, part: Part) -> tuple[KernelObject, ...]:
+    def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         """Return the objects of a part that exist.
 
         nftables rules that cannot be read count as missing: creating them will fail for the same reason, and that
@@ -195,8 +195,8 @@ class KernelDriver:
         pair = libnetwork_veth.observe(link, bridge_index, self._programs)
         try:
             found = tuple(container_interfaces.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
-        except OPERATING as error:
-            if is_passing(error):
+        except OPERATING_ERRORS as error:
+            if is_transient(error):
                 raise
             # Its namespace cannot be entered by anybody, so it counts as gone. All others would wait for it.
             return ()
@@ -215,7 +215,7 @@ class KernelDriver:
             found.extend(exposed_addresses.observe(bridge))
         programs = self._programs
         port = host_devices.observe_port(interfaces.find(self._port_name), programs)
-        to_names = dns_port.observe(interfaces.find(NAME_SERVER_DEVICE), self.name_server_namespace, programs)
+        to_names = dns_port.observe(interfaces.find(DNS_SERVER_DEVICE), self.name_server_namespace, programs)
         found.extend(filter(None, (port, to_names)))
         to_sleeve = tap.observe(interfaces.find(tap.NAME), programs)
         if to_sleeve is not None and (self._sleeve is None or self._sleeve.is_running(tap.NAME, to_sleeve.port)):
@@ -230,13 +230,13 @@ class KernelDriver:
         number = programs.identity()
         if number is not None:
             found.append(Identity(number))
-        hops = [Hop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops()]
+        hops = [NextHop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops()]
         self.untracked_vxlan.neighbours = {hop.address: None for hop in hops if hop.by == FASTDP}
         found.extend(hops)
         found.extend(_tree(source, value) for source, value in programs.trees())
         if programs.directs_arp():
             found.append(DirectedArp())
-        found.extend(map(Territory, programs.subnets()))
+        found.extend(map(IsolatedSubnet, programs.subnets()))
         found.extend(programs.mac_owners.taken())
         return found
 
@@ -248,12 +248,12 @@ class KernelDriver:
             changed = (operations.remove if op.verb is Verb.REMOVE else operations.ensure)(op.object)
         except ObjectConflict as error:
             return Refused(str(error), "remove or rename it")
-        except OPERATING as error:
+        except OPERATING_ERRORS as error:
             result = result_of(name, error)
             if isinstance(result, Refused) and has_ended(getattr(op.object, "netns", "")):
                 return Refused(f"{name}: its container has ended", HINTS[errno.ENOENT], is_over=True)
             return result
-        return AlreadySo() if changed is False else Done()
+        return Unchanged() if changed is False else Done()
 
     def bridge_names(self) -> tuple[str, ...]:
         """Return the names of all bridges but ours. Any thread may call this. Raises: OSError."""
@@ -266,12 +266,12 @@ class KernelDriver:
     def catch_up(self) -> None:
         """Do what no operation has to wait for."""
         if self._opened_programs is not None:
-            _if_readable(self._opened_programs.direct.add_noted, None)
+            _if_readable(self._opened_programs.direct.add_pending, None)
 
     def announce(self, mac: str, addresses: tuple[str, ...]) -> None:
         """Send gratuitous ARP for the addresses of a container on this host. Errors are ignored: without a bridge
         there is nobody to tell."""
-        with contextlib.suppress(*OPERATING):
+        with contextlib.suppress(*OPERATING_ERRORS):
             announce(self._bridge, mac, addresses)
 
     def remove_all(self) -> None:
@@ -283,7 +283,7 @@ class KernelDriver:
                 host_devices.delete(link.index)
         bridge_link.remove_all()
         devices = (
-            (NAME_SERVER_DEVICE, dns_port.is_port),
+            (DNS_SERVER_DEVICE, dns_port.is_port),
             (tap.NAME, tap.is_tap),
             (self._port_name, host_devices.is_overlay),
             (self._bridge, host_devices.is_bridge),
@@ -310,7 +310,7 @@ class KernelDriver:
         """Return how many frames our eBPF programs have dropped, by reason. Raises: OSError."""
         return self._programs.drops()
 
-    def guard_drops(self) -> dict[str, int]:
+    def overlay_firewall_drops(self) -> dict[str, int]:
         """Return how many packets the overlay firewall has dropped since it was created, by hook. Raises: OSError."""
         table = overlay_firewall.observe()
         return {} if table is None else dict(table.drops)
@@ -321,10 +321,10 @@ class KernelDriver:
         opened = self._opened_programs
         return {} if opened is None else _if_readable(lambda: opened.traffic(peers), {})
 
-    def take_talked(self) -> tuple[int, ...]:
+    def take_active_destinations(self) -> tuple[int, ...]:
         """Return the short ids to which this host has sent frames since the last call. Any thread may ask. Raises:
         OSError."""
-        return () if self._opened_programs is None else self._opened_programs.take_talked()
+        return () if self._opened_programs is None else self._opened_programs.take_active_destinations()
 
     def try_join(self, other: str) -> str:
         """Join our bridge with another one; return why that cannot be done, empty if it is."""
@@ -341,8 +341,8 @@ class KernelDriver:
         trouble = ""
         try:
             programs = self.drops()
-            firewall_drops = self.guard_drops()
-        except OPERATING as error:
+            firewall_drops = self.overlay_firewall_drops()
+        except OPERATING_ERRORS as error:
             trouble = str(error)
         translated = _if_readable(lambda: self._programs.translated_connections().count, 0)
         sleeve = self._sleeve
@@ -379,7 +379,7 @@ class KernelDriver:
                 lambda item: host_devices.remove(item.name, host_devices.is_overlay),
             ),
             _row(
-                NameServerPort,
+                DnsPort,
                 lambda item: dns_port.ensure(item, self.name_server_namespace, self._programs),
                 lambda item: host_devices.remove(item.name, dns_port.is_port),
             ),
@@ -388,20 +388,20 @@ class KernelDriver:
             _row(BridgeAddress, exposed_addresses.ensure, exposed_addresses.remove),
             # Entries of eBPF maps.
             _row(Identity, lambda item: self._programs.set_identity(item.short_id), self._remove_identity),
-            _row(Hop, self._set_hop, lambda item: self._programs.remove_hop(item.destination)),
-            _row(Tree, self._set_tree, lambda item: self._programs.remove_tree(item.source)),
+            _row(NextHop, self._set_hop, lambda item: self._programs.remove_hop(item.destination)),
+            _row(BroadcastTree, self._set_tree, lambda item: self._programs.remove_tree(item.source)),
             _row(
                 DirectedArp,
                 lambda _: self._programs.direct_arp(is_on=True),
                 lambda _: self._programs.direct_arp(is_on=False),
             ),
             _row(
-                TakenMacs,
-                lambda item: self._programs.mac_owners.set_taken(item.last_octet, item.macs),
-                lambda item: self._programs.mac_owners.set_taken(item.last_octet, ()),
+                ReservedMacs,
+                lambda item: self._programs.mac_owners.set_reserved(item.last_octet, item.macs),
+                lambda item: self._programs.mac_owners.set_reserved(item.last_octet, ()),
             ),
             _row(
-                Territory,
+                IsolatedSubnet,
                 lambda item: self._programs.add_subnet(item.subnet),
                 lambda item: self._programs.remove_subnet(item.subnet),
             ),
@@ -412,7 +412,7 @@ class KernelDriver:
                 lambda item: container_interfaces.remove(item.host_ifname, self._programs),
             ),
             _row(
-                HandedPair,
+                LibnetworkVeth,
                 lambda item: libnetwork_veth.ensure(item, bridge, self._programs),
                 lambda item: libnetwork_veth.remove(item.host_ifname, self._programs),
             ),
@@ -420,28 +420,28 @@ class KernelDriver:
             _row(EndpointUp, container_interfaces.bring_up, container_interfaces.bring_down),
             _row(EndpointRoute, container_interfaces.add_route, container_interfaces.remove_route),
             # Encryption.
-            _row(Guard, self._ensure_overlay_firewall, lambda _: overlay_firewall.remove()),
+            _row(OverlayFirewall, self._ensure_overlay_firewall, lambda _: overlay_firewall.remove()),
             _row(
-                Trust,
+                PlaintextPeer,
                 lambda item: overlay_firewall.allow(trusted, item.address),
                 lambda item: overlay_firewall.disallow(trusted, item.address),
             ),
-            _row(Seal, esp.ensure_seal, esp.remove_seal),
-            _row(Association, esp.ensure_association, esp.remove_association),
+            _row(EspPolicy, esp.ensure_esp_policy, esp.remove_esp_policy),
+            _row(EspAssociation, esp.ensure_association, esp.remove_association),
             # Firewall, NAT and network policy.
             _row(
-                AgentPorts,
+                AgentPortFirewall,
                 lambda item: agent_ports.ensure(item, self._container_bridges, self._nftables_cache),
                 lambda _: agent_ports.remove(),
             ),
-            _row(Edge, self._ensure_nat, self._remove_nat),
+            _row(NatRules, self._ensure_nat, self._remove_nat),
             _row(
                 Services,
                 lambda item: services.ensure(item, bridge, self._nftables_cache),
                 lambda _: services.remove(bridge, self._nftables_cache),
             ),
             _row(PolicyPort, self._ensure_policy, self._remove_policy),
-            _row(PolicyGate, self._ensure_policy, self._remove_policy),
+            _row(EgressFirewall, self._ensure_policy, self._remove_policy),
             _row(PolicyTables, self._ensure_policy, self._remove_policy),
             _row(PolicyChange, self._ensure_policy, self._remove_policy),
         )
@@ -483,15 +483,15 @@ class KernelDriver:
         self._programs.set_identity(None)
         return had_identity
 
-    def _ensure_overlay_firewall(self, item: Guard) -> None:
+    def _ensure_overlay_firewall(self, item: OverlayFirewall) -> None:
         self._programs.direct.stop()
         overlay_firewall.ensure(item.port, item.first_trusted)
 
-    def _ensure_nat(self, item: Edge) -> None:
+    def _ensure_nat(self, item: NatRules) -> None:
         self.has_nat_rules = True
         nat.ensure(item, self._docker_bridge)
 
-    def _remove_nat(self, _item: Edge) -> bool:
+    def _remove_nat(self, _item: NatRules) -> bool:
         self.has_nat_rules = False
         return nat.remove(self._bridge)
 
@@ -504,25 +504,25 @@ class KernelDriver:
     def _observe_firewall(self) -> list[KernelObject]:
         table = _if_readable(lambda: overlay_firewall.observe(self._nftables_cache), None)
         sealed = () if table is None else table.sealed
-        found: list[KernelObject] = [*self._esp.observe_seals(sealed), *self._esp.observe_associations()]
+        found: list[KernelObject] = [*self._esp.observe_esp_policies(sealed), *self._esp.observe_associations()]
         if table is not None:
-            found.append(Guard(table.port or self._port, table.is_whole))
-            found.extend(Trust(address) for address in table.trusted)
+            found.append(OverlayFirewall(table.port or self._port, table.is_whole))
+            found.extend(PlaintextPeer(address) for address in table.trusted)
         return found
 
-    def _observe_services(self) -> tuple[Services | PolicyGate, ...]:
+    def _observe_services(self) -> tuple[Services | EgressFirewall, ...]:
         found = (module.observe(self._bridge, self._nftables_cache) for module in (services, policy_gate))
         return tuple(item for item in found if item is not None)
 
-    def _observe_agent_ports(self) -> tuple[AgentPorts, ...]:
+    def _observe_agent_ports(self) -> tuple[AgentPortFirewall, ...]:
         return agent_ports.observe(self._container_bridges, self._nftables_cache)
 
-    def _observe_nat(self) -> tuple[Edge, ...]:
+    def _observe_nat(self) -> tuple[NatRules, ...]:
         found = nat.observe(self._nftables_cache, self._docker_bridge)
         self.has_nat_rules = found is not None
         return () if found is None else (found,)
 
-    def _set_hop(self, item: Hop) -> bool:
+    def _set_hop(self, item: NextHop) -> bool:
         if item.port != self._port:
             ours = f"and we {self._port}; all hosts must use one --port"
             raise ObjectConflict(f"{item.address} uses UDP port {item.port} {ours}")
@@ -532,7 +532,7 @@ class KernelDriver:
             self.untracked_vxlan.neighbours[item.address] = None
         return True
 
-    def _set_tree(self, item: Tree) -> bool:
+    def _set_tree(self, item: BroadcastTree) -> bool:
         children = tuple(
             Neighbour(number, address, SLEEVE if number in item.sleeved else FASTDP)
             for number, address in item.children
@@ -548,10 +548,10 @@ def _row(kind: type[T], ensure: Callable[[T], bool | None], remove: Callable[[T]
     return kind, Operations(ensure, remove)
 
 
-def _tree(source: ShortId, value: TreeValue) -> Tree:
+def _tree(source: ShortId, value: TreeValue) -> BroadcastTree:
     children = tuple((child.number, child.address) for child in value.children)
     sleeved = tuple(child.number for child in value.children if child.by == SLEEVE)
-    return Tree(source, value.parent, children, value.parent_number, sleeved)
+    return BroadcastTree(source, value.parent, children, value.parent_number, sleeved)
 
 
 def _with_retries(read: Callable[[], T]) -> T:
@@ -560,12 +560,12 @@ def _with_retries(read: Callable[[], T]) -> T:
     for _ in range(READS_MAX - 1):
         try:
             return read()
-        except OPERATING as error:
-            if not is_passing(error) or time.monotonic() > until:
+        except OPERATING_ERRORS as error:
+            if not is_transient(error) or time.monotonic() > until:
                 break
     try:
         return read()
-    except OPERATING as error:
+    except OPERATING_ERRORS as error:
         raise OSError(number_of(error), f"{os.strerror(number_of(error)).lower()} ({error})") from error
 
 
@@ -573,5 +573,5 @@ def _if_readable(read: Callable[[], T], otherwise: T) -> T:
     """Return what `read` returns, or `otherwise` if it fails."""
     try:
         return read()
-    except OPERATING:
+    except OPERATING_ERRORS:
         return otherwise

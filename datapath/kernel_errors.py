@@ -12,10 +12,10 @@ import os
 import struct
 import subprocess
 
-from core.kernel.objects import Again, OpResult, Refused
+from core.kernel.objects import OpResult, Refused, RetryLater
 from datapath.firewall.nftables import ToolError
 
-OPERATING = (
+OPERATING_ERRORS = (
     OSError,
     subprocess.SubprocessError,
     # Answers in an unknown form: text that is not UTF-8, JSON without a field, a structure that is cut short.
@@ -57,7 +57,7 @@ def number_of(error: Exception) -> int:
     return errno.EAGAIN if isinstance(error, RuntimeError | subprocess.SubprocessError) else errno.EPROTO
 
 
-def is_passing(error: Exception) -> bool:
+def is_transient(error: Exception) -> bool:
     """Say whether trying again soon may help."""
     return number_of(error) in PASSING
 
@@ -69,5 +69,5 @@ def result_of(name: str, error: Exception) -> OpResult:
     what = os.strerror(number).lower()
     why = text if isinstance(error, ToolError) else what if what in text.lower() else f"{what} ({text})"
     if number in PASSING:
-        return Again(RETRY_MS, f"{name}: {why}")
+        return RetryLater(RETRY_MS, f"{name}: {why}")
     return Refused(f"{name}: {why}", HINTS.get(number, HINT))

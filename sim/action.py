@@ -24,7 +24,7 @@ NAMES_SHOWN = 3
 """Of a longer list of names only so many are written out."""
 
 
-class Tone(Enum):
+class ActionCategory(Enum):
     """What sort of thing an action is."""
 
     USE = "use"
@@ -39,7 +39,7 @@ class Tone(Enum):
 class Action:
     """Something that is done to a simulated world."""
 
-    tone: ClassVar[Tone] = Tone.FAULT
+    tone: ClassVar[ActionCategory] = ActionCategory.FAULT
     phrases: ClassVar[tuple[str, str]] = ("", "")
     """What a sentence says when it happens once, and more often, with `{}` for the number."""
 
@@ -58,7 +58,7 @@ class Action:
     def caption(self, names: tuple[str, ...]) -> str:
         """Say it in a few words, without the host that it happens to; `names` are those of the hosts."""
         words = [action_name(self).replace("-", " ")]
-        for name, hint in hints_of(type(self)).items():
+        for name, hint in field_types(type(self)).items():
             value = getattr(self, name)
             if name == "host":
                 continue
@@ -101,7 +101,7 @@ def listed(items: tuple[str, ...]) -> str:
 _HINTS: dict[type, dict[str, Any]] = {}
 
 
-def hints_of(kind: type) -> dict[str, Any]:
+def field_types(kind: type) -> dict[str, Any]:
     """Return the types of a dataclass' fields, by name. Any: a type may be anything."""
     if kind not in _HINTS:
         hints = get_type_hints(kind)

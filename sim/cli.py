@@ -25,12 +25,12 @@ from sim.explore.progress import Progress
 from sim.explore.results import Ledger, LedgerError, headline
 from sim.recording import replay_recording
 from sim.report.host_status import summary
-from sim.report.picture.drawing import TooManyHosts
+from sim.report.picture.drawing import TooManyHostsError
 from sim.report.timeline import show
 from sim.run import PROFILES, Report, Run, play, run_seed
 from sim.scenario import Scenario
 from sim.scenario_file import ScenarioError, dump, load
-from sim.shrink import RUNS_MAX, NothingFails, Shrunk, shrink
+from sim.shrink import RUNS_MAX, NoViolationError, Shrunk, shrink
 
 INTERRUPTED = 130
 """Exit status after Ctrl-C, as shells have it."""
@@ -115,7 +115,7 @@ def _shrink(asked: argparse.Namespace) -> int:
     fails = _violation if asked.mark is None else partial(_passed, asked.mark)
     try:
         small = shrink(scenario, fails, runs_max=asked.max_runs, watch=_Shrinking(sys.stderr.isatty()))
-    except NothingFails as error:
+    except NoViolationError as error:
         what = str(error) if asked.mark is None else f"it does not pass {asked.mark}"
         raise Failure(f"{word}: {what}; nothing to shrink") from error
     title = f"{headline(small.violation)} (seed {scenario.seed})"
@@ -164,7 +164,7 @@ def _timeline(asked: argparse.Namespace) -> int:
         for path, made in ((asked.html, "html"), (asked.svg, "svg")):
             if path is not None:
                 path.write_text(getattr(picture, made), encoding="utf-8")
-    except TooManyHosts as error:
+    except TooManyHostsError as error:
         raise Failure(f"{word}: {error}") from error
     except OSError as error:
         raise Failure(f"cannot write {error.filename}: {error.strerror}") from error

@@ -24,7 +24,7 @@ from collections.abc import Sequence
 
 from core.config import Config, Recovered, SeedMode
 from core.effects import Answer, Effect, Persist
-from core.events import Allocate, Commanded, Event, Received
+from core.events import Allocate, CommandReceived, Event, Received
 from core.facts.keys import read_address_key
 from core.facts.types import NAMES, AddressRecord
 from core.ipam.universe import universe_of
@@ -153,7 +153,7 @@ class Fleet:
     def _write(self) -> None:
         host = self.world.hosts[self._entropy.randrange(self._writers)]
         self.metrics.begin_write(f"w{self._writes}", host)
-        self.world.apply(host, Commanded(host.next_request(), Allocate(f"w{self._writes}", "")))
+        self.world.apply(host, CommandReceived(host.next_request(), Allocate(f"w{self._writes}", "")))
         self._writes += 1
 
 

@@ -20,7 +20,7 @@ from typing import Protocol, cast
 
 from core.config import Config, Recovered, SeedMode
 from core.context import Network
-from core.events import Allocate, Commanded, NameAdd
+from core.events import Allocate, CommandReceived, NameAdd
 from core.facts.types import AddressRecord, LinkRecord, NameRecord
 from core.ipam.universe import universe_of
 from core.replica import Replica
@@ -97,14 +97,14 @@ class LargeNetwork:
     def add_containers(self, count: int) -> None:
         """Give each host so many containers."""
         for (host, _), number in product(self.running, range(count)):
-            self.world.apply(host, Commanded(host.next_request(), Allocate(f"c{number}", "")))
+            self.world.apply(host, CommandReceived(host.next_request(), Allocate(f"c{number}", "")))
         self._until(
             lambda: all(len(own.facts.of(host.config.peer, AddressRecord)) >= count for host, own in self.running)
         )
         for host, replica in self.running:
             address = address_text(Address(replica.facts.of(host.config.peer, AddressRecord)[0][1].address))
             name = NameAdd("c0", f"c0.{host.name}.weave.local", (address,))
-            self.world.apply(host, Commanded(host.next_request(), name))
+            self.world.apply(host, CommandReceived(host.next_request(), name))
         self.settle()
         assert len(self._addresses()) == count * len(self.running), "each container has an address of its own"
 
@@ -113,7 +113,7 @@ class LargeNetwork:
         self.world.watcher = metrics = GossipMetrics(self.world, weighs=True)
         for host, _ in self._entropy.sample(self.running, writes):
             metrics.begin_write(name := f"w{self.world.now_us}-{host.index}", host)
-            self.world.apply(host, Commanded(host.next_request(), Allocate(name, "")))
+            self.world.apply(host, CommandReceived(host.next_request(), Allocate(name, "")))
         self.wait(seconds)
         self.world.watcher = None
         assert not metrics.missing, f"{metrics.missing} deliveries are missing after {seconds} s"
@@ -141,7 +141,7 @@ class LargeNetwork:
             host.make = None
             self.world.start(host)
             writer, _ = self._entropy.choice(self.running)
-            self.world.apply(writer, Commanded(writer.next_request(), Allocate(f"after-{host.name}", "")))
+            self.world.apply(writer, CommandReceived(writer.next_request(), Allocate(f"after-{host.name}", "")))
             self._until(lambda: all(one.mesh.in_sync for _, one in self.running))
             assert _is_one_network(self.running), f"a host is out of reach after the upgrade of {host.name}"
         took_s = self.settle()

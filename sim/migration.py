@@ -14,7 +14,7 @@ import random
 from dataclasses import replace
 
 from core.config import WEAVE_NET, Config, SeedMode
-from core.events import AttachAsked, Commanded, FinishMigration, RemovePeers
+from core.events import AttachRequested, CommandReceived, FinishMigration, RemovePeers
 from core.ipam.universe import universe_of
 from core.kernel.desired import host_ifname
 from core.kernel.objects import Bridge, Endpoint, EndpointAddress, EndpointUp
@@ -143,7 +143,7 @@ class _Migration:
         """Follow the usual advice about an unreachable peer, which must be refused."""
         host = self._running()
         if host is not None:
-            self._world.apply(host, Commanded(host.next_request(), RemovePeers((WEAVE_NET,))))
+            self._world.apply(host, CommandReceived(host.next_request(), RemovePeers((WEAVE_NET,))))
         return host is not None
 
     def _finish(self) -> None:
@@ -153,7 +153,7 @@ class _Migration:
                 self._world.start(host)
         self._wait(SETTLE_US)
         first = self._moved[0]
-        self._world.apply(first, Commanded(first.next_request(), FinishMigration()))
+        self._world.apply(first, CommandReceived(first.next_request(), FinishMigration()))
         self._wait(STEP_US[1] * 20)
         for host in self._moved:
             assert isinstance(host.replica, Replica), "all were started"
@@ -165,7 +165,7 @@ class _Migration:
         return self._random.choice(running) if running else None
 
     def _ask(self, host: Host, name: str) -> None:
-        self._world.apply(host, AttachAsked(host.next_request(), name, IFNAME, netns_of(name), (), False))
+        self._world.apply(host, AttachRequested(host.next_request(), name, IFNAME, netns_of(name), (), False))
 
     def _wait(self, span_us: int) -> None:
         """Let time pass, then check all kernels. Raises: Violation."""

@@ -35,7 +35,7 @@ from core.formats.recording import (
     Recording,
     RecordingError,
     Told,
-    decisions_of,
+    effect_digests,
     records_of,
     version_of,
 )
@@ -174,7 +174,7 @@ class Replay:
             case Decided(decisions):
                 difference = _difference(decisions, effects)
             case Failed(then) if not failure:
-                difference = f"recorded: the replica failed: {then}\nnow: {_names(decisions_of(effects).decisions)}"
+                difference = f"recorded: the replica failed: {then}\nnow: {_names(effect_digests(effects).decisions)}"
             case Failed(then) if not error_text.startswith(then):  # a long one was cut off
                 difference = f"recorded: the replica failed: {then}\nnow it fails in another way: {error_text}"
             case _:
@@ -291,7 +291,7 @@ def _lines(step: Step) -> Iterator[str]:
 
 def _difference(recorded: tuple[Decision, ...], effects: Sequence[Effect]) -> str:
     """Say where decisions first differ; nothing if they do not."""
-    decided = decisions_of(effects).decisions
+    decided = effect_digests(effects).decisions
     if decided == recorded:
         return ""
     shown = [effect for effect in effects if not isinstance(effect, Note)]

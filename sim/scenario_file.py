@@ -16,7 +16,7 @@ from types import UnionType
 from typing import Any, Union, get_args, get_origin
 
 from core.ipam.universe import universe_of
-from sim.action import HostIndex, action_name, hints_of
+from sim.action import HostIndex, action_name, field_types
 from sim.actions import ACTIONS, Relaunch, Upgrade
 from sim.scenario import ALLOWANCES, PARTS, RINGS, HostSpec, Scenario, Step
 from sim.world.names import NEXT, TODAY
@@ -128,7 +128,7 @@ def _host_numbers(scenario: Scenario) -> Iterator[tuple[str, int]]:
 
 
 def _numbers_in(record: Any, place: str) -> Iterator[tuple[str, int]]:
-    for name, hint in hints_of(type(record)).items():
+    for name, hint in field_types(type(record)).items():
         value = getattr(record, name)
         if hint is HostIndex:
             yield f"{place}{name}", value
@@ -177,7 +177,7 @@ def _read_tuple(kinds: tuple[Any, ...], value: Any, place: str) -> tuple[Any, ..
 def _read_record(kind: type, value: Any, place: str) -> Any:
     if not isinstance(value, Mapping):
         raise ScenarioError(f"field '{place or 'scenario'}': expected an object, found {json.dumps(value)[:60]}")
-    hints, prefix = hints_of(kind), f"{place}." if place else ""
+    hints, prefix = field_types(kind), f"{place}." if place else ""
     for name in value:
         if name not in hints:
             raise ScenarioError(f"field '{prefix}{name}': unknown; expected one of {', '.join(hints)}")

@@ -51,7 +51,7 @@ class Shrunk:
     """No pass finds anything more; else there were no runs left."""
 
 
-class NothingFails(Exception):
+class NoViolationError(Exception):
     """The scenario violates nothing, so there is nothing to shrink."""
 
 
@@ -68,7 +68,7 @@ def shrink(
 ) -> Shrunk:
     """Return the smallest scenario found that violates the same invariant; `watch` is told of each better one.
 
-    Ctrl-C ends it with what was found. Raises: NothingFails.
+    Ctrl-C ends it with what was found. Raises: NoViolationError.
     """
     search = _Search(scenario, fails, runs_max, watch)
     is_smallest = False
@@ -111,14 +111,14 @@ class _Search:
         return Shrunk(self.best, self.violation, self.runs, False)
 
     def run(self) -> bool:
-        """Repeat all passes until none finds anything. Raises: NothingFails, _Enough."""
+        """Repeat all passes until none finds anything. Raises: NoViolationError, _Enough."""
         self.violation = self.fails(self.best)
         self.runs += 1
         if not self.violation:
-            raise NothingFails("it violates nothing")
+            raise NoViolationError("it violates nothing")
         self.kind = kind_of(self.violation)
         if self.kind == STORY:
-            raise NothingFails("it keeps every promise, and does not show what its story expects")
+            raise NoViolationError("it keeps every promise, and does not show what its story expects")
         # What people should see meanwhile would hide what is looked for.
         self.accepts(replace(self.best, expect=()))
         self.is_consistent = is_consistent(self.best)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import MISSING, fields, is_dataclass, replace
 from typing import Any, get_args
 
-from sim.action import Action, HostIndex, hints_of
+from sim.action import Action, HostIndex, field_types
 from sim.scenario import Scenario
 
 CONTAINER = re.compile(r"c\d+")
@@ -114,7 +114,7 @@ def values_of(action: Action) -> Iterator[tuple[str, object]]:
 
 def simpler(record: Any, skipped: tuple[str, ...] = ()) -> Iterator[dict[str, Any]]:
     """Yield changes of single fields that make a dataclass simpler, the simplest first. Any: it may be any."""
-    hints = hints_of(type(record))
+    hints = field_types(type(record))
     for field in fields(record):
         name, value = field.name, getattr(record, field.name)
         if name in skipped or value == field.default:
@@ -163,7 +163,7 @@ def _renumbered(hint: Any, value: Any, numbers: dict[int, int]) -> Any:
         return _GONE if any(item is _GONE for item in items) else tuple(items)
     if is_dataclass(value) and not isinstance(value, type):
         changes = {
-            name: _renumbered(kind, getattr(value, name), numbers) for name, kind in hints_of(type(value)).items()
+            name: _renumbered(kind, getattr(value, name), numbers) for name, kind in field_types(type(value)).items()
         }
         return _GONE if any(item is _GONE for item in changes.values()) else replace(value, **changes)
     return value

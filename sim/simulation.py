@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from core.effects import Answer, Ok
-from core.events import Command, Commanded
+from core.events import Command, CommandReceived
 from core.kernel.plan import EXPOSED
 from core.replica import Replica
 from sim.action import Action, action_name
@@ -82,7 +82,7 @@ class Simulation:
         knows = not host.disk.has_forgotten if host.replica is None else self.has_agreed(host)
         return knows and not is_leaving
 
-    def may_forget(self, host: Host) -> bool:
+    def may_lose_state(self, host: Host) -> bool:
         """Say whether a host may lose its memory: others have it, or nobody needs it yet."""
         return self.is_remembered(host) or self.is_dispensable(host)
 
@@ -129,11 +129,13 @@ class Simulation:
         """Say whether a host finds others by itself: somebody it dials is there to be called."""
         network, index = self.world.network, host.index
         return any(
-            network.nat(target) is None and not network.has_wall(index, target) and not network.has_wall(target, index)
+            network.nat(target) is None
+            and not network.is_permanently_blocked(index, target)
+            and not network.is_permanently_blocked(target, index)
             for target in self.scenario.hosts[index].targets
         )
 
-    def old_users(self, host: Host, *, is_attached: bool) -> list[User]:
+    def idle_users(self, host: Host, *, is_attached: bool) -> list[User]:
         """Return the users of a host that have addresses and wait for nothing; not the host itself."""
         busy = {pending.user: None for pending in self.expected.pending[host.index].values()}
         return [
@@ -165,7 +167,7 @@ class Simulation:
     def command(self, host: Host, user: str, kind: str, command: Command, address: str = "") -> None:
         """Command something on behalf of a user, and enter the request."""
         if host.replica is not None:
-            self.world.apply(host, Commanded(self.new_request(host, user, kind, address), command))
+            self.world.apply(host, CommandReceived(self.new_request(host, user, kind, address), command))
 
     def new_request(self, host: Host, user: str, kind: str, address: str = "", label: str = "") -> Any:
         """Enter a request and return its number. Any: a RequestId, which only events need to know."""

@@ -23,11 +23,11 @@ from functools import partial
 from pathlib import Path
 
 from adapters.agent.children.docker_plugin import docker_plugin
-from adapters.agent.children.docker_process import NoProcess
+from adapters.agent.children.docker_process import DisabledProcess
 from adapters.agent.children.docker_proxy import docker_proxy
-from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, command_of, end_processes
+from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, module_command, stop_processes
 from adapters.agent.dns.listeners import Listeners
-from adapters.agent.dns.process import NameServer, check_address
+from adapters.agent.dns.process import DnsServerProcess, check_address
 from adapters.agent.health_checks.checker import Checker
 from adapters.agent.http.attach_routes import AttachRoutes
 from adapters.agent.http.commands import Commands
@@ -47,7 +47,7 @@ from adapters.agent.kubernetes.parts import node_parts
 from adapters.agent.lifecycle.configuration import Configuration
 from adapters.agent.lifecycle.hand_back import hand_back_at_shutdown
 from adapters.agent.lifecycle.open_file_limit import raise_limit
-from adapters.agent.lifecycle.service_managers import tell_manager
+from adapters.agent.lifecycle.service_managers import notify_service_manager
 from adapters.agent.lifecycle.startup import Start
 from adapters.agent.loop import Loop, StateMachine
 from adapters.agent.mesh.keyring import Keyring
@@ -69,14 +69,14 @@ from adapters.agent.watchers.housekeeping import Housekeeping
 from adapters.agent.watchers.kernel_watch import ForeignRulesWatch, KernelWatch
 from adapters.agent.watchers.sleeve_watch import SleeveWatch
 from adapters.agent.watchers.traffic_watch import TrafficWatch
-from adapters.agent.watchers.underlay_watch import UnderlayWatch, Upkeep
+from adapters.agent.watchers.underlay_watch import PeriodicJob, UnderlayWatch
 from adapters.agent.web_ui.event_stream import EventStream
 from adapters.agent.web_ui.live_source import LiveSource
-from adapters.agent.web_ui.past import PictureHistory
-from adapters.agent.web_ui.routes import PageRoutes
+from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared import saved_config
 from adapters.shared.agent_process import LOG
-from adapters.shared.identity import JOURNAL_FILE, forget_name, keep_name
+from adapters.shared.identity import JOURNAL_FILE, delete_peer_name, keep_name
 from adapters.shared.log import Log
 from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.recording import RecordingOptions
@@ -94,13 +94,13 @@ from core.types import IPV6
 from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
 from datapath.devices import container_interfaces, gateway_link, interfaces, tap
 from datapath.devices.duplicate_address_detection import Prober
-from datapath.devices.neighbour_table import make_room
+from datapath.devices.neighbour_table import raise_limits
 from datapath.devices.routes import overlapping_route, read_underlay, underlay_mtu
 from datapath.driver import KernelDriver
 from datapath.firewall import agent_ports, dns_redirect, published_ports
 from datapath.firewall.dns_redirect import RedirectTable
 from datapath.firewall.iptables_accept import legacy_fingerprint
-from datapath.firewall.overlay_firewall import why_unsupported as why_no_guard
+from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guard
 from datapath.firewall.published_ports import PortsTable
 from datapath.netlink.events import Monitor
 from datapath.sleeve.process import Sleeve
@@ -149,14 +149,14 @@ def reset(settings: Settings) -> None:
         _remove_network(settings)
         for file_name in (name for feature in FEATURES for name in feature.state_files):
             (settings.data / file_name).unlink(missing_ok=True)
-        forget_name(settings.data)
+        delete_peer_name(settings.data)
         saved_config.delete(settings.data)
 
 
-def end_remains(runtime: Path) -> None:
+def stop_leftovers(runtime: Path) -> None:
     """End the sleeve, and lead no more queries to the name server: no other agent will start."""
-    end_processes(runtime, (SLEEVE,))
-    tap.take_down()
+    stop_processes(runtime, (SLEEVE,))
+    tap.set_down()
     dns_redirect.remove()
 
 
@@ -165,7 +165,7 @@ def lacking() -> tuple[str, ...]:
     return missing_features()
 
 
-def examine(settings: Settings) -> Iterator[Finding]:
+def diagnose_host(settings: Settings) -> Iterator[Finding]:
     """Examine this host for `weave doctor`. Every change made for a test is undone."""
     from adapters.agent.doctor.host_checks import host_findings
     from datapath.checks.diagnostics import Case, kernel_findings
@@ -212,7 +212,7 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
         recorder = Recorder(asked.file, size_max=asked.size_max, note=log.write)
         state_machine = RecordedReplica(replica, recorder)
         recording = [Recording(recorder, config, recovered, entropy)]
-    keyring, sleeve = Keyring(), Sleeve(ChildProcess(command_of("datapath.sleeve")), settings.runtime)
+    keyring, sleeve = Keyring(), Sleeve(ChildProcess(module_command("datapath.sleeve")), settings.runtime)
     driver = KernelDriver(
         config.bridge,
         config.port + 1,
@@ -225,8 +225,8 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
     if not config.dns:
         dns_redirect.remove()
     loop = Loop(state_machine, journal, driver, note=log.write)
-    upkeep = [Upkeep(driver.loops.check, 1, log.write), Upkeep(make_room, 5, log.write)]
-    upkeep.append(Upkeep(driver.untracked_vxlan.check, 1, log.write))
+    upkeep = [PeriodicJob(driver.loops.check, 1, log.write), PeriodicJob(raise_limits, 5, log.write)]
+    upkeep.append(PeriodicJob(driver.untracked_vxlan.check, 1, log.write))
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
         Transport(
@@ -243,11 +243,11 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
         RuntimeBridges(settings.proxy, driver, loop.report),
         SleeveWatch(sleeve, loop.report, log.write),
         AddressProber(Prober(config.bridge), loop.report, log.write),
-        TrafficWatch(replica, driver.take_talked, loop.report),
+        TrafficWatch(replica, driver.take_active_destinations, loop.report),
         Checker(loop.report),
         Housekeeping(replica, log, loop.report),
         UnderlayWatch(replica, read_underlay, loop.report),
-        *parts_for_users(settings, replica, journal, loop, driver, log, *upkeep, configuration),
+        *user_facing_parts(settings, replica, journal, loop, driver, log, *upkeep, configuration),
         *recording,
     ]
     try:
@@ -257,10 +257,10 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
             await part.close(is_over=loop.is_over)
         loop.close()
         if loop.is_over:
-            end_remains(settings.runtime)
+            stop_leftovers(settings.runtime)
 
 
-def parts_for_users(
+def user_facing_parts(
     settings: Settings, replica: Replica, journal: Journal, loop: Loop, driver: KernelDriver, log: Log, *more: AgentPart
 ) -> list[AgentPart]:
     """Return the parts that people and programs of this host talk to. They stop to answer before the others end.
@@ -277,7 +277,7 @@ def parts_for_users(
     if config.dns:
         options, namespace = settings.name_server, driver.name_server_namespace
         listeners = Listeners(options, config.name_server_addresses, namespace, redirect)
-        name_server = NameServer(options, settings.runtime, listeners, report=report, note=note)
+        name_server = DnsServerProcess(options, settings.runtime, listeners, report=report, note=note)
     others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
     others += more
     others.append(MigrationPart(settings, replica, requests, gateway_link.ensure, note))
@@ -299,10 +299,15 @@ def parts_for_users(
         PolicyRoutes(status, commands, containers, kernel),
         CniPlugin(containers, requests.ask, connector, node),
         NetavarkPlugin(settings, connector, containers, PublishedPorts(loop, ports), name_server),
-        PageRoutes(EventStream(LiveSource(replica, status, kernel)), PictureHistory.of(settings), history.answer),
+        WebUiRoutes(EventStream(LiveSource(replica, status, kernel)), TopologyHistory.of(settings), history.answer),
         *others,
     ]
-    return [requests, HttpServer(settings, served, loop), name_server or NoProcess(NAMES, settings.runtime), *served]
+    return [
+        requests,
+        HttpServer(settings, served, loop),
+        name_server or DisabledProcess(NAMES, settings.runtime),
+        *served,
+    ]
 
 
 async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config, tell: Callable[[str], None]) -> None:
@@ -318,11 +323,11 @@ async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config,
     log.write(LogLevel.INFO, f"Communication between peers {how}.")
     loop.begin(parts)
     works = [asyncio.create_task(_work(part, log)) for part in parts]
-    works.append(asyncio.create_task(tell_when_ready(parts, log, tell)))
+    works.append(asyncio.create_task(notify_when_ready(parts, log, tell)))
     for work in works:
         work.add_done_callback(partial(_end_on_bug, loop))
     try:
-        tell_manager()
+        notify_service_manager()
         await loop.run()
         log.write(LogLevel.INFO, "stopping; the kernel goes on forwarding")
     finally:
@@ -350,7 +355,7 @@ def _end_on_bug(loop: Loop, work: asyncio.Task[None]) -> None:
         loop.fail(error, "a part of the agent failed")
 
 
-async def tell_when_ready(parts: Sequence[AgentPart], log: Log, tell: Callable[[str], None]) -> None:
+async def notify_when_ready(parts: Sequence[AgentPart], log: Log, tell: Callable[[str], None]) -> None:
     """Tell who launches the agent that it works, and which processes are late."""
     late = {part.name: asyncio.create_task(part.ready()) for part in parts if part.name}
     try:
@@ -437,7 +442,7 @@ def _remove_network(settings: Settings) -> None:
 def _discard_cluster(settings: Settings) -> None:
     """Discard the state of a node's previous cluster, but keep its name and options. Raises: JournalError, OSError."""
     with _journal(settings, post=lambda *_: None):
-        end_remains(settings.runtime)
+        stop_leftovers(settings.runtime)
         _remove_network(settings)
 
 

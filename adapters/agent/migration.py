@@ -32,7 +32,7 @@ from core.events import Command, FinishMigration, NameAdd, NameRemove, Prime, Se
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord
 from core.log_level import LogLevel, WriteLog
-from core.membership.migration import DnsRecord, RetainedRecords, progress, remaining, unclaimed, usurpers
+from core.membership.migration import DnsRecord, RetainedRecords, conflicting_routers, progress, remaining, unclaimed
 from core.replica import Replica
 from core.types import IPV4, PeerName, address_text, family_of
 
@@ -96,7 +96,11 @@ class MigrationPart(AgentPart):
                 "see 'docker logs weave-gateway'"
             )
         ring = self._replica.allocator.ring
-        if self._report is None or ring is None or not (peers := usurpers(self._report.peers, unclaimed(ring))):
+        if (
+            self._report is None
+            or ring is None
+            or not (peers := conflicting_routers(self._report.peers, unclaimed(ring)))
+        ):
             return ""
         return (
             f"{', '.join(peer.label for peer in peers)} on Weave Net owns ranges of migrated hosts, probably after "

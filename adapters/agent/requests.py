@@ -8,7 +8,7 @@ from typing import Any
 
 from adapters.agent.part import AgentPart
 from core.effects import Answer, Effect, Ok, Refusal
-from core.events import Command, Commanded, Event, RequestCancelled
+from core.events import Command, CommandReceived, Event, RequestCancelled
 from core.types import RequestId
 
 WAITING_MAX = 2_048
@@ -46,7 +46,7 @@ class Requests(AgentPart):
 
     async def command(self, command: Command) -> Ok | Refusal:
         """Send a command to the replica and return its reply."""
-        return await self.ask(lambda number: Commanded(number, command))
+        return await self.ask(lambda number: CommandReceived(number, command))
 
     def answer(self, effect: Answer) -> None:
         """Deliver a reply to the caller that awaits it."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from adapters.agent.dns.process import NameServer
+from adapters.agent.dns.process import DnsServerProcess
 from adapters.agent.http.request_scheduling import Shared, Snapshot
 from adapters.agent.part import AgentPart, Entry
 from adapters.agent.storage.journal import Journal
@@ -21,7 +21,7 @@ class StatusReader:
     """Reads the state of one agent. It changes nothing."""
 
     def __init__(
-        self, replica: Replica, journal: Journal, name_server: NameServer | None, parts: Sequence[AgentPart]
+        self, replica: Replica, journal: Journal, name_server: DnsServerProcess | None, parts: Sequence[AgentPart]
     ) -> None:
         self.is_ready = False
         """All parts have started: containers can be attached."""
@@ -39,7 +39,7 @@ class StatusReader:
     async def wait_for_dns(self) -> None:
         """Wait until the DNS server, if there is one, answers queries, or has been down for too long."""
         if self._name_server is not None:
-            await self._name_server.wait_until_answering()
+            await self._name_server.wait_until_serving()
 
     def read(self) -> Status:
         """Return the status of this moment. O(all facts)."""

@@ -11,13 +11,20 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from adapters.command.common import Misuse, ask_or_fail, control_socket, no_words, runtime_directory, try_to_ask
+from adapters.command.common import (
+    UsageError,
+    control_socket,
+    expect_no_args,
+    request_best_effort,
+    request_or_fail,
+    runtime_directory,
+)
 from adapters.shared import agent_process, systemd_unit
 from adapters.shared.command_line import (
     AGENT,
     COMMAND,
     Failure,
-    become,
+    exec_program,
     is_terminal,
     tell,
     warn,
@@ -65,14 +72,14 @@ def agent(words: list[str]) -> int:
     if not {password.FD_OPTION, password.KEY_FILE_OPTION} & set(words):
         # If there is a password, the agent gets it in a pipe.
         words = _without_password(AGENT, "agent", with_environment(words, os.environ))
-    return become(AGENT, ("agent", *words))
+    return exec_program(AGENT, ("agent", *words))
 
 
 def stop(words: list[str]) -> int:
     """End the agent, and all that would wait for another one."""
     from adapters.command.launch import container, systemd
 
-    no_words(words)
+    expect_no_args(words)
     runtime = runtime_directory()
     _warn_of_attached(agent_process.last_options(runtime))
     _remind_of_shells()
@@ -86,11 +93,11 @@ def stop(words: list[str]) -> int:
 
             if not is_terminal() and docker_env.is_in_use(control_socket(), os.environ):
                 print(PROXY_IN_USE, file=sys.stderr)
-            try_to_ask("POST", "/stop")
+            request_best_effort("POST", "/stop")
             agent_process.end(pid)
             agent_process.remove_pid(runtime)
         systemd.leave(os.environ, keep_launch=not is_saved)
-    return become(AGENT, ("stop",))
+    return exec_program(AGENT, ("stop",))
 
 
 def reset(words: list[str]) -> int:
@@ -98,7 +105,7 @@ def reset(words: list[str]) -> int:
     from adapters.command.launch import container, running, systemd
 
     if words not in ([], ["--force"]):
-        raise Misuse
+        raise UsageError
     runtime = runtime_directory()
     pid = agent_process.running_pid(runtime)
     settings = last_settings()
@@ -110,13 +117,13 @@ def reset(words: list[str]) -> int:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
     if pid is not None and not words:
-        ask_or_fail("DELETE", "/peer")
+        request_or_fail("DELETE", "/peer")
     _remind_of_shells()
     if not container.end(runtime) and pid is not None:
-        try_to_ask("POST", "/stop")
+        request_best_effort("POST", "/stop")
         agent_process.end(pid)
     systemd.leave(os.environ)
-    return become(AGENT, ("reset",))
+    return exec_program(AGENT, ("reset",))
 
 
 def upgrade(words: list[str]) -> int:
@@ -125,7 +132,7 @@ def upgrade(words: list[str]) -> int:
 
     password, words = _password("upgrade", words)
     if words not in ([], ["--force"]):
-        raise Misuse
+        raise UsageError
     with _as_failure():
         return upgrade.upgrade(runtime_directory(), password, force=bool(words))
 
@@ -136,7 +143,7 @@ def set_password(words: list[str]) -> int:
     from adapters.command.launch.token import JOINED
 
     password, words = _password("set-password", words)
-    no_words([word for word in words if word != JOINED])
+    expect_no_args([word for word in words if word != JOINED])
     with _as_failure():
         return set_password(runtime_directory(), password, is_token=JOINED in words)
 
@@ -146,7 +153,7 @@ def token(words: list[str]) -> int:
     from adapters.command.launch.start import saved_join_line
 
     if words[1:] or any(word.startswith("-") for word in words):
-        raise Misuse
+        raise UsageError
     with _as_failure():
         print(saved_join_line("".join(words)))
     return 0
@@ -191,7 +198,7 @@ def _remind_of_shells() -> None:
 def _warn_of_attached(options: list[str]) -> None:
     """Name the containers on the default network, which Docker cannot change without our plugin."""
     from adapters.command.docker_queries import containers_on
-    from adapters.shared.container_ids import SHOWN_ID
+    from adapters.shared.container_ids import SHORT_ID_SIZE
     from adapters.shared.options.docker_plugin import PluginOptions
 
     try:
@@ -200,7 +207,7 @@ def _warn_of_attached(options: list[str]) -> None:
         return
     found = containers_on(plugin.docker, "weave") if plugin is not None and plugin.network and plugin.docker else ()
     if found:
-        print(STILL_ATTACHED.format(" ".join(one[:SHOWN_ID] for one in found)), file=sys.stderr)
+        print(STILL_ATTACHED.format(" ".join(one[:SHORT_ID_SIZE] for one in found)), file=sys.stderr)
 
 
 def _password(verb: str, words: list[str]) -> tuple[str, list[str]]:

@@ -9,8 +9,16 @@ import re
 import sys
 from collections.abc import Callable, Sequence
 
-from adapters.command.common import Container, Misuse, ask_or_fail, bare, container_of, is_address, leading_addresses
-from adapters.command.progress import SayingWhatFor
+from adapters.command.common import (
+    Container,
+    UsageError,
+    bare,
+    container_of,
+    is_address,
+    leading_addresses,
+    request_or_fail,
+)
+from adapters.command.progress import WaitReporter
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 
@@ -59,8 +67,8 @@ def attach(words: list[str]) -> str:
         form.append(("name", container.fqdn))
     if typed.mac:
         form.append(("mac", typed.mac))
-    with SayingWhatFor(container.name):
-        found = ask_or_fail("POST", "/attach", [*form, *(("address", address) for address in addresses)])
+    with WaitReporter(container.name):
+        found = request_or_fail("POST", "/attach", [*form, *(("address", address) for address in addresses)])
     return f"{bare(' '.join(in_order(addresses, found.split())))}\n"
 
 
@@ -76,7 +84,7 @@ def detach(words: list[str]) -> str:
         raise misuse_of("detach", rest)
     container = container_of(rest[0], must_exist=False)
     form = [("container", container.name), ("ifname", DEVICE), *(("address", address) for address in addresses)]
-    return f"{bare(ask_or_fail('POST', '/detach', form))}\n"
+    return f"{bare(request_or_fail('POST', '/detach', form))}\n"
 
 
 def _read(words: Sequence[str]) -> _Words:
@@ -86,11 +94,11 @@ def _read(words: Sequence[str]) -> _Words:
         name, equals, value = word.partition("=")
         if name == "--add-host":
             if not equals and not rest:
-                raise Misuse("--add-host: NAME:ADDRESS is missing")
+                raise UsageError("--add-host: NAME:ADDRESS is missing")
             typed.hosts.append(_static(value if equals else rest.pop(0)))
         elif name == "--mac":
             if not equals and not rest:
-                raise Misuse("--mac: the address is missing")
+                raise UsageError("--mac: the address is missing")
             typed.mac = (value if equals else rest.pop(0)).lower()
         elif word == "--no-multicast-route":
             typed.multicast = False
@@ -99,7 +107,7 @@ def _read(words: Sequence[str]) -> _Words:
         elif word == "--rewrite-hosts":
             typed.rewrite = True
         elif word.startswith("-"):
-            raise Misuse(f"weave attach: there is no option {word}")
+            raise UsageError(f"weave attach: there is no option {word}")
         else:
             typed.containers.append(word)
     if len(typed.containers) != 1:
@@ -115,9 +123,9 @@ def _static(text: str) -> str:
     try:
         ipaddress.ip_address(address)
     except ValueError as error:
-        raise Misuse(f"--add-host {text}: {address!r} is no IP address; it is NAME:ADDRESS") from error
+        raise UsageError(f"--add-host {text}: {address!r} is no IP address; it is NAME:ADDRESS") from error
     if not name or not name.isprintable() or any(sign.isspace() for sign in name):
-        raise Misuse(f"--add-host {text}: {name!r} is no name")
+        raise UsageError(f"--add-host {text}: {name!r} is no name")
     return text
 
 
@@ -155,7 +163,7 @@ def _own(container: str, text: str) -> list[str]:
         return [bare(text.removeprefix("ip:"))]
     subnet = text.removeprefix("net:")
     path = f"/ip/{quoted(container)}" + ("" if subnet == "default" else f"/{subnet}")
-    return bare(ask_or_fail("POST", path)).split()
+    return bare(request_or_fail("POST", path)).split()
 
 
 def expose(words: list[str]) -> str:
@@ -172,7 +180,7 @@ def expose(words: list[str]) -> str:
             has_name, rest = True, rest[2:]
         else:
             raise misuse_of("expose", rest)
-    return f"{bare(ask_or_fail('POST', '/expose', form))}\n"
+    return f"{bare(request_or_fail('POST', '/expose', form))}\n"
 
 
 def hide(words: list[str]) -> str:
@@ -183,20 +191,20 @@ def hide(words: list[str]) -> str:
     addresses, rest = leading_addresses(words)
     if rest:
         raise misuse_of("hide", rest)
-    hidden = bare(ask_or_fail("POST", "/hide", [("address", address) for address in addresses]))
+    hidden = bare(request_or_fail("POST", "/hide", [("address", address) for address in addresses]))
     return f"{hidden}\n" if hidden else ""
 
 
 VERBS: dict[str, Callable[[list[str]], str]] = {"attach": attach, "detach": detach, "expose": expose, "hide": hide}
 
 
-def misuse_of(verb: str, words: Sequence[str]) -> Misuse:
+def misuse_of(verb: str, words: Sequence[str]) -> UsageError:
     """Return a usage error for leftover arguments. It has a message if one of them looks like an address.
 
     Addresses must come first and have a prefix length. Any other argument would be mistaken for a second container, so
     this checks whether the user meant an address.
     """
-    return Misuse(next((_problem(verb, word) for word in words if re.fullmatch(ALIKE, word)), ""))
+    return UsageError(next((_problem(verb, word) for word in words if re.fullmatch(ALIKE, word)), ""))
 
 
 def _problem(verb: str, word: str) -> str:

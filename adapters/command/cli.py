@@ -8,15 +8,26 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from adapters.command.common import Misuse, check_text, control_socket, no_words, printable
+from adapters.command.common import UsageError, check_utf8, control_socket, expect_no_args, printable
 from adapters.command.container_names import with_names
-from adapters.shared.command_line import AGENT, Failure, be_root, become, is_terminal, run_program, show, tell
+from adapters.shared.command_line import AGENT, Failure, ensure_root, exec_program, is_terminal, run_program, show, tell
 
 REMOVED = (
     *("run", "start", "restart", "launch-plugin", "stop-plugin"),
     *("launch-proxy", "stop-proxy", "launch-router", "stop-router"),
 )
-FOR_ROOT = ("stop", "reset", "upgrade", "set-password", "token", "attach", "detach", "expose", "hide", "attach-bridge")
+ROOT_COMMANDS = (
+    "stop",
+    "reset",
+    "upgrade",
+    "set-password",
+    "token",
+    "attach",
+    "detach",
+    "expose",
+    "hide",
+    "attach-bridge",
+)
 """Verbs that are of no use to others, and would say so less clearly. An agent looks at its options first."""
 WITH_PASSWORD = ("launch", "agent", "upgrade", "set-password")
 """Verbs whose words may hold a password, which may be any bytes."""
@@ -52,12 +63,12 @@ def _run(words: list[str]) -> int:
     if verb not in OWN_HELP and ("--help" in rest[: 2 if verb in WITH_VERBS else 1] or rest == ["-h"]):
         return _help([verb])
     try:
-        if verb in FOR_ROOT:
-            be_root()
+        if verb in ROOT_COMMANDS:
+            ensure_root()
         if verb not in WITH_PASSWORD:
-            check_text(rest)
+            check_utf8(rest)
         return int(action(rest) or 0)
-    except Misuse as error:
+    except UsageError as error:
         return _usage(str(error), 1, verb)
     except Failure as error:
         tell(with_names(str(error)))
@@ -72,8 +83,8 @@ def _verb_of_agent(verb: str, *options: str) -> Callable[[list[str]], int]:
 
     def run(words: list[str]) -> int:
         if words not in ([], *([option] for option in options)):
-            raise Misuse
-        return become(AGENT, (verb, *words))
+            raise UsageError
+        return exec_program(AGENT, (verb, *words))
 
     return run
 
@@ -118,7 +129,7 @@ def _ipam(words: list[str]) -> int:
     from adapters.command import ipam
 
     if words[:1] != ["gc"]:
-        raise Misuse
+        raise UsageError
     show(ipam.gc(words[1:]))
     return 0
 
@@ -133,14 +144,14 @@ def _env(words: list[str]) -> int:
     from adapters.command import docker_env
 
     if words not in ([], ["--restore"]):
-        raise Misuse
+        raise UsageError
     return docker_env.env(control_socket(), is_undoing=bool(words))
 
 
 def _config(words: list[str]) -> int:
     from adapters.command import docker_env
 
-    no_words(words)
+    expect_no_args(words)
     return docker_env.config(control_socket())
 
 

@@ -22,7 +22,7 @@ PID_MAX = 1 << 22
 """The kernel's limit; greater numbers are identities of containers that happen to have no letters."""
 
 
-class Misuse(Exception):
+class UsageError(Exception):
     """The words make no sense; the usage is printed."""
 
 
@@ -44,7 +44,7 @@ class Container:
         """What policies have to know of it, as fields for `/attach`; empty when it is none of Docker's."""
 
 
-def ask_or_fail(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
+def request_or_fail(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
     """Return the agent's answer. Raises: Failure with its words, or when there is no agent."""
     try:
         return ask_raw(method, path, form)
@@ -57,7 +57,7 @@ def ask_raw(method: str, path: str, form: list[tuple[str, str]] | None = None) -
     return ask(_control_socket(), method, path, form or ())
 
 
-def try_to_ask(method: str, path: str) -> None:
+def request_best_effort(method: str, path: str) -> None:
     """Send a request and ignore whether it succeeds."""
     try:
         ask_raw(method, path)
@@ -199,7 +199,7 @@ def bare(cidrs: str) -> str:
     return " ".join(cidr.partition("/")[0] for cidr in cidrs.split())
 
 
-def check_text(words: list[str]) -> None:
+def check_utf8(words: list[str]) -> None:
     """Raise Failure when a word is no text: names, addresses and paths travel as UTF-8."""
     for word in words:
         if printable(word) != word:
@@ -211,7 +211,7 @@ def printable(word: str) -> str:
     return os.fsencode(word).decode("utf-8", "backslashreplace")
 
 
-def no_words(words: list[str]) -> None:
+def expect_no_args(words: list[str]) -> None:
     """Raise Misuse when there are any."""
     if words:
-        raise Misuse
+        raise UsageError

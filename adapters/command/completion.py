@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
-from adapters.command.common import Misuse, control_socket
+from adapters.command.common import UsageError, control_socket
 from adapters.command.help import VERBS, usage_of
 from adapters.shared.agent_client import AgentError, ask
 
@@ -77,7 +77,7 @@ def run(words: list[str]) -> str:
     if words[:1] == [ASK]:
         return "".join(f"{word}\t{about}\n" for word, about in candidates(words[1:]))
     if len(words) != 1 or words[0] not in SCRIPTS:
-        raise Misuse
+        raise UsageError
     return SCRIPTS[words[0]]
 
 
@@ -145,10 +145,10 @@ def _containers() -> Iterator[str]:
 
 
 def _peers() -> Iterator[str]:
-    from adapters.shared.agent_queries import ask_peers
+    from adapters.shared.agent_queries import fetch_peers
 
     try:
-        router = ask_peers(control_socket(), timeout_s=NAMES_TIMEOUT_S)["Router"]
+        router = fetch_peers(control_socket(), timeout_s=NAMES_TIMEOUT_S)["Router"]
     except (AgentError, ValueError):
         return
     others = [peer["NickName"] for peer in router["Peers"] if peer["Name"] != router["Name"]]

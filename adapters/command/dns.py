@@ -11,8 +11,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from adapters.command.common import Container, Misuse, ask_or_fail, ask_raw, container_of
-from adapters.shared.agent_client import AgentError, NotThere
+from adapters.command.common import Container, UsageError, ask_raw, container_of, request_or_fail
+from adapters.shared.agent_client import AgentError, RouteNotFound
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 
@@ -56,7 +56,7 @@ def add(words: list[str]) -> str:
         raise Failure(f"{container.name} has no address on the network; attach it first, or give an address")
     form = [("fqdn", name), *(("address", address) for address in addresses), *(("ttl", ttl) for ttl in typed.ttls)]
     form += [*(("port", port) for port in typed.ports), *(("txt", text) for text in typed.texts)]
-    print(ask_or_fail("POST", f"/name/{quoted(container.name)}", form), end="", file=sys.stderr)
+    print(request_or_fail("POST", f"/name/{quoted(container.name)}", form), end="", file=sys.stderr)
     return ""
 
 
@@ -64,11 +64,11 @@ def remove(words: list[str]) -> str:
     """Remove DNS records. Raises: Misuse, Failure."""
     typed = _read(words)
     if typed.ttls or typed.ports or typed.texts:
-        raise Misuse
+        raise UsageError
     container = container_of(typed.containers[0], must_exist=False).name if typed.containers else EXTERN
     query = urlencode([*(("fqdn", name) for name in typed.names), ("remark", "true")])
     parts = [f"/{quoted(address)}" for address in typed.addresses] or [""]
-    remarks = [ask_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
+    remarks = [request_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
     if all(remarks):
         # Scripts remove names defensively, so a missing name is not an error.
         print(remarks[0], file=sys.stderr)
@@ -78,8 +78,8 @@ def remove(words: list[str]) -> str:
 def lookup(words: list[str]) -> str:
     """Return the addresses of a name, one per line. Raises: Misuse, Failure."""
     if len(words) != 1 or not words[0] or words[0].startswith("-"):
-        raise Misuse
-    found = ask_or_fail("GET", f"/lookup/{quoted(words[0])}")
+        raise UsageError
+    found = request_or_fail("GET", f"/lookup/{quoted(words[0])}")
     return f"{found}\n" if found else ""
 
 
@@ -95,7 +95,7 @@ def args(_words: list[str]) -> str:
         domain = ask_raw("GET", "/domain")
         return f"--dns={ask_raw('GET', '/dns-address')} --dns-search={domain}"
     except AgentError as error:
-        if isinstance(error, NotThere) and not domain:
+        if isinstance(error, RouteNotFound) and not domain:
             return ""
         print(f"--dns= --dns-search={domain or DOMAIN}", end="", flush=True)
         raise Failure(str(error)) from error
@@ -115,17 +115,17 @@ def _read(words: list[str]) -> _Words:
         word = rest.pop(0)
         if word in OPTIONS:
             if not rest:
-                raise Misuse
+                raise UsageError
             getattr(typed, OPTIONS[word]).append(rest.pop(0))
         elif word.startswith("-"):
-            raise Misuse
+            raise UsageError
         elif not typed.containers and _is_address(word):
             typed.addresses.append(word)
         else:
             typed.containers.append(word)
     is_nobody = not typed.containers and not (typed.addresses or (typed.names and (typed.ports or typed.texts)))
     if len(typed.containers) > 1 or len(typed.names) > 1 or len(typed.ttls) > 1 or is_nobody:
-        raise Misuse
+        raise UsageError
     return typed
 
 
@@ -139,7 +139,7 @@ def _is_address(word: str) -> bool:
 
 def _addresses_of(container: str) -> list[str]:
     """Return a container's addresses on the network, without prefix lengths."""
-    for line in ask_or_fail("GET", "/ps").splitlines():
+    for line in request_or_fail("GET", "/ps").splitlines():
         name, *rest = line.split()
         if name == container:
             return [cidr.partition("/")[0] for cidr in rest[1:]]

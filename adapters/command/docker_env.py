@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from adapters.shared.agent_client import NotAllowed, NotRunning, Refused, ask
+from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused, ask
 from adapters.shared.docker.proxy_addresses import published
 from adapters.shared.http_client import connected
 
@@ -58,7 +58,7 @@ def _proxy(control: Path) -> tuple[str, str]:
     """Return the proxy's address for this shell's Docker client, or the reason why there is none."""
     try:
         lines = ask(control, "GET", "/proxyaddrs").splitlines()
-    except NotAllowed:
+    except PermissionDenied:
         return _proxy_without_root(control.parent)
     except NotRunning as error:
         return "", str(error)

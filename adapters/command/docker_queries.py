@@ -17,7 +17,7 @@ from typing import IO, TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from adapters.shared.docker.client import JSON, DockerError, checked
-from adapters.shared.docker.off_network import UNCHANGED, OffNetwork, off_network
+from adapters.shared.docker.off_network import UNCHANGED, UnattachedContainer, off_network
 from adapters.shared.docker.socket_holders import SocketHolders
 from adapters.shared.http_client import exchange
 from core.defaults import DOCKER_ADDRESS
@@ -133,7 +133,7 @@ def containers_on(where: str, network: str) -> tuple[str, ...]:
     return tuple(found.get("Containers") or ()) if isinstance(found, dict) else ()
 
 
-def containers_off_network(attached: Collection[str]) -> list[OffNetwork]:
+def unattached_containers(attached: Collection[str]) -> list[UnattachedContainer]:
     """Return the running Docker containers that are not attached, or none if the daemon is stopped.
 
     `attached` contains the first field of each line of the agent's `/ps`. Raises: DockerError.

@@ -17,9 +17,9 @@ from urllib.parse import urlencode
 
 from adapters.command import docker_queries
 from adapters.command.ps_lines import ps_lines
-from adapters.shared.agent_client import NotAllowed, NotRunning, Refused
+from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused
 from adapters.shared.command_line import AGENT
-from adapters.shared.docker.off_network import explained
+from adapters.shared.docker.off_network import explain_unattached
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.http_message import RequestError
 
@@ -27,20 +27,20 @@ Ask = Callable[[str, str], str]
 ID_PREFIX_MIN = 6
 
 
-class BadWords(Exception):
+class BadArguments(Exception):
     """The words make no sense."""
 
 
-class NoAnswer(Exception):
+class QueryFailed(Exception):
     """There is none; the text says why."""
 
 
 def at(words: list[str], ask: Ask) -> str:
-    """Return the answer to `at TIME status|report|ps|why …`. Raises: BadWords, NoAnswer."""
+    """Return the answer to `at TIME status|report|ps|why …`. Raises: BadArguments, QueryFailed."""
     if words[1:2] == ["ago"] or (len(words) > 1 and re.fullmatch(r"\d\d?:\d\d(:\d\d)?", words[1])):
         words = [f"{words[0]} {words[1]}", *words[2:]]
     if len(words) < 2:
-        raise BadWords
+        raise BadArguments
     when, what, *rest = words
     if what == "ps":
         argument, containers = "", rest
@@ -49,18 +49,18 @@ def at(words: list[str], ask: Ask) -> str:
     elif (what == "status" and len(rest) <= 1) or (what == "report" and not rest) or (what == "why" and len(rest) == 1):
         argument, containers = "".join(rest), []
     else:
-        raise BadWords
+        raise BadArguments
     query = {"time": when, "what": what, "argument": argument}
     answer = _answer(ask, f"/at?{urlencode(query)}", ("at", when, what, argument))
     return "".join(f"{line}\n" for line in ps_lines(answer, containers)) if what == "ps" else answer
 
 
 def why(words: list[str], ask: Ask) -> str:
-    """Return the answer to `why [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadWords, NoAnswer."""
+    """Return the answer to `why [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadArguments, QueryFailed."""
     is_json = "--json" in words
     rest = [word for word in words if word != "--json"]
     if len(rest) != 1 or rest[0].startswith("-"):
-        raise BadWords
+        raise BadArguments
     what = rest[0]
     line = _why_in_docker(what, ask)
     if not line:
@@ -77,7 +77,7 @@ def why(words: list[str], ask: Ask) -> str:
     return json.dumps(found, indent=4) + "\n"
 
 
-def why_off_network(word: str, ask: Ask) -> str:
+def why_unattached(word: str, ask: Ask) -> str:
     """Return why Docker runs a container off the network, and what to type; empty if there is no such container."""
     container, attached = _docker_container(word, ask)
     return _off_network_text(container, attached) if container else ""
@@ -95,7 +95,7 @@ def _why_in_docker(word: str, ask: Ask) -> str:
 
 
 def _off_network_text(container: Mapping[str, Any], attached: Collection[str]) -> str:
-    off = explained(container, attached)
+    off = explain_unattached(container, attached)
     if off is None:
         return ""
     return f"Docker's container {off.name} is not on the network: {off.why}. To change that, {off.remedy}"
@@ -125,13 +125,13 @@ def _why(what: str, ask: Ask, *, is_json: bool) -> str:
 
 
 def _answer(ask: Ask, path: str, words: Sequence[str]) -> str:
-    """Return the agent's answer; without an agent, that of its program to these words. Raises: NoAnswer."""
+    """Return the agent's answer; without an agent, that of its program to these words. Raises: QueryFailed."""
     try:
         return ask("GET", path)
-    except (Refused, NotAllowed) as error:
-        raise NoAnswer(str(error)) from None
+    except (Refused, PermissionDenied) as error:
+        raise QueryFailed(str(error)) from None
     except NotRunning:
         done = subprocess.run((sys.executable, "-P", "-m", AGENT, *words), capture_output=True, encoding="utf-8")
     if done.returncode:
-        raise NoAnswer(done.stderr.removesuffix("\n"))
+        raise QueryFailed(done.stderr.removesuffix("\n"))
     return done.stdout

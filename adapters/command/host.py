@@ -9,7 +9,7 @@ import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from adapters.command.common import Misuse, ask_or_fail, no_words
+from adapters.command.common import UsageError, expect_no_args, request_or_fail
 from adapters.shared.command_line import Failure
 from core.defaults import DOCKER_BRIDGE
 
@@ -21,7 +21,7 @@ NO_BRIDGE = "Weave bridge not found. Please run 'weave launch' and try again"
 
 def docker_bridge_ip(words: list[str]) -> str:
     """Return the IPv4 address of Docker's bridge, without a trailing newline. Raises: Misuse, Failure."""
-    no_words(words)
+    expect_no_args(words)
     from adapters.shared.host_network import ipv4_of
 
     name = docker_bridge(os.environ)
@@ -33,7 +33,7 @@ def docker_bridge_ip(words: list[str]) -> str:
 
 def bridge_type(words: list[str]) -> str:
     """Return the Weave Net bridge type that matches our bridge, with or without VXLAN. Raises: Misuse, Failure."""
-    no_words(words)
+    expect_no_args(words)
     return f"{type_of(DEVICES.read_text())}\n"
 
 
@@ -48,8 +48,8 @@ def type_of(devices: str) -> str:
 def attach_bridge(words: list[str]) -> str:
     """Connect our bridge to another one, by default Docker's, with a veth pair. Raises: Misuse, Failure."""
     if len(words) > 1 or any(word.startswith("-") for word in words):
-        raise Misuse
-    ask_or_fail("POST", "/attach-bridge", [("bridge", words[0] if words else docker_bridge(os.environ))])
+        raise UsageError
+    request_or_fail("POST", "/attach-bridge", [("bridge", words[0] if words else docker_bridge(os.environ))])
     return ""
 
 

@@ -8,20 +8,28 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from adapters.command.common import Misuse, ask_or_fail, ask_raw, control_socket, docker_endpoints, docker_id, no_words
+from adapters.command.common import (
+    UsageError,
+    ask_raw,
+    control_socket,
+    docker_endpoints,
+    docker_id,
+    expect_no_args,
+    request_or_fail,
+)
 from adapters.command.container_names import SHORT_SIZE, container_names, with_names
-from adapters.shared.agent_client import AgentError, NotThere, ask_version
+from adapters.shared.agent_client import AgentError, RouteNotFound, fetch_version
 from adapters.shared.command_line import Failure, is_terminal
 from adapters.shared.http_message import quoted
 
 
 def version(words: list[str]) -> str:
     """Return the version of this command, and of the agent if one answers. Raises: Misuse."""
-    no_words(words)
+    expect_no_args(words)
     from core.version import VERSION
 
     try:
-        agent = ask_version(control_socket())
+        agent = fetch_version(control_socket())
     except AgentError:
         agent = VERSION
     return f"weave script {VERSION}\nweave {agent}\n"
@@ -31,15 +39,15 @@ def status(words: list[str]) -> str:
     """Return the status, between blank lines, or one part of it; with `--json` as JSON. Raises: Misuse, Failure."""
     is_json, words = "--json" in words, [word for word in words if word != "--json"]
     if len(words) > 1:
-        raise Misuse
+        raise UsageError
     if is_json:
         return _status_json("".join(words))
     if not words:
-        return with_names(f"\n{ask_or_fail('GET', '/status')}\n")
+        return with_names(f"\n{request_or_fail('GET', '/status')}\n")
     try:
         text = with_names(ask_raw("GET", f"/status/{quoted(words[0])}"))
-    except NotThere as error:
-        raise Misuse(f"Invalid 'weave status' sub-command: {words[0]}") from error
+    except RouteNotFound as error:
+        raise UsageError(f"Invalid 'weave status' sub-command: {words[0]}") from error
     except AgentError as error:
         raise Failure(str(error)) from error
     if not is_terminal():
@@ -52,10 +60,10 @@ def status(words: list[str]) -> str:
 def report(words: list[str]) -> str:
     """Return everything as JSON, or in the form of a template. Raises: Misuse, Failure."""
     if not words:
-        return ask_or_fail("GET", "/report")
+        return request_or_fail("GET", "/report")
     if len(words) != 2 or words[0] != "-f":
-        raise Misuse
-    return ask_or_fail("GET", f"/report?format={quoted(words[1])}")
+        raise UsageError
+    return request_or_fail("GET", f"/report?format={quoted(words[1])}")
 
 
 def ps(words: list[str]) -> str:
@@ -74,16 +82,17 @@ def _attached(words: list[str]) -> tuple[list[str], dict[str, str]]:
     Containers that were asked for are called as they were. Raises: Misuse, Failure.
     """
     if any(word.startswith("-") for word in words):
-        raise Misuse
+        raise UsageError
     from adapters.command.ps_lines import ps_lines, with_containers
-    from adapters.shared.container_ids import DOCKER_ID, SHOWN_ID
+    from adapters.shared.container_ids import DOCKER_ID, SHORT_ID_SIZE
 
-    text = with_containers(ask_or_fail("GET", "/ps"), docker_endpoints)
+    text = with_containers(request_or_fail("GET", "/ps"), docker_endpoints)
     pods = _pods_in(text, words)
     containers = {name: container for container, name in pods.items()}
     lines = list(ps_lines(text, words, lambda word: containers.get(word) or docker_id(word)))
     shown = {
-        container[:SHOWN_ID] if DOCKER_ID.fullmatch(container) else container: pods[container] for container in pods
+        container[:SHORT_ID_SIZE] if DOCKER_ID.fullmatch(container) else container: pods[container]
+        for container in pods
     }
     return lines, {} if words else shown
 
@@ -117,10 +126,10 @@ def why(words: list[str]) -> str:
 def _status_json(part: str) -> str:
     """Return the whole report, or the section that belongs to one part of the status. Raises: Misuse, Failure."""
     if part and part not in _PARTS:
-        raise Misuse(f"Invalid 'weave status' sub-command: {part}")
+        raise UsageError(f"Invalid 'weave status' sub-command: {part}")
     import json
 
-    report = json.loads(ask_or_fail("GET", "/report"))
+    report = json.loads(request_or_fail("GET", "/report"))
     return json.dumps(_PARTS[part](report) if part else report, indent=4) + "\n"
 
 
@@ -171,9 +180,9 @@ def _look_back(verb: str, words: list[str]) -> str:
 
     try:
         answer = history.VERBS[verb](words, ask_raw)
-    except history.BadWords as error:
-        raise Misuse from error
-    except history.NoAnswer as error:
+    except history.BadArguments as error:
+        raise UsageError from error
+    except history.QueryFailed as error:
         raise Failure(str(error)) from error
     is_for_people = "--json" not in words and not (verb == "at" and {"report", "ps"} & set(words))
     return with_names(answer) if is_for_people else answer

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from adapters.command.common import Misuse, ask_or_fail, docker_state
+from adapters.command.common import UsageError, docker_state, request_or_fail
 from adapters.command.container_names import with_names
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.sandbox import control_groups
@@ -46,8 +46,8 @@ def gc(words: list[str]) -> str:
     is_dry = "--dry-run" in words
     named = [word for word in words if word != "--dry-run"]
     if any(word.startswith("-") for word in named):
-        raise Misuse
-    idle = json.loads(ask_or_fail("GET", "/ipam/idle"))
+        raise UsageError
+    idle = json.loads(request_or_fail("GET", "/ipam/idle"))
     unknown = [name for name in named if not any(entry["Ident"] == name for entry in idle)]
     if unknown:
         raise Failure(f"{', '.join(unknown)}: no unused addresses; 'weave ipam gc --dry-run' lists who holds some")
@@ -61,7 +61,7 @@ def gc(words: list[str]) -> str:
         if verdict.is_gone:
             outcome = "would be freed" if is_dry else "freed"
             if not is_dry:
-                ask_or_fail("DELETE", f"/ipam/idle/{quoted(ident)}")
+                request_or_fail("DELETE", f"/ipam/idle/{quoted(ident)}")
         lines.append(f"{ident} {' '.join(entry['CIDRs'])} {outcome}: {verdict.why}{_called(ident)}\n")
     return "".join(lines)
 
@@ -79,10 +79,10 @@ def judge(entry: dict[str, object], now_s: float, look: Callable[[str], Verdict]
         return Verdict(False, "its interface is gone; the agent frees it within 30 s, or when Docker is back")
     if age_s < YOUNG_S:
         return Verdict(False, f"given {max(age_s, 0)} s ago, it may be about to be used")
-    return (look or look_for)(str(entry["Ident"]))
+    return (look or find_holder)(str(entry["Ident"]))
 
 
-def look_for(ident: str) -> Verdict:
+def find_holder(ident: str) -> Verdict:
     """Look for a holder on this host, using the same naming conventions as `weave attach`."""
     if os.path.exists(f"/run/netns/{ident}"):
         return Verdict(False, f"namespace /run/netns/{ident} exists")

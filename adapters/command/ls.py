@@ -6,14 +6,14 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from adapters.command.common import Misuse, ask_raw, control_socket
+from adapters.command.common import UsageError, ask_raw, control_socket
 from adapters.command.container_names import with_names
-from adapters.command.docker_queries import containers_off_network
+from adapters.command.docker_queries import unattached_containers
 from adapters.command.summaries import LINES_MAX, counted, first_of
 from adapters.shared.agent_client import AgentError
-from adapters.shared.command_line import Failure, is_terminal, terminal_text
+from adapters.shared.command_line import Failure, is_terminal, sanitize_for_terminal
 from adapters.shared.docker.client import DockerError
-from adapters.shared.problems import ask_troubles
+from adapters.shared.problems import fetch_problems
 
 Item = dict[str, Any]  # JSON of any kind; see `core/views/hosts.py`
 HOSTS_MAX = 40
@@ -28,7 +28,7 @@ def ls(words: list[str]) -> str:
     """List the matching hosts and containers as text or JSON, or all without search terms. Raises: Misuse, Failure."""
     wanted = [word.lower() for word in words if word != "--json"]
     if any(word.startswith("-") for word in wanted):
-        raise Misuse
+        raise UsageError
     try:
         hosts = list(_matching(_hosts(), wanted)) if wanted else _hosts()
     except AgentError as error:
@@ -43,7 +43,7 @@ def ls(words: list[str]) -> str:
     if len(lines) > LINES_MAX and len(hosts) > 1 and is_terminal():
         lines = list(_summary(hosts))
     # The names come from other hosts and are untrusted.
-    return terminal_text(with_names("".join(line.replace("\n", "?").rstrip() + "\n" for line in lines)))
+    return sanitize_for_terminal(with_names("".join(line.replace("\n", "?").rstrip() + "\n" for line in lines)))
 
 
 VERBS = {"ls": ls}
@@ -55,7 +55,7 @@ def _hosts() -> list[Item]:
     by_name, here = {host["Name"]: host for host in hosts}, hosts[0]
     for host in hosts:
         host |= {"Troubles": [NOT_CONNECTED] if host["State"] == "not connected" else [], "NotAttached": []}
-    for one in ask_troubles(control_socket()):
+    for one in fetch_problems(control_socket()):
         host = by_name.get(one.peer, here)
         others = (other for other in host["Troubles"] if other is not NOT_CONNECTED)
         host["Troubles"] = [*others, {"Text": one.result, "Advice": one.advice}]
@@ -66,7 +66,7 @@ def _hosts() -> list[Item]:
     for host in hosts:
         host["Containers"].sort(key=lambda one: one["Name"])
     try:
-        off = containers_off_network([one["ID"] for one in here["Containers"]])
+        off = unattached_containers([one["ID"] for one in here["Containers"]])
     except DockerError:
         # Many hosts have no Docker. Where the agent uses it, `weave doctor` reports an unresponsive daemon.
         off = []

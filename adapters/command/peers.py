@@ -5,14 +5,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from adapters.command.common import Misuse, ask_or_fail, no_words
+from adapters.command.common import UsageError, expect_no_args, request_or_fail
 from adapters.shared.http_message import quoted
 
 
 def prime(words: list[str]) -> str:
     """Wait until this host may give addresses. Raises: Misuse, Failure."""
-    no_words(words)
-    ask_or_fail("GET", "/ring")
+    expect_no_args(words)
+    request_or_fail("GET", "/ring")
     return ""
 
 
@@ -21,17 +21,17 @@ def connect(words: list[str]) -> str:
     replace = words[:1] == ["--replace"]
     peers = words[1:] if replace else words
     if not words or any(peer.startswith("-") for peer in peers):
-        raise Misuse
+        raise UsageError
     form = [("peer", peer) for peer in peers]
-    ask_or_fail("POST", "/connect", [*form, ("replace", "true")] if replace else form)
+    request_or_fail("POST", "/connect", [*form, ("replace", "true")] if replace else form)
     return ""
 
 
 def forget(words: list[str]) -> str:
     """Connect to these peers no more, once the connections there are have ended. Raises: Misuse, Failure."""
     if not words or any(word.startswith("-") for word in words):
-        raise Misuse
-    ask_or_fail("POST", "/forget", [("peer", peer) for peer in words])
+        raise UsageError
+    request_or_fail("POST", "/forget", [("peer", peer) for peer in words])
     return ""
 
 
@@ -40,11 +40,11 @@ def rmpeer(words: list[str]) -> str:
     force = "--force" in words
     names = [word for word in words if word != "--force"]
     if not names or any(not name or name.startswith("-") for name in names):
-        raise Misuse
+        raise UsageError
     also = "".join(f"&also={quoted(name)}" for name in names[1:])
     if sys.stderr is not None and sys.stderr.isatty():
         print("asking all peers that may own addresses from there ...", file=sys.stderr)
-    found = ask_or_fail("DELETE", f"/peer/{quoted(names[0])}?force={str(force).lower()}{also}").rstrip("\n")
+    found = request_or_fail("DELETE", f"/peer/{quoted(names[0])}?force={str(force).lower()}{also}").rstrip("\n")
     return f"{found}\n"
 
 

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 
-from adapters.command.common import Misuse, ask_or_fail, no_words
+from adapters.command.common import UsageError, expect_no_args, request_or_fail
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 
@@ -20,7 +20,7 @@ IN_FORCE_S, POLL_S = 8.0, 0.25
 def policy(words: list[str]) -> str:
     """Do what the first word says. Raises: Misuse, Failure."""
     if not words or words[0] not in _ACTIONS:
-        raise Misuse
+        raise UsageError
     return _ACTIONS[words[0]](words[1:])
 
 
@@ -28,8 +28,8 @@ def may_reach(source: str, target: str) -> str:
     """Return whether a container may reach `CONTAINER:PORT`, and which policies say so. Raises: Misuse, Failure."""
     host, colon, port = target.rpartition(":")
     if not colon or not host or not port[:1].isdigit():
-        raise Misuse("weave why: the second container needs a port, such as db:5432")
-    return ask_or_fail("GET", f"/policies/why?from={quoted(source)}&to={quoted(host)}&port={quoted(port)}")
+        raise UsageError("weave why: the second container needs a port, such as db:5432")
+    return request_or_fail("GET", f"/policies/why?from={quoted(source)}&to={quoted(host)}&port={quoted(port)}")
 
 
 VERBS: dict[str, Callable[[list[str]], str]] = {"policy": policy}
@@ -39,31 +39,31 @@ def _apply(words: list[str]) -> str:
     from adapters.command.policy_file import documents
 
     if not words or any(word.startswith("-") and word != "-" for word in words):
-        raise Misuse
+        raise UsageError
     found = [document for path in words for document in documents(path)]
     if not found:
         raise Failure(f"there is no policy in {', '.join(words)}")
     form = [("document", json.dumps(document, separators=(",", ":"))) for document in found]
-    ask_or_fail("POST", "/policies", [*form, ("author", _author())])
+    request_or_fail("POST", "/policies", [*form, ("author", _author())])
     return _in_force() if sys.stdout is not None and sys.stdout.isatty() else ""
 
 
 def _ls(words: list[str]) -> str:
     if words not in ([], ["--json"]):
-        raise Misuse
-    return ask_or_fail("GET", "/policies?format=json" if words else "/policies")
+        raise UsageError
+    return request_or_fail("GET", "/policies?format=json" if words else "/policies")
 
 
 def _rm(words: list[str]) -> str:
     if not words or any(word.startswith("-") for word in words):
-        raise Misuse
-    ask_or_fail("POST", "/policies/remove", [*(("name", word) for word in words), ("author", _author())])
+        raise UsageError
+    request_or_fail("POST", "/policies/remove", [*(("name", word) for word in words), ("author", _author())])
     return ""
 
 
 def _drops(words: list[str]) -> str:
-    no_words(words)
-    return ask_or_fail("GET", "/policies/drops")
+    expect_no_args(words)
+    return request_or_fail("GET", "/policies/drops")
 
 
 _ACTIONS: dict[str, Callable[[list[str]], str]] = {"apply": _apply, "ls": _ls, "rm": _rm, "drops": _drops}

@@ -18,7 +18,7 @@ from typing import Any
 import yaml
 
 from adapters.shared.command_line import Failure
-from core.policy.reader import why_no_port_name
+from core.policy.reader import invalid_port_name_reason
 
 SIZE_MAX = 1024 * 1024
 """Bytes of a file: as much as all facts of a host may have."""
@@ -114,7 +114,7 @@ def _value(node: yaml.Node, parent: str = "", field: str = "") -> Any:
         if node.tag != f"{TAG}str" or NUMBER_LIKE.fullmatch(node.value):
             why = "write one number, without leading zeros"
             raise _Mistake(node.start_mark.line, f"{field} {node.value!r} is not a plain decimal number: {why}")
-    if (parent, field) in PORT_NAMES and (why := why_no_port_name(node.value)):
+    if (parent, field) in PORT_NAMES and (why := invalid_port_name_reason(node.value)):
         raise _Mistake(node.start_mark.line, why)
     return node.value
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from adapters.command.common import control_socket
 from adapters.command.container_names import with_names
 from adapters.shared.agent_client import AgentError
-from adapters.shared.command_line import terminal_text
+from adapters.shared.command_line import sanitize_for_terminal
 
 if TYPE_CHECKING:
     from adapters.shared.agent_queries import Waiting
@@ -21,12 +21,12 @@ OTHERWISE = "the agent is busy; see 'weave status'"
 
 
 def _ask_waiting() -> Waiting:
-    from adapters.shared.agent_queries import ask_waiting
+    from adapters.shared.agent_queries import fetch_waiting
 
-    return ask_waiting(control_socket())
+    return fetch_waiting(control_socket())
 
 
-class SayingWhatFor:
+class WaitReporter:
     """Tells who waits within this context for a container's attachment, after some seconds and at changes."""
 
     def __init__(self, container: str, *, query: Callable[[], Waiting] = _ask_waiting) -> None:
@@ -53,7 +53,7 @@ class SayingWhatFor:
             except (AgentError, ValueError):
                 why = OTHERWISE
             if why != said and self._running.locked():
-                text = terminal_text(with_names(f"{self._container} waits: {why} (Ctrl-C gives up)"))
+                text = sanitize_for_terminal(with_names(f"{self._container} waits: {why} (Ctrl-C gives up)"))
                 print(text, file=sys.stderr, flush=True)
                 said = why
 

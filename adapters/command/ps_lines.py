@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from adapters.shared.container_ids import DOCKER_ID, ENDPOINT, SHOWN_ID
+from adapters.shared.container_ids import DOCKER_ID, ENDPOINT, SHORT_ID_SIZE
 
 
 def with_containers(text: str, ask: Callable[[], Mapping[str, str]]) -> str:
@@ -36,7 +36,7 @@ def ps_lines(text: str, words: Sequence[str], id_of: Callable[[str], str] = lamb
             identity = id_of(word)
             found = [(name, rest) for name, rest in there if name == identity] or _of_owner(there, identity)
         # Pods are specified by namespace and name.
-        called = [word[:SHOWN_ID] if DOCKER_ID.fullmatch(name) and "/" not in word else word for name, _ in found]
+        called = [word[:SHORT_ID_SIZE] if DOCKER_ID.fullmatch(name) and "/" not in word else word for name, _ in found]
         yield from (f"{shown} {rest}".rstrip() for shown, (_, rest) in zip(called, found, strict=True))
 
 
@@ -51,9 +51,9 @@ def _of_owner(lines: Sequence[tuple[str, str]], identity: str) -> list[tuple[str
 
 
 def _shown(name: str) -> str:
-    return name[:SHOWN_ID] if DOCKER_ID.fullmatch(name) else name
+    return name[:SHORT_ID_SIZE] if DOCKER_ID.fullmatch(name) else name
 
 
 def _is_meant(word: str, name: str) -> bool:
     """Return whether an argument identifies a container directly: by ID, ID prefix or namespace path."""
-    return name == word or (len(word) >= SHOWN_ID and name.startswith(word)) or word.rpartition("/")[2] == name
+    return name == word or (len(word) >= SHORT_ID_SIZE and name.startswith(word)) or word.rpartition("/")[2] == name

@@ -14,9 +14,9 @@ from typing import Any
 from adapters.command.common import ask_raw, control_socket
 from adapters.command.container_names import with_names
 from adapters.shared.agent_client import AgentError, ask
-from adapters.shared.agent_queries import Router, ask_peers
+from adapters.shared.agent_queries import Router, fetch_peers
 from adapters.shared.command_line import is_terminal
-from adapters.shared.container_ids import SHOWN_ID
+from adapters.shared.container_ids import SHORT_ID_SIZE
 
 Remark = Callable[[str], str]
 """Takes the output of the command and returns the remark; empty for none."""
@@ -41,12 +41,12 @@ def _on_ps(words: list[str]) -> Remark:
 
     def remark(printed: str) -> str:
         there = dict.fromkeys(word.strip(',"') for word in printed.split())
-        missing = [name for name in names if name not in there and name[:SHOWN_ID] not in there]
+        missing = [name for name in names if name not in there and name[:SHORT_ID_SIZE] not in there]
         lines = [f"not on the network of this host: {', '.join(missing)}"] if missing else []
         if missing and is_terminal():
-            from adapters.command.history import why_off_network
+            from adapters.command.history import why_unattached
 
-            lines += (why_off_network(name, ask_raw).strip() for name in missing)
+            lines += (why_unattached(name, ask_raw).strip() for name in missing)
         return "\n".join(filter(None, lines))
 
     return remark
@@ -58,10 +58,10 @@ def _on_status(words: list[str]) -> Remark:
     def remark(_printed: str) -> str:
         if words not in ([], ["connections"]) or _answer("/troubles") in (None, "[]"):
             return ""
-        from adapters.shared.problems import ask_troubles, finding_text
+        from adapters.shared.problems import fetch_problems, finding_text
 
         try:
-            found = [one for one in ask_troubles(control_socket()) if one.advice]
+            found = [one for one in fetch_problems(control_socket()) if one.advice]
         except AgentError:
             return ""
         more = "'weave doctor' shows more" if found[TROUBLES_MAX:] else ""
@@ -72,7 +72,7 @@ def _on_status(words: list[str]) -> Remark:
 
 def _on_forget(words: list[str]) -> Remark:
     try:
-        known = _peers(ask_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"])
+        known = _peers(fetch_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"])
     except AgentError:
         return lambda _printed: ""
     unknown = [word for word in words if word not in known]
@@ -119,7 +119,7 @@ def _on_hide(words: list[str]) -> Remark:
 def _served_here(services: list[dict[str, Any]]) -> list[str]:
     """Return the names of the services for which this host needs an address."""
     try:
-        me = ask_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"]["Name"] if services else ""
+        me = fetch_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"]["Name"] if services else ""
     except AgentError:
         return []
     return [service["Name"] for service in services if _is_served(service, me)]

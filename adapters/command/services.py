@@ -9,8 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from adapters.command.common import Misuse, ask_or_fail, ask_raw, container_of
-from adapters.shared.agent_client import AgentError, NotThere
+from adapters.command.common import UsageError, ask_raw, container_of, request_or_fail
+from adapters.shared.agent_client import AgentError, RouteNotFound
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
 
@@ -38,7 +38,7 @@ class _Words:
 def service(words: list[str]) -> str:
     """Run the subcommand that the first argument names. Raises: Misuse, Failure."""
     if not words or words[0] not in _ACTIONS:
-        raise Misuse
+        raise UsageError
     return _ACTIONS[words[0]](words[1:])
 
 
@@ -48,7 +48,7 @@ VERBS: dict[str, Callable[[list[str]], str]] = {"service": service}
 def _export(words: list[str]) -> str:
     typed = _read(words, "--on", "--to", "--check")
     if len(typed.plain) != 2:
-        raise Misuse
+        raise UsageError
     name, port = typed.plain
     _set(name, "export", port, typed, [_inside(target) for target in typed.targets])
     return ""
@@ -57,7 +57,7 @@ def _export(words: list[str]) -> str:
 def _import(words: list[str]) -> str:
     typed = _read(words, "--on", "--check", "--port")
     if len(typed.plain) < 2:
-        raise Misuse
+        raise UsageError
     name, *targets = typed.plain
     _set(name, "import", "".join(typed.ports), typed, targets)
     return ""
@@ -67,7 +67,7 @@ def _route(words: list[str]) -> str:
     """Export an imported service, so that external clients of some hosts reach a server behind other hosts."""
     typed = _read(words, "--on")
     if len(typed.plain) != 3:
-        raise Misuse
+        raise UsageError
     name, port, other = typed.plain
     found = _known(other)
     if found["Kind"] != "import":
@@ -83,11 +83,11 @@ def _route(words: list[str]) -> str:
 def _bind(words: list[str]) -> str:
     typed = _read(words)
     if len(typed.plain) < 2:
-        raise Misuse
+        raise UsageError
     name, *targets = typed.plain
     if _known(name)["Kind"] == "export":
         targets = [_inside(target) for target in targets]
-    ask_or_fail("POST", f"/services/{quoted(name)}/targets", [("target", target) for target in targets])
+    request_or_fail("POST", f"/services/{quoted(name)}/targets", [("target", target) for target in targets])
     return ""
 
 
@@ -95,19 +95,19 @@ def _ls(words: list[str]) -> str:
     is_json = "--json" in words
     names = [word for word in words if word != "--json"]
     if len(names) > 1 or any(name.startswith("-") for name in names):
-        raise Misuse
+        raise UsageError
     where = "".join(f"/{quoted(name)}" for name in names)
-    return ask_or_fail("GET", f"/services{where}{'?format=json' if is_json else ''}")
+    return request_or_fail("GET", f"/services{where}{'?format=json' if is_json else ''}")
 
 
 def _rm(words: list[str]) -> str:
     names = _read(words).plain
     if not names:
-        raise Misuse
+        raise UsageError
     problems = []
     for name in names:
         try:
-            ask_or_fail("DELETE", f"/services/{quoted(name)}")
+            request_or_fail("DELETE", f"/services/{quoted(name)}")
         except Failure as error:
             problems.append(str(error))
     if problems:
@@ -132,28 +132,28 @@ def _read(words: list[str], *allowed: str) -> _Words:
         option, equals, value = word.partition("=")
         if option in allowed:
             if not equals and not rest:
-                raise Misuse(f"weave service: {option} requires a value")
+                raise UsageError(f"weave service: {option} requires a value")
             getattr(typed, OPTIONS[option]).append(value if equals else rest.pop(0))
         elif word.startswith("-"):
-            raise Misuse(f"weave service: there is no option {word} here")
+            raise UsageError(f"weave service: there is no option {word} here")
         elif not word:
-            raise Misuse("weave service: a word is empty")
+            raise UsageError("weave service: a word is empty")
         else:
             typed.plain.append(word)
     if len(typed.checks) > 1 or len(typed.ports) > 1:
-        raise Misuse("weave service: one --check and one --port at most")
+        raise UsageError("weave service: one --check and one --port at most")
     return typed
 
 
 def _set(name: str, kind: str, port: str, typed: _Words, targets: list[str]) -> None:
     form = [("kind", kind), ("port", port), *(("host", host) for host in typed.hosts)]
     form += [*(("target", target) for target in targets), *(("check", check) for check in typed.checks)]
-    print(ask_or_fail("POST", f"/services/{quoted(name)}", form), end="", file=sys.stderr)
+    print(request_or_fail("POST", f"/services/{quoted(name)}", form), end="", file=sys.stderr)
 
 
 def _known(name: str) -> dict[str, Any]:
     """Return the agent's description of a service. Raises: Failure if it does not exist."""
-    found = json.loads(ask_or_fail("GET", f"/services/{quoted(name)}?format=json"))
+    found = json.loads(request_or_fail("GET", f"/services/{quoted(name)}?format=json"))
     assert len(found) == 1, "it was asked for one"
     entry: dict[str, Any] = found[0]
     return entry
@@ -178,7 +178,7 @@ def _is_name(host: str) -> bool:
     """Return whether a DNS name is registered on the network, other than by an export."""
     try:
         domain, entries = ask_raw("GET", "/domain"), json.loads(ask_raw("GET", "/name"))
-    except NotThere:
+    except RouteNotFound:
         # DNS is disabled.
         return False
     except AgentError as error:

@@ -20,7 +20,6 @@ from adapters.dns_server.wire import (
     AAAA,
     ANY,
     HEADER_SIZE,
-    OF_ZONES,
     OPT,
     OPT_HEAD_SIZE,
     PTR,
@@ -30,6 +29,7 @@ from adapters.dns_server.wire import (
     TXT,
     UDP_SIZE_MAX,
     UDP_SIZE_MIN,
+    ZONE_TYPES,
     A,
     authority,
     labels_of,
@@ -257,7 +257,7 @@ class Table:
             return None
         # Host names are found without the domain, too. But a question about a zone without the domain means a foreign
         # one: `com` is a top-level domain.
-        may_be_foreign = (node is None and len(labels) > 1) or kind in OF_ZONES
+        may_be_foreign = (node is None and len(labels) > 1) or kind in ZONE_TYPES
         if may_be_foreign and b"".join(labels[-self._depth :]).lower() + b"\0" != self._domain:
             return None
         is_reverse = name.lower().endswith(_ARPA) and not self._domain.endswith(_ARPA)

@@ -9,7 +9,7 @@ import select
 import socket
 from collections.abc import Mapping
 
-from core.defaults import NAMES_ONLY
+from core.defaults import DNS_NO_RECURSION_ADDRESS
 
 
 class Listeners:
@@ -33,7 +33,7 @@ class Listeners:
         self.end()
         self._by_name = sockets
         self.by_descriptor = {one.fileno(): one for one in sockets.values()}
-        self.names_only = tuple(one for one in sockets.values() if one.getsockname()[0] == NAMES_ONLY)
+        self.names_only = tuple(one for one in sockets.values() if one.getsockname()[0] == DNS_NO_RECURSION_ADDRESS)
         if was_reading:
             self.begin()
 

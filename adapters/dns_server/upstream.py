@@ -3,10 +3,10 @@
 The worker passes queries to `ask`, epoll events to `handle`, and calls `expire` regularly. Each client gets exactly one
 answer.
 
-If a server refuses, the next one is asked at once; if it does not respond, after `NEXT_MS`, because resolvers give up
-after a few seconds. Earlier servers may still answer. If any server knows the name, its answer is used. The answer that
-a name does not exist counts only from the first server, because that may know names that others do not. It counts from
-the others if the first one does not respond.
+If a server refuses, the next one is asked at once; if it does not respond, after `FAILOVER_MS`, because resolvers give
+up after a few seconds. Earlier servers may still answer. If any server knows the name, its answer is used. The answer
+that a name does not exist counts only from the first server, because that may know names that others do not. It counts
+from the others if the first one does not respond.
 
 A query is forwarded over the transport on which it came, because clients use TCP to get a complete answer. If no server
 supports TCP, UDP is used as well: the answer may fit there, although it was too long for the client's first query.
@@ -25,11 +25,11 @@ from adapters.dns_server.wire import NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, failur
 
 IN_FLIGHT_MAX = 1_024
 """Exchanges with servers that are open at a time. If there are more, the oldest one is ended."""
-SAME_MAX = 64
+DUPLICATES_MAX = 64
 """Open queries with the same question. If there are more, servers forward the query in a loop, or it is a flood."""
-ASKED_MAX = 4
+SERVERS_PER_QUERY_MAX = 4
 """Servers to which one query is sent. Resolvers use three."""
-NEXT_MS = 500
+FAILOVER_MS = 500
 """After this time without an answer, the next server is asked as well."""
 _CODE = 0x0F
 _TRUNCATED = 0x02
@@ -38,7 +38,7 @@ _FINAL, _NO_SUCH_NAME, _TRUNCATED_ANSWER, _FAILURE, _NO_ANSWER = range(5)
 SILENT_MS = 1_500
 """A server counts as silent if it has not responded for this time after a query. For comparison: musl waits for 5 s
 altogether, unbound for 1.9 s."""
-TRY_MS = 5_000
+UNRESPONSIVE_RETRY_MS = 5_000
 """Interval between two queries to a silent server while others answer."""
 KNOWN_MAX = 64
 """Servers that are remembered, counted separately for UDP and TCP. `resolv.conf` lists fewer."""
@@ -94,14 +94,16 @@ class Upstream:
     def ask(self, message: bytes, client: Client, servers: tuple[tuple[str, int], ...]) -> None:
         """Forward a query. The client gets an answer in any case: if no server answers, an error."""
         question, now_ms = question_of(message).lower(), self._now_ms()
-        if self._same_questions.get(question, 0) >= SAME_MAX:
+        if self._same_questions.get(question, 0) >= DUPLICATES_MAX:
             client.reply(failure(message, SERVFAIL))
             return
         self._same_questions[question] = self._same_questions.get(question, 0) + 1
         targets: list[tuple[int, Target]] = []
         for is_tcp in (True, False) if client.is_tcp else (False,):
             ranks = {(server, is_tcp): len(targets) + rank for rank, server in enumerate(servers)}
-            targets += [(ranks[target], target) for target in self._silence.ordered(ranks, now_ms)[:ASKED_MAX]]
+            targets += [
+                (ranks[target], target) for target in self._silence.ordered(ranks, now_ms)[:SERVERS_PER_QUERY_MAX]
+            ]
         query = _Query(message, question, client, targets, now_ms)
         self._waiting[query] = None
         self._advance(query, now_ms)
@@ -159,7 +161,7 @@ class Upstream:
         if query.quality in (_FINAL, _NO_ANSWER):
             return query.quality == _NO_ANSWER
         if query.quality > _NO_SUCH_NAME:
-            return age_ms < NEXT_MS or not self._silence.is_silent(exchange.target, now_ms)
+            return age_ms < FAILOVER_MS or not self._silence.is_silent(exchange.target, now_ms)
         return (
             exchange.rank < query.rank and age_ms < SILENT_MS and not self._silence.is_silent(exchange.target, now_ms)
         )
@@ -178,7 +180,7 @@ class Upstream:
             return
         # Queries do not wait for a silent server: the next one is asked at the same time.
         is_silent = self._silence.is_silent(target, now_ms)
-        query.next_ms = now_ms if is_silent else now_ms + min(NEXT_MS, self._timeout_ms)
+        query.next_ms = now_ms if is_silent else now_ms + min(FAILOVER_MS, self._timeout_ms)
         self._silence.note_query(target, now_ms)
         self._poll.register(exchange.socket, exchange.events)
         self._exchanges[exchange.socket.fileno()] = exchange, query
@@ -227,8 +229,9 @@ class Silence:
     """Remembers which servers do not respond, separately for UDP and TCP, and decides in which order they are asked.
 
     That is the order of `resolv.conf`, as with resolvers. A server is silent if it has not responded to anything for
-    `SILENT_MS`. Silent servers come last, and no query waits for them. Every `TRY_MS`, a query goes to a silent server
-    first and to the next server at the same time. So the return of a server is noticed without a delay for any query.
+    `SILENT_MS`. Silent servers come last, and no query waits for them. Every `UNRESPONSIVE_RETRY_MS`, a query goes to a
+    silent server first and to the next server at the same time. So the return of a server is noticed without a delay
+    for any query.
     """
 
     def __init__(self) -> None:
@@ -264,6 +267,6 @@ class Silence:
         for target in targets:
             (silent if self.is_silent(target, now_ms) else audible).append(target)
         silent.sort(key=lambda target: self._states[target].last_query_ms)
-        if silent and now_ms - self._states[silent[0]].last_query_ms >= TRY_MS:
+        if silent and now_ms - self._states[silent[0]].last_query_ms >= UNRESPONSIVE_RETRY_MS:
             return [silent[0], *audible, *silent[1:]]
         return audible + silent

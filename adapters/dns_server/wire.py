@@ -14,7 +14,7 @@ import struct
 IN = b"\0\1"
 A, PTR, SOA, TXT, AAAA, SRV, ANY = (struct.pack("!HH", kind, 1) for kind in (1, 12, 6, 16, 28, 33, 255))
 """Record types, each with class IN, as they follow the name in a question and in a record."""
-OF_ZONES = frozenset(struct.pack("!HH", kind, 1) for kind in (2, 6, 43, 46, 47, 48, 50, 51, 59, 60, 62, 63, 257))
+ZONE_TYPES = frozenset(struct.pack("!HH", kind, 1) for kind in (2, 6, 43, 46, 47, 48, 50, 51, 59, 60, 62, 63, 257))
 """Types of records that belong to zones, not to hosts: NS, SOA, CAA and those of DNSSEC."""
 OWNER = b"\xc0\x0c"
 """A pointer to the name in the first question."""

@@ -37,7 +37,7 @@ from adapters.shared.children.control_socket import (
 )
 from adapters.shared.dns.control import packed, unpacker
 from adapters.shared.options.dns import ServerOptions
-from core.defaults import NAMES_ONLY
+from core.defaults import DNS_NO_RECURSION_ADDRESS
 
 TICK_MS = 100
 """How often the worker handles timeouts and sends its status."""
@@ -139,7 +139,7 @@ class Worker:
         return None if _is_nxdomain(reply) else reply
 
     def _answer_client(self, query: bytes, client: TcpClient) -> bytes | None:
-        is_names_only = client.connection.getsockname()[0] == NAMES_ONLY
+        is_names_only = client.connection.getsockname()[0] == DNS_NO_RECURSION_ADDRESS
         return self._answer_or_refuse(query, client) if is_names_only else self._answer_or_forward(query, client)
 
     def _answer_or_refuse(self, query: bytes, client: Client) -> bytes | None:

@@ -22,8 +22,8 @@ from adapters.docker_plugin.networks import DefaultNetwork, Networks
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.docker_plugin.server import PluginServer, methods_of
 from adapters.docker_plugin.watch import Watch
-from adapters.shared.agent_client import Agent, AgentError, Patience
-from adapters.shared.children.asyncio_service import LastingService, first_of
+from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
+from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
 from adapters.shared.docker.client import Docker
 from adapters.shared.docker.plugin_listener import ListenError, open_listener
@@ -34,7 +34,7 @@ from core.log_level import LogLevel
 
 SET_UP_S = 10.0
 """How long the start of the agent waits until Docker has created the default network."""
-PATIENCE = Patience(away_s=0.0, answer_s=5.0, address_s=20.0)
+PATIENCE = AgentTimeouts(away_s=0.0, answer_s=5.0, address_s=20.0)
 """Without a limit, Docker and its user would wait forever."""
 DOCKER_TIMEOUT_S = 10.0
 OPTIONS_TIMEOUT_S = 2.0
@@ -77,7 +77,7 @@ class Plugin:
         watch = Watch(docker, agent, networks, _note, default=default, domain=options.domain)
         service = None
         if parent is not None and setup is not None:
-            service = LastingService(parent, setup, lambda: listeners, watch.on_new_agent)
+            service = HelperService(parent, setup, lambda: listeners, watch.on_new_agent)
         servers = self._servers(agent, docker, networks, watch)
         for server, listener in zip(servers, listeners.values(), strict=True):
             await server.start(listener)
@@ -97,7 +97,7 @@ class Plugin:
             if service is not None:
                 service.close()
 
-    async def _begin(self, service: LastingService, watch: Watch) -> None:
+    async def _begin(self, service: HelperService, watch: Watch) -> None:
         """Report that the plugin is ready, when Docker has the default network or `SET_UP_S` have passed."""
         if self._options.docker:
             with contextlib.suppress(TimeoutError):

@@ -20,12 +20,12 @@ from collections.abc import Callable
 from adapters.docker_plugin.networks import Networks
 from adapters.docker_plugin.request_fields import Body, PluginError, address, network, text
 from adapters.shared.agent_client import Agent, AgentError
-from adapters.shared.docker.stuck import unless_stuck
-from core.defaults import DOCKER_HOLDER
+from adapters.shared.docker.stuck import fail_if_stuck
+from core.defaults import DOCKER_IDENT_PREFIX
 
 Subnet = ipaddress.IPv4Network
 PREFIX = "weave-"
-HOLDER = DOCKER_HOLDER
+HOLDER = DOCKER_IDENT_PREFIX
 GATEWAY = "com.docker.network.gateway"
 OFFERS_MAX = 8
 """How often the default subnet may be offered without success. Docker may create several networks at the same time."""
@@ -108,9 +108,9 @@ class IpamDriver:
             found = address(wanted, "Address")
             if found not in subnet:
                 raise PluginError(f"{found} is not in the subnet {subnet}")
-            await unless_stuck(self._agent, holder, self._agent.claim(holder, f"{found}/{subnet.prefixlen}"))
+            await fail_if_stuck(self._agent, holder, self._agent.claim(holder, f"{found}/{subnet.prefixlen}"))
         else:
-            cidr, *_ = await unless_stuck(self._agent, holder, self._agent.allocate(holder, str(within)))
+            cidr, *_ = await fail_if_stuck(self._agent, holder, self._agent.allocate(holder, str(within)))
             found = address(cidr.partition("/")[0], "the agent's answer")
         self._holders[str(found)] = holder
         return {"Address": f"{found}/{subnet.prefixlen}", "Data": {}}

@@ -39,7 +39,7 @@ STOP_S = 8.0
 """Docker kills a plugin that has not ended ten seconds after SIGTERM."""
 
 
-def agent_words(env: Mapping[str, str]) -> list[str]:
+def agent_args(env: Mapping[str, str]) -> list[str]:
     """Return the options of the agent."""
     # Imported only here, because it loads slowly: Docker waits for the driver, but only for half a minute.
     from adapters.shared.identity import derived_peer_name
@@ -130,7 +130,7 @@ def main() -> int:
     def start_agent() -> subprocess.Popen[bytes]:
         fds = (to_pipe(password),) if password else ()
         told = [word for fd in fds for word in (FD_OPTION, str(fd))]
-        command = (sys.executable, "-P", "-m", "adapters.command.cli", "agent", *told, *agent_words(env))
+        command = (sys.executable, "-P", "-m", "adapters.command.cli", "agent", *told, *agent_args(env))
         try:
             return subprocess.Popen(command, env=env, pass_fds=fds)
         finally:

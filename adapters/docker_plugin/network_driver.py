@@ -18,14 +18,14 @@ from adapters.shared.agent_client import IFNAME, Agent, AgentError
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_plugin import LOCAL
-from core.defaults import NAME_SERVER_SUBNET
+from core.defaults import DNS_SERVER_SUBNET
 from core.kernel.desired import inner_ifname
 from core.log_level import LogLevel, WriteLog
 
 CONNECTED = 1
 """Route type of libnetwork: a route without a next hop."""
 MULTICAST_ROUTE = {"Destination": "224.0.0.0/4", "RouteType": CONNECTED, "NextHop": ""}
-NAME_SERVER_ROUTE = {**MULTICAST_ROUTE, "Destination": NAME_SERVER_SUBNET}
+NAME_SERVER_ROUTE = {**MULTICAST_ROUTE, "Destination": DNS_SERVER_SUBNET}
 DOCKER_SPACE = "LocalDefault"
 """The address space of Docker's own IPAM driver."""
 NODE = 1
@@ -133,7 +133,7 @@ class NetworkDriver:
         """Return the interface that Docker must move into the container, and its routes. Raises: PluginError."""
         network, endpoint = identity(body, "NetworkID"), identity(body, "EndpointID")
         routes = [MULTICAST_ROUTE] if await self._wants_multicast(network) else []
-        if self._networks.takes_route(endpoint, text(body, "SandboxKey")):
+        if self._networks.claim_dns_route(endpoint, text(body, "SandboxKey")):
             routes.append(NAME_SERVER_ROUTE)
         await self._name(network, endpoint)
         return {

@@ -79,7 +79,7 @@ class Networks:
         """Return whether a network has multicast; None if the network is not stored."""
         return self._multicast.get(network)
 
-    def takes_route(self, endpoint: str, sandbox: str) -> bool:
+    def claim_dns_route(self, endpoint: str, sandbox: str) -> bool:
         """Say whether an endpoint gets its container's route to the name server. Docker fails at a second one."""
         if sandbox not in self._routed.values():
             self._routed = dict((*self._routed.items(), (endpoint, sandbox))[-ROUTED_MAX:])
@@ -102,7 +102,7 @@ class Networks:
         """Return the endpoints and addresses that must be freed, each with the time of the failed release."""
         return dict(self._to_be_freed)
 
-    def forget_freed(self, failed: Iterable[str]) -> None:
+    def clear_pending_releases(self, failed: Iterable[str]) -> None:
         """Delete entries, because they were freed. Raises: PluginError."""
         paid = [self._to_be_freed.pop(what) for what in failed if what in self._to_be_freed]
         if paid:

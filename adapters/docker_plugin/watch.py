@@ -174,7 +174,7 @@ class Watch(EventWatcher):
             else:
                 is_all = False
         self._unknown_since_s = {item: at_s for item, at_s in self._unknown_since_s.items() if item in endpoints}
-        self._networks.forget_freed(failed)
+        self._networks.clear_pending_releases(failed)
         if not is_all:
             asyncio.get_running_loop().call_later(YOUNG_S, self.free_later)
 

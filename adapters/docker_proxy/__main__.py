@@ -16,16 +16,16 @@ from pathlib import Path
 
 from adapters.docker_proxy.attacher import Attacher
 from adapters.docker_proxy.intercept import Interceptor
-from adapters.docker_proxy.named_addresses import NamedAddresses
+from adapters.docker_proxy.named_addresses import StaticAddresses
 from adapters.docker_proxy.relay import Relay
 from adapters.docker_proxy.stream import SecureStream, Stream, connect
 from adapters.docker_proxy.watch import Watch
-from adapters.shared.agent_client import Agent, Patience
-from adapters.shared.children.asyncio_service import LastingService, first_of
+from adapters.shared.agent_client import Agent, AgentTimeouts
+from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of
 from adapters.shared.docker import proxy_addresses
 from adapters.shared.docker.client import Docker
-from adapters.shared.docker.proxy import NAMED_ADDRESSES, ProxyError, remove_path, tls_contexts
+from adapters.shared.docker.proxy import STATIC_ADDRESSES_FILE, ProxyError, remove_path, tls_contexts
 from adapters.shared.log import ChildLog
 from adapters.shared.options.docker_proxy import ProxyOptions, from_text
 from core.log_level import LogLevel
@@ -33,8 +33,8 @@ from core.log_level import LogLevel
 CLIENTS_MAX = 4096
 """Connections at once; each has two sockets and no buffer of its own. The agent has raised the limit of descriptors."""
 KEEPALIVE_S = 60
-PATIENCE = Patience(away_s=60.0, answer_s=60.0, address_s=None)
-"""A busy host may take half a minute to start an agent. Only `unless_stuck` ends the wait for an address."""
+PATIENCE = AgentTimeouts(away_s=60.0, answer_s=60.0, address_s=None)
+"""A busy host may take half a minute to start an agent. Only `fail_if_stuck` ends the wait for an address."""
 
 _log = ChildLog("proxy")
 _note = _log.note
@@ -59,10 +59,10 @@ class Proxy:
         # Requests that no user has made do not start a stopped daemon.
         watched = Docker(options.docker, self._context_to_daemon, only_if_running=True)
         attacher = Attacher(watched, agent_client, options, _note)
-        named = NamedAddresses(watched, Path(options.shim).with_name(NAMED_ADDRESSES), _note)
+        named = StaticAddresses(watched, Path(options.shim).with_name(STATIC_ADDRESSES_FILE), _note)
         watch = Watch(watched, agent_client, attacher, named, _note)
         intercept = Interceptor(Docker(options.docker, self._context_to_daemon), attacher, options)
-        service = LastingService(agent, setup, lambda: listeners, watch.begin_anew)
+        service = HelperService(agent, setup, lambda: listeners, watch.begin_anew)
         accepting = [self._accept(one, intercept) for one in listeners.values()]
         self._publish(options.listen)
         service.begin()
@@ -123,7 +123,7 @@ class Proxy:
         if is_tcp and self._context is not None:
             client = secured = SecureStream(connection, self._context)
             try:
-                await secured.shake_hands()
+                await secured.handshake_tls()
             except OSError:
                 # Nobody to tell: it may have been a look whether somebody is there.
                 client.close()

@@ -18,7 +18,7 @@ from typing import Any
 
 from adapters.docker_proxy.container_output import say
 from adapters.docker_proxy.create import has_shim, names_of, wanted_addresses
-from adapters.docker_proxy.dns_resolver import DOCKERS_OWN, write_resolver
+from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS, write_resolver
 from adapters.docker_proxy.named_addresses import bare
 from adapters.docker_proxy.restore import Restorer
 from adapters.shared.agent_client import Agent, NotRunning
@@ -29,7 +29,7 @@ from adapters.shared.docker.dns_names import has_shared_hostname
 from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.proxy import MOUNT, WAIT_NO_MULTICAST
 from adapters.shared.docker.sandbox import namespace_of
-from adapters.shared.docker.stuck import Stuck, unless_stuck
+from adapters.shared.docker.stuck import Stuck, fail_if_stuck
 from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_proxy import ProxyOptions
@@ -125,7 +125,7 @@ class Attacher:
         try:
             # It may have run, and have been removed at its end.
             with contextlib.suppress(Missing):
-                if await unless_stuck(self._agent, container, self.ensure(container)):
+                if await fail_if_stuck(self._agent, container, self.ensure(container)):
                     return
         except Stuck as error:
             await self.tell(container, f"this container is killed, it cannot be on the network: {error}")
@@ -169,7 +169,7 @@ class Attacher:
         Docker's plugins are not told whose interface they make, so this comes a moment later. Raises: RequestError.
         """
         networks = (found.get("NetworkSettings") or {}).get("Networks") or {}
-        endpoints = [str(one.get("EndpointID") or "") for name, one in networks.items() if name not in DOCKERS_OWN]
+        endpoints = [str(one.get("EndpointID") or "") for name, one in networks.items() if name not in BUILTIN_NETWORKS]
         if any(endpoints):
             names = [f"{ENDPOINT}{endpoint}" for endpoint in endpoints if endpoint]
             await self._agent.label(names, workload_form(found))
@@ -282,7 +282,7 @@ class Attacher:
         """Return whether a container, by id, was attached and has not been seen to exit."""
         return container in self._entries and self._entries[container].pid != 0
 
-    def is_to_wait(self, found: Mapping[str, Any]) -> bool:
+    def must_wait(self, found: Mapping[str, Any]) -> bool:
         """Say whether a program run in a container must wait for the network, and can."""
         entry = self._entries.get(str(found["Id"]))
         is_attached = entry is not None and entry.pid != 0 and entry.pid == int(found["State"]["Pid"])
@@ -304,7 +304,7 @@ class Attacher:
         try:
             await self._end_predecessors(container, addresses)
             # Other hosts are waited for without a limit: Docker may have started the container at boot.
-            text = await unless_stuck(self._agent, container, self._connect(found, addresses), (Obstacle.FULL,))
+            text = await fail_if_stuck(self._agent, container, self._connect(found, addresses), (Obstacle.FULL,))
         except NotRunning:
             # The container waits for the network, and the watcher will try again.
             raise

@@ -17,7 +17,7 @@ from adapters.shared.dns.container_resolv_conf import (
 )
 from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf
 
-DOCKERS_OWN = ("bridge", "host", "none")
+BUILTIN_NETWORKS = ("bridge", "host", "none")
 """Networks that every daemon has; no plugin makes their interfaces."""
 EMBEDDED = "127.0.0.11"
 """Docker's name server for containers on other networks. It asks the user's servers itself."""
@@ -26,7 +26,7 @@ EMBEDDED = "127.0.0.11"
 def write_resolver(found: Mapping[str, Any], ours: str, domain: str) -> None:
     """Change the `resolv.conf` of a container; `found` is its description. Raises: HostsError."""
     servers, search = own_resolver(found, domain)
-    has_embedded = any(name not in DOCKERS_OWN for name in found["NetworkSettings"].get("Networks") or ())
+    has_embedded = any(name not in BUILTIN_NETWORKS for name in found["NetworkSettings"].get("Networks") or ())
     servers = name_servers([EMBEDDED] if has_embedded else servers, ours)
 
     def change(text: str, is_untouched: bool) -> str:

@@ -17,7 +17,7 @@ from adapters.docker_proxy.create import ImageSettings, has_shim, rewrite, rewri
 from adapters.docker_proxy.inherited_settings import HostSettingsReader, read_image_settings
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit, bytes_of, document_of
 from adapters.docker_proxy.relay import Exchange, Rejected
-from adapters.docker_proxy.user_settings import hide, take_back
+from adapters.docker_proxy.user_settings import hide, strip_from_request
 from adapters.shared.agent_client import NotRunning
 from adapters.shared.docker.client import Docker
 from adapters.shared.docker.off_network import UNCHANGED
@@ -80,7 +80,7 @@ class _Create:
     async def request(self, body: bytes) -> bytes:
         try:
             document = document_of(body)
-            take_back(document, self._options.dns_domain)
+            strip_from_request(document, self._options.dns_domain)
             query = parse_qs(self._request.query)
             asking = self._image(document, "".join(query.get("platform", ())[:1]))
             image, around = await asyncio.gather(asking, self._host.read())
@@ -191,7 +191,7 @@ class _Exec:
         words = [command] if isinstance(command, str) else command
         if not words or not isinstance(words, list):
             return body
-        if not self._attacher.is_to_wait(found):
+        if not self._attacher.must_wait(found):
             return body
         document.set("Cmd", [SHIM, *words])
         return bytes_of(document)

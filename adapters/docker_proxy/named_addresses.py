@@ -21,7 +21,7 @@ NAMED_MAX = 4_096
 """Addresses that the agent is told: four for each port of a bridge."""
 
 
-class NamedAddresses:
+class StaticAddresses:
     """The addresses in the settings of one daemon's containers."""
 
     def __init__(self, docker: Docker, path: Path, note: WriteLog) -> None:

@@ -10,7 +10,7 @@ import ipaddress
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from adapters.shared.agent_client import Agent, Kept, NotRunning
+from adapters.shared.agent_client import Agent, NotRunning, SavedAttachment
 from adapters.shared.docker.sandbox import namespace_of
 from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
@@ -50,7 +50,7 @@ class Restorer:
         own = [network.get(name) for network in networks.values() for name in ("IPAddress", "GlobalIPv6Address")]
         await self._agent.names_back(container, [address for address in own if address])
 
-    async def _try_to_give(self, found: Mapping[str, Any], address: str, kept: Kept) -> str:
+    async def _try_to_give(self, found: Mapping[str, Any], address: str, kept: SavedAttachment) -> str:
         """Return why a container cannot have an address again; empty if it has it. Raises: NotRunning."""
         try:
             async with asyncio.timeout(PATIENCE_S):

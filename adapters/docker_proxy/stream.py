@@ -127,7 +127,7 @@ async def connected(address: str) -> socket.socket:
 
 
 class SecureStream(Stream):
-    """A connected socket with TLS on it; `shake_hands` comes first. Its halves end one by one, as without TLS.
+    """A connected socket with TLS on it; `handshake_tls` comes first. Its halves end one by one, as without TLS.
 
     OpenSSL works on buffers here, not on the socket. On a socket, its end of writing looks for the other side's answer
     at once, and throws away everything that was on its way before that; `docker run -i` ends its input while the
@@ -146,7 +146,7 @@ class SecureStream(Stream):
         self._ready = b""
         """Bytes that were pushed back."""
 
-    async def shake_hands(self) -> None:
+    async def handshake_tls(self) -> None:
         """Begin. Raises: OSError."""
         try:
             async with asyncio.timeout(HANDSHAKE_S):
@@ -232,7 +232,7 @@ async def connect(address: str, context: ssl.SSLContext | None) -> Stream:
         return Stream(connection)
     stream = SecureStream(connection, context, host_and_port(address)[0])
     try:
-        await stream.shake_hands()
+        await stream.handshake_tls()
     except BaseException:
         stream.close()
         raise

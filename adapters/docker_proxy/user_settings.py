@@ -1,9 +1,9 @@
 """Tells a user's own settings of a container from those that the proxy has added. Pure functions.
 
 Watchtower, Portainer and their like create a container from the description of an old one. So `hide` takes our settings
-out of a description, and `take_back` out of a request that brings them along all the same. The shim and its mount are
-recognised by their paths. `mark` records all other changes in one label, as `{MEMBER: [BEFORE, AFTER]}`. A member that
-no longer has our value is the user's.
+out of a description, and `strip_from_request` out of a request that brings them along all the same. The shim and its
+mount are recognised by their paths. `mark` records all other changes in one label, as `{MEMBER: [BEFORE, AFTER]}`. A
+member that no longer has our value is the user's.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from adapters.docker_proxy.json_edit import JsonEdit
-from adapters.shared.container_ids import SHOWN_ID
+from adapters.shared.container_ids import SHORT_ID_SIZE
 from adapters.shared.docker.dns_names import MARK
 from adapters.shared.docker.proxy import MOUNT, SHIM, SHIM_KINDS
 from adapters.shared.docker.workload import CHANGES
@@ -39,7 +39,7 @@ def mark(config: JsonEdit, host: JsonEdit, before: Mapping[str, Any]) -> None:
     config.set("Labels", labels)
 
 
-def take_back(request: JsonEdit, domain: str) -> None:
+def strip_from_request(request: JsonEdit, domain: str) -> None:
     """Take our settings out of a request to create a container. Raises: DocumentError."""
     host = request.part("HostConfig")
     if _undo(request, host, domain, (*PROGRAM, *NAMES, *RESOLVER)):
@@ -56,7 +56,7 @@ def hide(description: JsonEdit, domain: str) -> None:
     if not _has_shim(config) or not _undo(config, host, domain, (*NAMES, *RESOLVER)):
         return
     config.set("Entrypoint", config.get("Entrypoint")[1:] or None)
-    config.set("Hostname", config.get("Hostname") or str(description.get("Id"))[:SHOWN_ID])
+    config.set("Hostname", config.get("Hostname") or str(description.get("Id"))[:SHORT_ID_SIZE])
     config.set("Domainname", config.get("Domainname") or "")
     path, *arguments = description.get("Args") or [""]
     mounts = [mount for mount in description.get("Mounts") or () if mount.get("Destination") != MOUNT]

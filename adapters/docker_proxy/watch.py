@@ -10,8 +10,8 @@ import re
 
 from adapters.docker_proxy.attacher import Attacher, AttachError
 from adapters.docker_proxy.create import has_shim
-from adapters.docker_proxy.dns_resolver import DOCKERS_OWN
-from adapters.docker_proxy.named_addresses import NamedAddresses
+from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS
+from adapters.docker_proxy.named_addresses import StaticAddresses
 from adapters.shared.agent_client import Agent
 from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.events import RETRY_FACTOR, RETRY_FIRST_S, RETRY_MAX_S, EventWatcher, Work
@@ -27,7 +27,9 @@ class Watch(EventWatcher):
     KINDS = ("container", "network")
     ACTIONS = ("create", "start", "die", "destroy", "rename", "connect")
 
-    def __init__(self, docker: Docker, agent: Agent, attacher: Attacher, named: NamedAddresses, note: WriteLog) -> None:
+    def __init__(
+        self, docker: Docker, agent: Agent, attacher: Attacher, named: StaticAddresses, note: WriteLog
+    ) -> None:
         super().__init__(docker, note)
         self._agent = agent
         self._attacher = attacher
@@ -65,7 +67,7 @@ class Watch(EventWatcher):
         if event.kind == "network":
             container = event.attributes.get("container", "")
             # Every start connects one of Docker's own networks, and the attachment that follows covers that.
-            is_at_start = event.attributes.get("name") in DOCKERS_OWN and not self._attacher.is_attached(container)
+            is_at_start = event.attributes.get("name") in BUILTIN_NETWORKS and not self._attacher.is_attached(container)
             if event.action == "connect" and not is_at_start:
                 self.begin(self._attacher.connected, container)
             return
@@ -75,7 +77,7 @@ class Watch(EventWatcher):
         if event.action in ("create", "destroy"):
             self.begin(self._read_named, event.identity)
 
-    def on_docker_away(self) -> None:
+    def on_docker_down(self) -> None:
         """Have the agent keep the addresses of Docker's containers."""
         if self._is_answering:
             self._is_answering = False

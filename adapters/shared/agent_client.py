@@ -43,7 +43,7 @@ class NotRunning(AgentError):
         super().__init__(AWAY, message)
 
 
-class NotAllowed(NotRunning):
+class PermissionDenied(NotRunning):
     """There may be an agent, but this user may not talk to it."""
 
 
@@ -51,11 +51,11 @@ class Refused(AgentError):
     """The agent refused; the text is its own."""
 
 
-class NotThere(Refused):
+class RouteNotFound(Refused):
     """The agent does not know that path."""
 
 
-class Patience(NamedTuple):
+class AgentTimeouts(NamedTuple):
     """How long a daemon waits for the agent, in seconds."""
 
     away_s: float
@@ -76,7 +76,7 @@ class Lease(NamedTuple):
     """When it was assigned, on the wall clock."""
 
 
-class Kept(NamedTuple):
+class SavedAttachment(NamedTuple):
     """Addresses and names that `weave attach` and `dns-add` gave a container before its last end."""
 
     mac: str
@@ -93,7 +93,7 @@ def ask(
     """Return the agent's response. Without a timeout, only Control-C ends the wait.
 
     An agent that is just starting is waited for, unless the timeout is shorter than that wait, or the request is to
-    stop it. Raises: NotRunning, NotAllowed, Refused, NotThere.
+    stop it. Raises: NotRunning, PermissionDenied, Refused, RouteNotFound.
     """
     try:
         return _ask_once(path, method, what, form, timeout_s)
@@ -112,11 +112,11 @@ def ask(
     return _ask_once(path, method, what, form, timeout_s)
 
 
-def ask_version(path: Path | str, *, timeout_s: float | None = None) -> str:
+def fetch_version(path: Path | str, *, timeout_s: float | None = None) -> str:
     """Return the version of the agent. Raises: AgentError."""
     try:
         return ask(path, "GET", VERSION, timeout_s=timeout_s)
-    except NotThere:
+    except RouteNotFound:
         return ask(path, "GET", VERSION_IN_REPORT, timeout_s=timeout_s)
 
 
@@ -128,10 +128,10 @@ def _ask_once(
     except Refused as error:
         why = _why_too_old(path) if str(error) in UNKNOWN_ROUTE and what not in WITH_FALLBACK else ""
         if why:
-            raise NotThere(NOT_FOUND, why) from error
+            raise RouteNotFound(NOT_FOUND, why) from error
         raise
     except PermissionError as error:
-        raise NotAllowed(f"weave must be run as 'root': {path} is for root only") from error
+        raise PermissionDenied(f"weave must be run as 'root': {path} is for root only") from error
     except OSError as error:
         if not os.path.exists(path) or isinstance(error, ConnectionRefusedError) or _has_ended(path, error):
             raise NotRunning("weave is not running. Have you launched it?") from error
@@ -145,7 +145,7 @@ class Agent:
     raises `AgentError`. A cancelled request closes its connection, and the agent then cancels it, too.
     """
 
-    def __init__(self, path: str, patience: Patience) -> None:
+    def __init__(self, path: str, patience: AgentTimeouts) -> None:
         """`path` is the control socket of the agent."""
         self._address = f"unix://{path}"
         self._patience = patience
@@ -219,7 +219,7 @@ class Agent:
         """Publish what policies have to know of containers, as far as they are on the network."""
         try:
             await self._ask("POST", "/labels", [*(("container", one) for one in containers), *workload])
-        except NotThere:
+        except RouteNotFound:
             # An agent of 0.1.0 has no policies.
             return
 
@@ -236,17 +236,17 @@ class Agent:
         """Return all on this host that have an interface, an address or a name."""
         return tuple((await self._ask("GET", "/holders")).splitlines())
 
-    async def kept(self, container: str, netns: str) -> Kept | None:
+    async def kept(self, container: str, netns: str) -> SavedAttachment | None:
         """Return what a container has not got back of what people gave it; None for nothing."""
         try:
             words = (await self._ask("GET", f"/kept/{quoted(container)}?netns={quoted(netns)}")).split()
-        except NotThere:
+        except RouteNotFound:
             # An agent of 0.1.0 keeps nothing.
             return None
         if not words:
             return None
         mac, multicast, *addresses = words
-        return Kept("" if mac == "-" else mac, multicast == "true", tuple(addresses))
+        return SavedAttachment("" if mac == "-" else mac, multicast == "true", tuple(addresses))
 
     # Names.
 
@@ -262,14 +262,14 @@ class Agent:
         """Return where attached containers reach the name server; empty if there is none."""
         try:
             return (await self._ask("GET", "/dns-address-attached")).strip()
-        except NotThere:
+        except RouteNotFound:
             return ""
 
     async def wait_for_dns(self) -> None:
         """Wait until the DNS server answers queries. The agent limits the wait; an older one does not wait at all."""
         try:
             await self._ask("GET", "/dns-ready", needs_address=True)
-        except NotThere:
+        except RouteNotFound:
             return
 
     async def connect(self, peer: str) -> None:
@@ -282,7 +282,7 @@ class Agent:
 
         try:
             text = await self._ask("GET", route)
-        except NotThere:
+        except RouteNotFound:
             text = await self._ask("GET", "/report")
         try:
             return list(json.loads(text)["Weavenet"][field] or ())
@@ -323,13 +323,13 @@ def _body_of(form: Sequence[tuple[str, str]]) -> tuple[bytes, str]:
 
 
 def _text_of(answer: Answer) -> str:
-    """Return the text of a good answer. Raises: Refused, NotThere."""
+    """Return the text of a good answer. Raises: Refused, RouteNotFound."""
     status, body = answer
     text = body.decode("utf-8", "replace")
     if status < BAD:
         return text
     if status == NOT_FOUND:
-        raise NotThere(status, text.strip() or "not found")
+        raise RouteNotFound(status, text.strip() or "not found")
     raise Refused(status, text.strip())
 
 
@@ -338,7 +338,7 @@ def _why_too_old(path: Path | str) -> str:
     from core.version import VERSION
 
     try:
-        there = ask_version(path, timeout_s=5)
+        there = fetch_version(path, timeout_s=5)
     except AgentError:
         return ""
     return "" if there == VERSION else f"the agent is still {there}: run 'weave upgrade' to replace it by {VERSION}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, TypedDict
 
-from adapters.shared.agent_client import NotThere, ask
+from adapters.shared.agent_client import RouteNotFound, ask
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -90,13 +90,13 @@ class Waiting(TypedDict):
     Attachments: list[Attachment]
 
 
-def ask_peers(control: Path | str, *, timeout_s: float | None = None) -> Peers:
+def fetch_peers(control: Path | str, *, timeout_s: float | None = None) -> Peers:
     """Return this host's connections and the peers that it knows. Raises: AgentError."""
     peers: Peers = _excerpt(control, "/peers", timeout_s)
     return peers
 
 
-def ask_waiting(control: Path | str) -> Waiting:
+def fetch_waiting(control: Path | str) -> Waiting:
     """Return everything that can keep a request waiting. Raises: AgentError."""
     waiting: Waiting = _excerpt(control, "/waiting", None)["Weavenet"]
     return waiting
@@ -105,5 +105,5 @@ def ask_waiting(control: Path | str) -> Waiting:
 def _excerpt(control: Path | str, route: str, timeout_s: float | None) -> Any:  # the caller knows the JSON's type
     try:
         return json.loads(ask(control, "GET", route, timeout_s=timeout_s))
-    except NotThere:
+    except RouteNotFound:
         return json.loads(ask(control, "GET", "/report", timeout_s=timeout_s))

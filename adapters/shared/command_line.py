@@ -50,7 +50,7 @@ def run_program(action: Callable[[], int]) -> int:
     return status
 
 
-def become(module: str, words: Sequence[str], env: Mapping[str, str] | None = None) -> NoReturn:
+def exec_program(module: str, words: Sequence[str], env: Mapping[str, str] | None = None) -> NoReturn:
     """Go on as another program, with the same process id."""
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
@@ -58,7 +58,7 @@ def become(module: str, words: Sequence[str], env: Mapping[str, str] | None = No
     os.execve(sys.executable, (sys.executable, "-P", "-m", module, *words), os.environ if env is None else env)
 
 
-def terminal_text(text: str) -> str:
+def sanitize_for_terminal(text: str) -> str:
     """Return a text as a terminal may have it: `?` for signs that would do something there; tabs and line ends stay.
 
     Names may come from anybody who is on the network.
@@ -80,13 +80,13 @@ def sudo() -> str:
 
 def show(text: str) -> None:
     """Print a result: unchanged to scripts, without control characters to a terminal."""
-    print(terminal_text(text) if sys.stdout is not None and sys.stdout.isatty() else text, end="")
+    print(sanitize_for_terminal(text) if sys.stdout is not None and sys.stdout.isatty() else text, end="")
 
 
 def tell(text: str) -> None:
     """Print a message to standard error; nothing if it is empty."""
     if text:
-        print(terminal_text(text), file=sys.stderr)
+        print(sanitize_for_terminal(text), file=sys.stderr)
 
 
 def warn(text: str) -> None:
@@ -94,7 +94,7 @@ def warn(text: str) -> None:
     tell(text and f"WARNING: {text}")
 
 
-def be_root() -> None:
+def ensure_root() -> None:
     """Raise Failure unless we are root."""
     if os.geteuid() != 0:
         raise Failure("weave must be run as 'root' when run locally")

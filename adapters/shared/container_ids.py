@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-SHOWN_ID = 12
+SHORT_ID_SIZE = 12
 """The length of a short ID, as Docker displays it. Container names that stand in for an ID are truncated likewise."""
 DOCKER_ID = re.compile("[0-9a-f]{64}")
 ENDPOINT = "endpoint-"
@@ -13,4 +13,4 @@ ENDPOINT = "endpoint-"
 
 def with_short_ids(text: str) -> str:
     """Replace every full container ID in a text with its short ID."""
-    return DOCKER_ID.sub(lambda found: found[0][:SHOWN_ID], text)
+    return DOCKER_ID.sub(lambda found: found[0][:SHORT_ID_SIZE], text)

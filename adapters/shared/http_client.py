@@ -17,7 +17,7 @@ from typing import IO, TYPE_CHECKING
 from adapters.shared import http_message
 from adapters.shared.http_message import BAD as BAD
 from adapters.shared.http_message import NOT_FOUND as NOT_FOUND
-from adapters.shared.http_message import PIECE_SIZE, answer_of, head_of, read_response
+from adapters.shared.http_message import PIECE_SIZE, head_of, parse_response, read_response
 from adapters.shared.http_message import Answer as Answer
 from adapters.shared.http_message import RequestError as RequestError
 
@@ -55,7 +55,7 @@ def exchange(
         raw = bytearray()
         while len(raw) <= http_message.ANSWER_SIZE_MAX and (piece := connection.recv(PIECE_SIZE)):
             raw += piece
-        return answer_of(bytes(raw), method)
+        return parse_response(bytes(raw), method)
 
 
 async def exchange_async(
@@ -75,7 +75,7 @@ async def exchange_async(
         reader, writer = await _opened(address, context)
         try:
             writer.write(head_of(method, path, len(body), kind) + body)
-            return answer_of(await _rest(reader), method)
+            return parse_response(await _rest(reader), method)
         finally:
             writer.transport.abort()
 

@@ -158,7 +158,7 @@ def head_of(method: str, path: str, size: int, kind: str) -> bytes:
     return "\r\n".join((*fields, "", "")).encode("ascii")
 
 
-def answer_of(raw: bytes, method: str) -> Answer:
+def parse_response(raw: bytes, method: str) -> Answer:
     """Parse a complete response to a request with that method. Raises: HeadError."""
     if len(raw) > ANSWER_SIZE_MAX:
         raise HeadError(f"the answer has more than {ANSWER_SIZE_MAX} bytes")

@@ -39,7 +39,7 @@ NODE_ETC = "host/etc"
 """Where the node's `/etc` is mounted in the agent's pod."""
 
 
-def kept_name(data: Path) -> str:
+def stored_peer_name(data: Path) -> str:
     """Return the stored peer name of this host; empty if there is none."""
     name = _name_in_journal(data / JOURNAL_FILE) or _read(data / NAME_FILE)
     return name if NAME.fullmatch(name) else ""
@@ -93,15 +93,15 @@ def keep_name(data: Path, name: str, *, is_given: bool = False, machine: str | N
     return ()
 
 
-def forget_name(data: Path) -> None:
+def delete_peer_name(data: Path) -> None:
     """Delete the stored name, so that the next launch derives a new one. Raises: OSError."""
     for name in (NAME_FILE, MACHINE_FILE):
         (data / name).unlink(missing_ok=True)
 
 
-def why_renamed(data: Path, name: str) -> str:
+def rename_warning(data: Path, name: str) -> str:
     """Return a warning if a launch changes the peer name of this host; empty if it does not."""
-    earlier = kept_name(data)
+    earlier = stored_peer_name(data)
     if earlier in ("", name):
         return ""
     return (

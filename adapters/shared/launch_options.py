@@ -76,7 +76,7 @@ def is_resume(word: str) -> bool:
 def describe(settings: Settings, words: Sequence[str], env: Mapping[str, str]) -> Launch:
     """Return what is saved of a launch whose words and environment resulted in `settings`."""
     detected = ["--proxy=true"] if settings.proxy is not None else []
-    detected += [word for feature in settings.features for word in feature.boot_words()]
+    detected += [word for feature in settings.features for word in feature.boot_args()]
     return Launch(
         words=[word for word in words if not is_resume(word)],
         found=detected,

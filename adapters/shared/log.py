@@ -47,7 +47,7 @@ class _Line:
     """Repetitions so far."""
 
 
-def level_asked(option: str | None, env: Mapping[str, str]) -> str:
+def selected_level(option: str | None, env: Mapping[str, str]) -> str:
     """Return the level that `--log-level` or `WEAVE_DEBUG` selects."""
     return option or ("debug" if env.get("WEAVE_DEBUG") else "info")
 

@@ -17,7 +17,7 @@ import resource
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
-from adapters.shared.command_line import become
+from adapters.shared.command_line import exec_program
 from adapters.shared.join_token import resembles_token
 
 VARIABLE = "WEAVE_PASSWORD"
@@ -41,7 +41,7 @@ SIZE_MAX = 4096
 """Bytes. A pipe takes as many before anybody reads (PIPE_BUF)."""
 SALT = b"weavenet control"
 """16 bytes. It is the same everywhere, because all hosts must derive the same key before they have communicated."""
-LINE_END = b"\n"
+NEWLINE_MARKER = b"\n"
 """Follows the key of a password that ends with a line end, so that the agent can name this cause of refusals."""
 LINE_ENDS = {"\r\n": "CRLF", "\n": "LF", "\r": "CR, the carriage return of a file from Windows"}
 """They are part of a password. If they were stripped, hosts of older versions that have them would refuse this one."""
@@ -64,9 +64,10 @@ def warnings_about(password: str) -> list[str]:
 
 
 def stretched(password: str) -> bytes:
-    """Return what an agent keeps of a result of `split`: the key of each password, and `LINE_END` if one has that."""
+    """Return what an agent keeps of a result of `split`: the key of each password, and `NEWLINE_MARKER` if one has
+    that."""
     each = password.split(SEPARATOR)
-    return b"".join(_key(one) if one else NO_KEY for one in each) + LINE_END * any(map(_line_end, each))
+    return b"".join(_key(one) if one else NO_KEY for one in each) + NEWLINE_MARKER * any(map(_line_end, each))
 
 
 def keys_of(kept: bytes | None) -> tuple[bytes | None, ...]:
@@ -81,9 +82,9 @@ def fingerprints(kept: bytes | None) -> list[str]:
     return [hashlib.blake2s(key, person=b"weavekey").hexdigest() if key else "" for key in keys_of(kept)]
 
 
-def has_line_end(kept: bytes) -> bool:
+def has_trailing_newline(kept: bytes) -> bool:
     """Say whether a result of `stretched` is that of a password with a line end."""
-    return len(kept) % KEY_SIZE == len(LINE_END) and kept.endswith(LINE_END)
+    return len(kept) % KEY_SIZE == len(NEWLINE_MARKER) and kept.endswith(NEWLINE_MARKER)
 
 
 def _line_end(password: str) -> str:
@@ -183,7 +184,7 @@ def from_key_file(path: str) -> bytes:
             key = file.read(SIZE_MAX)
     except OSError as error:
         raise PasswordError(f"{path}: {error.strerror}; stop and launch again with the password") from error
-    if len(key) - has_line_end(key) not in (KEY_SIZE, 2 * KEY_SIZE) or not any(keys_of(key)):
+    if len(key) - has_trailing_newline(key) not in (KEY_SIZE, 2 * KEY_SIZE) or not any(keys_of(key)):
         raise PasswordError(f"{path} does not hold {KEY_SIZE} bytes; stop and launch again with the password")
     return key
 
@@ -192,7 +193,7 @@ def begin_anew(module: str, verb: str, words: Sequence[str], password: str) -> N
     """Go on as a program of ours, with the password in a pipe. Raises: PasswordError."""
     fd = to_pipe(password)
     os.set_inheritable(fd, True)
-    become(module, (verb, FD_OPTION, str(fd), *words), without_passwords(os.environ))
+    exec_program(module, (verb, FD_OPTION, str(fd), *words), without_passwords(os.environ))
 
 
 def protect_process() -> None:

@@ -19,7 +19,7 @@ TIMEOUT_S = 20.0
 """An agent that does not answer in this time is a trouble itself."""
 
 
-def ask_troubles(control: Path, *, shown_password: str = "") -> list[Trouble]:
+def fetch_problems(control: Path, *, shown_password: str = "") -> list[Trouble]:
     """Return the troubles of the agent at a control socket. Advice may have `shown_password`. Raises: AgentError."""
     found = [Trouble(**item) for item in json.loads(ask(control, "GET", "/troubles?code=true", timeout_s=TIMEOUT_S))]
     others = [one for one in found if one.what != PEER_NAME]

@@ -67,7 +67,7 @@ def find(env: Mapping[str, str]) -> Unit | None:
     return None
 
 
-def how_to_install() -> list[str]:
+def install_commands() -> list[str]:
     """Return the commands that make systemd know the unit."""
     file = next((path for path in SHIPPED if path.exists()), SHIPPED[0])
     weave = Path(sys.executable).with_name("weave")
@@ -79,7 +79,7 @@ def how_to_install() -> list[str]:
     return [*commands, f"cp {file} /etc/systemd/system/"]
 
 
-def how_to_renew(found: Unit) -> str:
+def update_command(found: Unit) -> str:
     """Return the command that lets systemd take the unit's file of this version; empty if it does."""
     own = next((path for path in SHIPPED if path.exists()), None)
     if own is None or not found.file or own.read_bytes() == Path(found.file).read_bytes():

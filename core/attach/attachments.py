@@ -33,7 +33,7 @@ from core.attach.requests import (
     check_limits,
     conflict_of,
     detach_problem_of,
-    is_too_many,
+    exceeds_address_limit,
     parse_addresses,
     problem_of,
     select_addresses,
@@ -42,21 +42,21 @@ from core.component import Component
 from core.context import Context
 from core.dns.registry import Registry
 from core.events import (
-    AttachAsked,
+    AttachRequested,
     ContainerGone,
-    DetachAsked,
-    KeptLookup,
+    DetachRequested,
     KernelDumped,
-    NamesAre,
+    LookupSavedSettings,
     OpsDone,
     Persisted,
     RequestCancelled,
+    SetNames,
 )
 from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import NAMES, AttachmentRecord, put
 from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import Callback
-from core.kernel.objects import HandedPair
+from core.kernel.objects import LibnetworkVeth
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
@@ -105,7 +105,7 @@ class Attachments(Component):
 
     # Requests.
 
-    def attach(self, event: AttachAsked) -> None:
+    def attach(self, event: AttachRequested) -> None:
         """Attach an interface, or add addresses to one that is attached."""
         workload = None if event.workload is None else replace(event.workload, container=event.container)
         problem = self._context.excess() or problem_of(event)
@@ -141,7 +141,7 @@ class Attachments(Component):
             self._on_claimed(pending)(())
         self._set_timer()
 
-    def detach(self, event: DetachAsked) -> None:
+    def detach(self, event: DetachRequested) -> None:
         """Remove addresses from an interface, and delete the interface together with its last address."""
         attachment = (event.container, event.ifname)
         record = self._interfaces.latest(attachment)
@@ -178,11 +178,11 @@ class Attachments(Component):
         self.settle()
         self._set_timer()
 
-    def name(self, request: RequestId, command: NamesAre) -> None:
+    def name(self, request: RequestId, command: SetNames) -> None:
         """Replace the DNS names of all of a container's addresses."""
         self._names.replace_names(request, command, self._interfaces.addresses_of(command.container))
 
-    def look_up_kept(self, request: RequestId, command: KeptLookup) -> None:
+    def look_up_saved_settings(self, request: RequestId, command: LookupSavedSettings) -> None:
         """Respond with the saved state that has not yet been restored for a restarted container."""
         self._context.answer(request, self.kept.describe(command.container, command.netns))
 
@@ -247,13 +247,14 @@ class Attachments(Component):
             self._detaching[attachment] = PendingDetach(held, ())
         self.settle()
 
-    def find_vanished(self, event: KernelDumped) -> None:
-        """Detect exited containers whose libnetwork veth (`HandedPair`) has disappeared with their network namespace.
+    def detect_exited_containers(self, event: KernelDumped) -> None:
+        """Detect exited containers whose libnetwork veth (`LibnetworkVeth`) has disappeared with their network
+        namespace.
 
         This must run before the reconciler processes the dump, because it compares the dump with the previous state.
         """
         # Recreating the veth pair would not help, because libnetwork moves an interface only once.
-        there = [attachment_of(item) for item in event.objects if isinstance(item, HandedPair)]
+        there = [attachment_of(item) for item in event.objects if isinstance(item, LibnetworkVeth)]
         for container, ifname, record in self._interfaces.every(
             self._reconciler.attachments_in(event.of or EVERYTHING)
         ):
@@ -306,7 +307,7 @@ class Attachments(Component):
         record = self._interfaces.latest(attachment)
         assert record is not None, "others are taken up as they are"
         addresses = tuple(dict.fromkeys((*earlier.addresses, *record.addresses)))
-        if len(addresses) == len(record.addresses) or is_too_many(attachment, len(addresses)):
+        if len(addresses) == len(record.addresses) or exceeds_address_limit(attachment, len(addresses)):
             return
         record = replace(record, addresses=addresses)
         pending = self._attaching.get(attachment)
@@ -496,7 +497,7 @@ class Attachments(Component):
         for request in removal.requests:
             self._context.answer(request, " ".join(removal.addresses))
 
-    def _withdraw_workload(self, event: AttachAsked) -> None:
+    def _withdraw_workload(self, event: AttachRequested) -> None:
         """Delete a failed request's workload facts, unless the container has another current or pending interface.
 
         Call this only after the interface is gone, because a container without labels could bypass its policies.

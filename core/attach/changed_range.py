@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from core.attach.exposure import HOST_NETNS
 from core.component import Component
 from core.context import Context
-from core.events import AttachAsked, DetachAsked
+from core.events import AttachRequested, DetachRequested
 from core.facts.keys import address_key, attachment_key, closed_key, decided_key, is_decided_key, unmasked_key
 from core.facts.types import AddressRecord, AttachmentRecord, ClosedRecord, SeedAccepted, UnmaskedRecord
 from core.ipam.universe import Universe
@@ -79,7 +79,7 @@ class ChangedRange(Component):
 
     def _replace(self, old: Cidr, new: Cidr | None, universe: Universe) -> None:
         context = self._context
-        context.following.append(DetachAsked(NOBODY, *EXPOSED, (str(old),)))
+        context.following.append(DetachRequested(NOBODY, *EXPOSED, (str(old),)))
         change = f"the address range is now {universe}, so {old} on the bridge"
         if new is None:
             context.note(LogLevel.WARNING, f"{change} is removed; 'weave expose' allocates an address in the new range")
@@ -88,5 +88,7 @@ class ChangedRange(Component):
         masquerade = context.facts.get(context.me, unmasked_key(str(old.subnet)), UnmaskedRecord) is None
         is_closed = context.facts.get(context.me, closed_key(str(old.subnet)), ClosedRecord) is not None
         context.following.append(
-            AttachAsked(NOBODY, *EXPOSED, HOST_NETNS, (str(new),), False, masquerade=masquerade, is_closed=is_closed)
+            AttachRequested(
+                NOBODY, *EXPOSED, HOST_NETNS, (str(new),), False, masquerade=masquerade, is_closed=is_closed
+            )
         )

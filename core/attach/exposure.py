@@ -2,7 +2,7 @@
 
 The host is attached like a container, with the ID `EXPOSED`, so `Attachments` handles allocation, the
 `AttachmentRecord` and the response. This module adds the host-specific kernel objects and the per-subnet options, such
-as masquerading. All rules form one object (`Edge`), because they are replaced in one nftables transaction.
+as masquerading. All rules form one object (`NatRules`), because they are replaced in one nftables transaction.
 
 Source: `weave expose` and the iptables chains WEAVE and WEAVE-EXPOSE of Weave Net (net/bridge.go).
 """
@@ -13,11 +13,11 @@ from collections.abc import Iterator
 
 from core.component import Component
 from core.context import Context
-from core.events import AttachAsked
+from core.events import AttachRequested
 from core.facts.keys import closed_key, unmasked_key
 from core.facts.types import AttachmentRecord, ClosedRecord, UnmaskedRecord, gone, put
 from core.ipam.allocator import Allocator
-from core.kernel.nat_objects import BridgeAddress, Edge
+from core.kernel.nat_objects import BridgeAddress, NatRules
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
 from core.types import Address, address_text, cidr_of
@@ -53,11 +53,11 @@ class Exposure(Component):
         networks = tuple(subnet for subnet in subnets if subnet not in barred)
         masqueraded = tuple(network for network in networks if network not in unmasked)
         closed = tuple(subnet for subnet in subnets if subnet in barred)
-        yield Edge(config.bridge, networks, masqueraded, self._local() if config.no_masq_local else (), closed)
+        yield NatRules(config.bridge, networks, masqueraded, self._local() if config.no_masq_local else (), closed)
         for cidr in record.addresses:
             yield BridgeAddress(config.bridge, cidr)
 
-    def record_options(self, event: AttachAsked, cidrs: tuple[str, ...], before: tuple[str, ...]) -> None:
+    def record_options(self, event: AttachRequested, cidrs: tuple[str, ...], before: tuple[str, ...]) -> None:
         """Record the options of newly exposed subnets. The most recent request wins.
 
         `before` lists the host's previous addresses. An exposed subnet stays exposed when a service requests an address

@@ -39,11 +39,11 @@ from core.facts.keys import read_attachment_key, turn_key
 from core.facts.types import AttachmentRecord, LinkRecord, TurnRecord, put
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
-    Again,
     EndpointAddress,
     EndpointUp,
-    HandedPair,
+    LibnetworkVeth,
     Refused,
+    RetryLater,
     Verb,
     VxlanPort,
 )
@@ -75,8 +75,8 @@ CACHED_MS = 60_000
 """The longest that an active neighbour cache keeps a stale MAC address. Linux marks it stale after at most 45 s, waits
 5 s, and then probes for 3 s."""
 
-FAILED = (Again, Refused)
-TOLD_BY_DRIVER = (EndpointUp, HandedPair, BridgeAddress)
+FAILED = (RetryLater, Refused)
+TOLD_BY_DRIVER = (EndpointUp, LibnetworkVeth, BridgeAddress)
 """When the driver creates one of these, it announces the addresses itself."""
 
 

@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import chain
 
 from core.context import Context
-from core.events import AttachAsked
+from core.events import AttachRequested
 from core.facts.keys import interface_key
 from core.facts.types import InterfaceRecord, gone, put
 from core.kernel.objects import Endpoint, EndpointRoute, KernelObject
@@ -61,7 +61,7 @@ def settings_problem_of(settings: InterfaceRecord | None) -> str:
     return ""
 
 
-def shaped(pair: Endpoint, record: InterfaceRecord) -> Endpoint:
+def with_link_settings(pair: Endpoint, record: InterfaceRecord) -> Endpoint:
     """Return a veth pair with the configured MTU and bandwidth limits."""
     mtu = min(record.mtu, pair.mtu) if record.mtu >= MTU_MIN else pair.mtu
     return replace(pair, mtu=mtu, limits=record.limits if are_limits(record.limits) else ())
@@ -73,7 +73,7 @@ class InterfaceSettings:
     def __init__(self, context: Context) -> None:
         self._context = context
 
-    def record(self, event: AttachAsked) -> None:
+    def record(self, event: AttachRequested) -> None:
         """Save the request's settings, if it has any."""
         if event.settings is not None and event.settings != self.of((event.container, event.ifname)):
             self._context.write(put(interface_key(event.container, event.ifname), event.settings))
@@ -103,7 +103,7 @@ class InterfaceSettings:
         if record is None or not isinstance(item, Endpoint):
             yield item
             return
-        yield shaped(item, record)
+        yield with_link_settings(item, record)
         routes = dict[str, str]()
         for text in record.routes:
             try:

@@ -14,16 +14,16 @@ from dataclasses import replace
 
 from core.attach.address_conflicts import AddressConflicts
 from core.attach.exposure import Exposure
-from core.attach.interface_settings import InterfaceSettings, shaped
+from core.attach.interface_settings import InterfaceSettings, with_link_settings
 from core.attach.requests import PendingDetach
 from core.attach.status import AttachmentStatus
 from core.context import Context
-from core.events import AttachAsked
+from core.events import AttachRequested
 from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import AttachmentRecord, gone, parse
-from core.kernel.desired import endpoint_objects, mac_of, outer_ifname
+from core.kernel.desired import endpoint_objects, host_side_ifname, mac_of
 from core.kernel.nat_objects import BridgeAddress
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointUp, HandedPair, KernelObject, Refused, Verb
+from core.kernel.objects import Endpoint, EndpointAddress, EndpointUp, KernelObject, LibnetworkVeth, Refused, Verb
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
 from core.policy.enforcement import Enforcement
@@ -100,7 +100,7 @@ class Interfaces:
 
     # The kernel.
 
-    def begin(self, event: AttachAsked, wanted: Iterable[Cidr | Subnet]) -> None:
+    def begin(self, event: AttachRequested, wanted: Iterable[Cidr | Subnet]) -> None:
         """Start creating a new interface's veth pair while its addresses are being allocated and saved.
 
         The pair stays down and without addresses, so the next run removes it if the agent exits now.
@@ -113,7 +113,7 @@ class Interfaces:
         record = AttachmentRecord(mac, cidrs, event.netns, event.multicast_route, "attach", self._context.at.wall_ms)
         for item in endpoint_objects(self._context.config, *attachment, record):
             if isinstance(item, Endpoint):
-                self._begun[attachment] = item if event.settings is None else shaped(item, event.settings)
+                self._begun[attachment] = item if event.settings is None else with_link_settings(item, event.settings)
                 self._reconciler.dirty(attachment, is_awaited=True)
 
     def abandon(self, attachment: AttachmentId) -> None:
@@ -156,7 +156,7 @@ class Interfaces:
         if record is None:
             return None
         lacking = [item for item in self._objects(attachment, record) if not self._reconciler.has(item)]
-        if any(isinstance(item, EndpointUp | HandedPair) for item in lacking):
+        if any(isinstance(item, EndpointUp | LibnetworkVeth) for item in lacking):
             return None
         missing = {item.cidr: None for item in lacking if isinstance(item, EndpointAddress | BridgeAddress)}
         return replace(record, addresses=tuple(text for text in record.addresses if text not in missing))
@@ -207,7 +207,7 @@ class Interfaces:
             mac=record.mac,
             addresses=record.addresses,
             netns=record.netns,
-            host_ifname=outer_ifname(self._context.config, attachment),
+            host_ifname=host_side_ifname(self._context.config, attachment),
             is_up=is_up,
             waits_for=waits_for,
             rival=holder,

@@ -1,6 +1,6 @@
 """Tracks the owner of each MAC address, for anti-spoofing. A host owns its peer name, and a container its attached MAC.
 
-The datapath drops frames that a container sends from another owner's address (`TakenMacs`). Unowned addresses are
+The datapath drops frames that a container sends from another owner's address (`ReservedMacs`). Unowned addresses are
 allowed, so bridges, virtual machines and keepalived work inside containers. If two containers are attached with the
 same address, both keep it and an alarm names them.
 """
@@ -14,7 +14,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.keys import attachment_key, peer_key, read_attachment_key
 from core.facts.types import AttachmentRecord, PeerRecord
-from core.kernel.anti_spoofing import TakenMacs
+from core.kernel.anti_spoofing import ReservedMacs
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
 from core.types import PeerName
@@ -41,7 +41,7 @@ class MacOwners(Component):
         self._mac_of: dict[Owner, str] = {}
         self._groups: dict[str, list[str]] = {}
         """The addresses grouped by last octet, with one entry per owner."""
-        self._objects: dict[str, TakenMacs] = {}
+        self._objects: dict[str, ReservedMacs] = {}
         self._is_gathering = False
 
     def facts_changed(self) -> None:
@@ -60,7 +60,7 @@ class MacOwners(Component):
         is_ours = self._context.me in self._changed_keys
         self._changed_keys.clear()
         for octet in touched:
-            self._objects[octet] = TakenMacs(octet, tuple(sorted(dict.fromkeys(self._groups[octet]))))
+            self._objects[octet] = ReservedMacs(octet, tuple(sorted(dict.fromkeys(self._groups[octet]))))
         if not touched or not self._context.config.guards_macs:
             return
         peers = len(self._context.facts.peers())

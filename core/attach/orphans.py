@@ -30,7 +30,7 @@ from core.attach.interface_settings import InterfaceSettings
 from core.attach.interfaces import Interfaces
 from core.component import Component
 from core.context import Context
-from core.defaults import DOCKER_HOLDER
+from core.defaults import DOCKER_IDENT_PREFIX
 from core.events import ContainerGone, KernelDumped, Persisted
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import attachment_key, closed_key, unmasked_key
@@ -38,8 +38,8 @@ from core.facts.types import AttachmentRecord, ClosedRecord, UnmaskedRecord, put
 from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import Callback
 from core.kernel.desired import MULTICAST
-from core.kernel.nat_objects import BridgeAddress, Edge
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, HandedPair, KernelObject
+from core.kernel.nat_objects import BridgeAddress, NatRules
+from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, KernelObject, LibnetworkVeth
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.log_level import LogLevel
@@ -54,14 +54,14 @@ WHY = Reason(Cause.ATTACH, (Mark.FOUND,))
 class Orphan:
     """An interface without a record."""
 
-    pair: Endpoint | HandedPair | None
+    pair: Endpoint | LibnetworkVeth | None
     """The veth pair; None for an exposed host."""
     objects: tuple[KernelObject, ...]
     """Everything that belongs to it, as the kernel showed it."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        if isinstance(self.pair, HandedPair):
+        if isinstance(self.pair, LibnetworkVeth):
             return self.pair.addresses
         return tuple(item.cidr for item in self.objects if isinstance(item, EndpointAddress | BridgeAddress))
 
@@ -70,18 +70,18 @@ class Orphan:
         """Path of the network namespace; empty for an interface that libnetwork has taken."""
         if self.pair is None:
             return HOST_NETNS
-        return "" if isinstance(self.pair, HandedPair) else self.pair.netns
+        return "" if isinstance(self.pair, LibnetworkVeth) else self.pair.netns
 
     @property
     def unmasked(self) -> tuple[str, ...]:
         """Exposed subnets without masquerading."""
-        edges = (item for item in self.objects if isinstance(item, Edge))
+        edges = (item for item in self.objects if isinstance(item, NatRules))
         return tuple(subnet for edge in edges for subnet in edge.networks if subnet not in edge.masqueraded)
 
     @property
     def closed(self) -> tuple[str, ...]:
         """Subnets in which the host has an address without exposing them."""
-        return tuple(subnet for edge in self.objects if isinstance(edge, Edge) for subnet in edge.closed)
+        return tuple(subnet for edge in self.objects if isinstance(edge, NatRules) for subnet in edge.closed)
 
 
 class Orphans(Component):
@@ -124,9 +124,13 @@ class Orphans(Component):
         self._found = {}
         for attachment, items in parts.items():
             for item in items:
-                if not isinstance(item, Endpoint | HandedPair) or attachment[0] in self._ended_containers:
+                if not isinstance(item, Endpoint | LibnetworkVeth) or attachment[0] in self._ended_containers:
                     continue
-                if self._is_imported or isinstance(item, HandedPair) or item.mac == self._interfaces.mac_of(attachment):
+                if (
+                    self._is_imported
+                    or isinstance(item, LibnetworkVeth)
+                    or item.mac == self._interfaces.mac_of(attachment)
+                ):
                     self._found[attachment] = Orphan(item, tuple(items))
             if attachment == EXPOSED:
                 self._found[attachment] = Orphan(None, tuple(items))
@@ -149,7 +153,7 @@ class Orphans(Component):
         if self._context.has_claimed or self._found is None or not has_recovered(self._context):
             return
         for attachment, orphan in tuple(self._found.items()):
-            is_handed = isinstance(orphan.pair, HandedPair)
+            is_handed = isinstance(orphan.pair, LibnetworkVeth)
             if self._attachments.is_known(attachment) or not (orphan.addresses or is_handed):
                 del self._found[attachment]
                 continue
@@ -188,7 +192,7 @@ class Orphans(Component):
 
         for cidr in map(cidr_of, orphan.addresses if self._is_imported else ()):
             if self._allocator.leases.at(cidr.address) is None:
-                holder = f"{DOCKER_HOLDER}{cidr.address:x}"
+                holder = f"{DOCKER_IDENT_PREFIX}{cidr.address:x}"
                 self._allocator.claim_in_use(f"stray/{holder}", holder, (cidr,), claimed, WHY)
 
     def _claimed(self, attachment: AttachmentId, orphan: Orphan) -> Callback:

@@ -18,7 +18,7 @@ from core.attach.attachments import Attachments
 from core.attach.interfaces import Interfaces
 from core.component import Component
 from core.context import Context
-from core.events import DetachAsked
+from core.events import DetachRequested
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import attachment_key, link_key, name_key, read_address_key, read_attachment_key
 from core.facts.types import (
@@ -80,7 +80,7 @@ class Renumbering(Component):
         if any(record is not None and record.why.text == why.text for record in records):
             for attachment, record in self._carriers(ident, old).items():
                 if self._interfaces.is_complete(attachment, record):
-                    self._attachments.detach(DetachAsked(NOBODY, *attachment, (str(old),)))
+                    self._attachments.detach(DetachRequested(NOBODY, *attachment, (str(old),)))
         elif (rival := self._rival(old.address)) is not None and self._carriers(ident, old):
             self._asked[old.address] = None
             self._allocator.wait_for_replacement(f"renumber/{old}", ident, old, self._done(ident, old, rival), why)

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from core.attach.exposure import HOST_NETNS
 from core.attach.interface_settings import settings_problem_of
 from core.config import Config
-from core.events import AttachAsked, DetachAsked
+from core.events import AttachRequested, DetachRequested
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
-from core.ipam.universe import IS_OFF, subnets_of, why_unfit
+from core.ipam.universe import IPAM_DISABLED, subnets_of, unusable_address_reason
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.types import CONTAINER_SIZE_MAX, MAC, NOBODY, Cidr, RequestId, Subnet, cidr_of, is_v4, subnet_of
 
@@ -35,7 +35,7 @@ alias."""
 class PendingAttach:
     """A request to attach."""
 
-    event: AttachAsked
+    event: AttachRequested
     subnets: tuple[Subnet, ...]
     """The request wants one address in each of these, whichever is free."""
     cidrs: tuple[Cidr, ...]
@@ -64,11 +64,11 @@ class PendingDetach:
     """Requests that are answered when it is done."""
     is_ended: bool = False
     """The container has ended, so its addresses are released after a delay."""
-    undone: AttachAsked | None = None
+    undone: AttachRequested | None = None
     """The failed request that is being rolled back, or None for a detach request or a reset."""
 
 
-def problem_of(event: AttachAsked) -> str:
+def problem_of(event: AttachRequested) -> str:
     """Return a validation error for a request, or an empty string."""
     container, ifname = event.container, event.ifname
     if container == EXPOSED[0] and (ifname, event.netns) != (EXPOSED[1], HOST_NETNS):
@@ -88,7 +88,7 @@ def problem_of(event: AttachAsked) -> str:
     return settings_problem_of(event.settings)
 
 
-def conflict_of(event: AttachAsked, record: AttachmentRecord | None) -> str:
+def conflict_of(event: AttachRequested, record: AttachmentRecord | None) -> str:
     """Return why a request conflicts with the existing interface, or an empty string."""
     if record is None:
         return ""
@@ -99,7 +99,7 @@ def conflict_of(event: AttachAsked, record: AttachmentRecord | None) -> str:
     return ""
 
 
-def detach_problem_of(event: DetachAsked, record: AttachmentRecord | None) -> str:
+def detach_problem_of(event: DetachRequested, record: AttachmentRecord | None) -> str:
     """Return why an interface cannot be detached, or an empty string."""
     if (event.container, event.ifname) == EXPOSED or (record is not None and record.netns):
         return ""
@@ -108,7 +108,7 @@ def detach_problem_of(event: DetachAsked, record: AttachmentRecord | None) -> st
     return f"{event.ifname} of {event.container} is managed by Docker: use 'docker network disconnect'"
 
 
-def busy(event: AttachAsked | DetachAsked) -> str:
+def busy(event: AttachRequested | DetachRequested) -> str:
     """Return the error message for an interface that another request is changing."""
     return f"{event.ifname} of {event.container} is being changed by another request; wait for that"
 
@@ -116,10 +116,12 @@ def busy(event: AttachAsked | DetachAsked) -> str:
 def is_attachment(key: str, record: AttachmentRecord) -> bool:
     """Validate an attachment from a previous incarnation, which comes from a peer and is therefore untrusted."""
     container, ifname = read_attachment_key(key)
-    if is_too_many((container, ifname), len(record.addresses)):
+    if exceeds_address_limit((container, ifname), len(record.addresses)):
         return False
     handed = record.mac if not record.netns else ""
-    asked = AttachAsked(NOBODY, container, ifname, record.netns, record.addresses, record.multicast_route, mac=handed)
+    asked = AttachRequested(
+        NOBODY, container, ifname, record.netns, record.addresses, record.multicast_route, mac=handed
+    )
     return not problem_of(asked) and (container == EXPOSED[0] or MAC.fullmatch(record.mac) is not None)
 
 
@@ -138,7 +140,8 @@ _SPECIAL = tuple(
         ("240.0.0.0/4", "a reserved address"),
     )
 )
-"""Special IPv4 addresses; those of IPv6 are refused by `why_unfit`. Source: IANA's registry of special IPv4 addresses.
+"""Special IPv4 addresses; those of IPv6 are refused by `unusable_address_reason`. Source: IANA's registry of special
+IPv4 addresses.
 """
 
 
@@ -152,15 +155,15 @@ def parse_addresses(config: Config, texts: tuple[str, ...]) -> tuple[tuple[Subne
     for text in texts or ("net:default",):
         if text.startswith("net:"):
             if config.universe is None:
-                raise ValueError(IS_OFF)
+                raise ValueError(IPAM_DISABLED)
             rest = text.removeprefix("net:")
             subnets.update(dict.fromkeys(config.subnets if rest == "default" else subnets_of(rest)))
         else:
             if "/" not in text:
                 raise ValueError(f"{text} lacks the length of its prefix, as in 10.2.1.5/24")
             cidr = cidr_of(text.removeprefix("ip:"))
-            if why_unfit(cidr.address):
-                raise ValueError(f"{cidr}: {why_unfit(cidr.address)}")
+            if unusable_address_reason(cidr.address):
+                raise ValueError(f"{cidr}: {unusable_address_reason(cidr.address)}")
             cidrs[cidr] = None
     return tuple(subnets), tuple(cidrs)
 
@@ -179,17 +182,17 @@ def check_limits(
     for cidr in cidrs:
         if cidr.prefix == 0:
             raise ValueError(f"{cidr}: a prefix length of 0 matches every address; use a longer prefix")
-        problem = why_no_host(cidr)
+        problem = unassignable_reason(cidr)
         if problem:
             raise ValueError(f"{cidr} {problem}")
     there = dict.fromkeys((*map(cidr_of, had), *cidrs))
     count = len(there) + sum(all(cidr.address not in subnet for cidr in there) for subnet in subnets)
-    if is_too_many(attachment, count):
+    if exceeds_address_limit(attachment, count):
         most = EXPOSED_MAX if attachment == EXPOSED else ADDRESSES_MAX
         raise ValueError(f"{count} addresses are more than the {most} that an interface may have")
 
 
-def why_no_host(cidr: Cidr) -> str:
+def unassignable_reason(cidr: Cidr) -> str:
     """Return why an address cannot be assigned to an interface, or an empty string.
 
     In subnets of one or two addresses, all are usable. Source: RFC 3021 (IPv4 /31), RFC 6164 (IPv6 /127), and RFC 4291
@@ -209,6 +212,6 @@ def why_no_host(cidr: Cidr) -> str:
     return ""
 
 
-def is_too_many(attachment: AttachmentId, count: int) -> bool:
+def exceeds_address_limit(attachment: AttachmentId, count: int) -> bool:
     """Return whether a number of addresses is more than an interface may have."""
     return count > (EXPOSED_MAX if attachment == EXPOSED else ADDRESSES_MAX)

@@ -15,7 +15,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.types import AttachmentRecord
 from core.kernel.objects import KernelObject
-from core.kernel.subnets import Territory
+from core.kernel.subnets import IsolatedSubnet
 from core.types import Cidr, PeerName, cidr_of
 
 
@@ -54,7 +54,7 @@ class SubnetIsolation(Component):
 
     def desired_objects(self) -> Iterable[KernelObject]:
         """Return all subnets, sorted."""
-        return map(Territory, sorted(self._use_counts))
+        return map(IsolatedSubnet, sorted(self._use_counts))
 
     def _note(self, peer_and_key: tuple[PeerName, str], subnets: tuple[str, ...]) -> None:
         for subnet in subnets:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from core.attach.attachments import Attachments
 from core.context import Context
-from core.events import AttachAsked, ContainerGone, DetachAsked, RequestCancelled
+from core.events import AttachRequested, ContainerGone, DetachRequested, RequestCancelled
 from core.kernel.plan import AttachmentId
 
 WAITING_MAX = 256
@@ -25,14 +25,14 @@ class WaitingRequests:
     def __init__(self, context: Context, attachments: Attachments) -> None:
         self._context = context
         self._attachments = attachments
-        self._events: list[AttachAsked | DetachAsked] = []
+        self._events: list[AttachRequested | DetachRequested] = []
 
-    def asked(self, event: AttachAsked | DetachAsked) -> None:
+    def asked(self, event: AttachRequested | DetachRequested) -> None:
         """Pass a request on, now or later."""
         if self._attachments.is_changing(_interface(event)) and len(self._events) < WAITING_MAX:
             self._context.mark("attachments.waited-for-turn")
             self._events.append(event)
-        elif isinstance(event, AttachAsked):
+        elif isinstance(event, AttachRequested):
             self._attachments.attach(event)
         else:
             self._attachments.detach(event)
@@ -41,7 +41,7 @@ class WaitingRequests:
         """Pass on the next request for each interface that is not being changed any more. Cheap if none waits."""
         if not self._events:
             return
-        ready: dict[AttachmentId, AttachAsked | DetachAsked] = {}
+        ready: dict[AttachmentId, AttachRequested | DetachRequested] = {}
         for event in self._events:
             if not self._attachments.is_changing(_interface(event)):
                 ready.setdefault(_interface(event), event)
@@ -56,7 +56,7 @@ class WaitingRequests:
     def container_gone(self, event: ContainerGone) -> None:
         """Respond to the queued requests of a container that has exited."""
         for waiting in self._events:
-            if waiting.container == event.container and isinstance(waiting, AttachAsked):
+            if waiting.container == event.container and isinstance(waiting, AttachRequested):
                 self._context.refuse(waiting.request, f"{event.container} has ended")
             elif waiting.container == event.container:
                 self._context.answer(waiting.request)
@@ -64,5 +64,5 @@ class WaitingRequests:
         self._attachments.container_gone(event)
 
 
-def _interface(event: AttachAsked | DetachAsked) -> AttachmentId:
+def _interface(event: AttachRequested | DetachRequested) -> AttachmentId:
     return event.container, event.ifname

@@ -15,20 +15,21 @@ TTL_MAX_S = 604_800
 _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?")
 
 
-class BadName(ValueError):
+class InvalidDnsName(ValueError):
     """A text is not a valid name, or not in the weave domain; the message says why."""
 
 
 def absolute(text: str, domain: str) -> str:
-    """Return the absolute name in a domain, with its case; a single label gets the domain appended. Raises: BadName."""
+    """Return the absolute name in a domain, with its case; a single label gets the domain appended. Raises:
+    InvalidDnsName."""
     name = text if text.endswith(".") else f"{text}."
     if name.count(".") == 1:
         name = f"{name}{domain}"
     problem = problem_of(name)
     if problem:
-        raise BadName(problem)
+        raise InvalidDnsName(problem)
     if not is_within(name, domain):
-        raise BadName(f"{text} is not in the domain {domain.rstrip('.')}: names elsewhere are not ours to give")
+        raise InvalidDnsName(f"{text} is not in the domain {domain.rstrip('.')}: names elsewhere are not ours to give")
     return name
 
 

@@ -58,7 +58,7 @@ class ReachabilityHold:
         returned = sorted(peer for peer in now - before if not self.is_present(peer))
         for peer in sorted(before - now):
             self._hold(peer)
-        returned += self.heard_of(sorted(connected - self._connected - now - before))
+        returned += self.peer_facts_arrived(sorted(connected - self._connected - now - before))
         for peer in sorted(now - before):
             if peer in self._held:
                 self._context.mark("names.back-in-time")
@@ -67,7 +67,7 @@ class ReachabilityHold:
         self._reached, self._connected = now, connected
         return returned
 
-    def heard_of(self, peers: Iterable[PeerName]) -> list[PeerName]:
+    def peer_facts_arrived(self, peers: Iterable[PeerName]) -> list[PeerName]:
         """Hold peers that frames do not reach but that have new facts; return those that have become present."""
         returned = [peer for peer in peers if not self.is_present(peer)]
         for peer in returned:

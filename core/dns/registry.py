@@ -16,13 +16,13 @@ from typing import Protocol
 from core.attach.kept_for_restart import DOCKER_ID, ENDED_MAX, KeptForRestart
 from core.component import Component
 from core.context import Context
-from core.dns.fqdn import TTL_MAX_S, BadName, absolute, key_of
+from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, key_of
 from core.dns.local_names import LocalNames
 from core.dns.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection
 from core.dns.withdrawn import Withdrawn
 from core.dns.zone import Zone
 from core.effects import Answer, Ok
-from core.events import NameAdd, NameLookup, NameRemove, NamesAre, NamesBack, RequestCancelled
+from core.events import NameAdd, NameLookup, NameRemove, RequestCancelled, RestoreNames, SetNames
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import name_key, port_key, text_key
 from core.facts.types import NameRecord, PortRecord, TextRecord, gone, put
@@ -57,7 +57,7 @@ class ServicePort:
     weight: int
 
 
-class KnowsServices(Protocol):
+class ServiceNameLookup(Protocol):
     """What the registry must know of services; see `core.services.name_conflicts`."""
 
     def shadowed_service(self, name: NameRecord) -> str:
@@ -67,7 +67,7 @@ class KnowsServices(Protocol):
 class Registry(Component):
     """The names of this host's containers."""
 
-    def __init__(self, context: Context, zone: Zone, services: KnowsServices) -> None:
+    def __init__(self, context: Context, zone: Zone, services: ServiceNameLookup) -> None:
         self._context = context
         self._services = services
         self._zone = zone
@@ -118,7 +118,7 @@ class Registry(Component):
         self._unanswered[request] = "" if count or not has_recovered(self._context) else NOTHING_REMOVED
         self.facts_changed()
 
-    def replace_names(self, request: RequestId, command: NamesAre, addresses: tuple[Address, ...]) -> None:
+    def replace_names(self, request: RequestId, command: SetNames, addresses: tuple[Address, ...]) -> None:
         """Give these addresses of a container exactly these names in one commit, and answer once it is on disk.
 
         Names that were given by hand stay. Names outside the weave domain are left out.
@@ -127,7 +127,7 @@ class Registry(Component):
         for index, text in enumerate(command.names):
             try:
                 name = absolute(text, self._context.config.domain)
-            except BadName as error:
+            except InvalidDnsName as error:
                 self._context.note(LogLevel.DEBUG, f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
             for address in addresses:
@@ -146,7 +146,7 @@ class Registry(Component):
                 self._write(key, record)
         self._context.answer(request)
 
-    def restore_names(self, request: RequestId, command: NamesBack) -> None:
+    def restore_names(self, request: RequestId, command: RestoreNames) -> None:
         """Give a container that runs again the names that people had given it, and answer once that is on disk.
 
         If the container has not got back the address of a name, nor another one in its place, that name is kept for its
@@ -184,7 +184,7 @@ class Registry(Component):
         """Answer at once with the addresses of a name, one per line."""
         try:
             name = absolute(command.name, self._context.config.domain)
-        except BadName as error:
+        except InvalidDnsName as error:
             self._context.refuse(request, str(error))
             return
         found = self._zone.answers(key_of(name))
@@ -203,7 +203,7 @@ class Registry(Component):
         for index, text in enumerate(names):
             try:
                 name = absolute(text, self._context.config.domain)
-            except BadName as error:
+            except InvalidDnsName as error:
                 self._context.note(LogLevel.INFO, f"name {text[:64]!r} of {container} is not registered: {error}")
                 continue
             why = EXPOSE if container == EXPOSED[0] else ALIAS if index else ATTACH

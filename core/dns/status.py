@@ -31,7 +31,7 @@ class NameStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class ServerStatus:
+class DnsServerStatus:
     """The name server of a host."""
 
     addresses: tuple[str, ...]

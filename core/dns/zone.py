@@ -21,7 +21,7 @@ from core.dns.reachability_hold import TIMER, ReachabilityHold
 from core.dns.records import EXPORTED, IMPORTED, KINDS, NUMBER_MAX, TEXT_SIZE_MAX, Record, record_of
 from core.dns.status import NameStatus
 from core.effects import ServeNames
-from core.events import NamesAsked
+from core.events import DnsServerStarted
 from core.facts.causes import Mark
 from core.facts.types import LinkRecord, MigrationRecord, NameRecord, PortRecord, TextRecord
 from core.types import V4_MAPPED, Address, PeerName
@@ -64,7 +64,7 @@ class Zone(Component):
         """Return the answers for a name, given in lower case; None if there are none."""
         return self._told.get(key)
 
-    def asked(self, _event: NamesAsked) -> None:
+    def asked(self, _event: DnsServerStarted) -> None:
         """Send everything to the name server, because it has just started."""
         self._is_asked = True
         self._send_changes()
@@ -76,7 +76,7 @@ class Zone(Component):
             self.reached, self.connected = reached, connected
             for peer in self._hold.update(reached, connected):
                 self._mark_changed(peer)
-        for peer in self._hold.heard_of(sorted(peer for peer in self._links if peer in connected)):
+        for peer in self._hold.peer_facts_arrived(sorted(peer for peer in self._links if peer in connected)):
             self._mark_changed(peer)
         self._links.clear()
         for peer, keys in self._news.items():

@@ -28,6 +28,7 @@ from core.config import Config, Recovered
 from core.effects import Effect, Note
 from core.events import Event
 from core.formats.serialization import PlainError, codec_of
+from core.formats.stored_names import stored_name
 from core.types import Instant
 from crdt.fact import STORE_ORIGINS_MAX, Delta, Origin
 
@@ -137,7 +138,7 @@ def encode(record: Record) -> bytes:
     return len(body).to_bytes(4, "big") + zlib.crc32(body).to_bytes(4, "big") + body
 
 
-def decisions_of(effects: Sequence[Effect]) -> Decided:
+def effect_digests(effects: Sequence[Effect]) -> Decided:
     """Return the digests of effects."""
     return Decided(tuple(_decision(effect) for effect in effects if not isinstance(effect, Note)))
 
@@ -252,4 +253,4 @@ def _decode(number: int, body: bytes) -> Record:
 
 def _decision(effect: Effect) -> Decision:
     body: bytes = msgpack.packb(_EFFECT.plain(effect), unicode_errors="surrogatepass")
-    return Decision(type(effect).__name__, blake2b(body, digest_size=DIGEST_SIZE).digest())
+    return Decision(stored_name(type(effect)), blake2b(body, digest_size=DIGEST_SIZE).digest())

@@ -24,6 +24,7 @@ from functools import cache
 from typing import Any, NewType, TypeVar
 
 from core.errors import PeerFault
+from core.formats.stored_names import stored_name
 from core.protocol import wire
 from core.protocol.messages import Message
 from crdt.fact import Delta
@@ -111,11 +112,11 @@ def _union(kinds: tuple[Any, ...]) -> Codec:
 def _tagged(kinds: tuple[Any, ...]) -> Codec:
     if not all(map(_has_names, kinds)):
         raise TypeError(f"a union of {kinds} has no plain form: only types with named fields can be told apart")
-    codecs = {kind.__name__: codec_of(kind) for kind in kinds}
+    codecs = {stored_name(kind): codec_of(kind) for kind in kinds}
     assert len(codecs) == len(kinds), "two types of one name in a union"
 
     def plain(value: object) -> object:
-        name = type(value).__name__
+        name = stored_name(type(value))
         return [name, codecs[name].plain(value)]
 
     def typed(value: object) -> object:

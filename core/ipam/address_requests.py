@@ -8,11 +8,11 @@ from __future__ import annotations
 from core.component import Component
 from core.context import Context
 from core.effects import Answer, Ok
-from core.events import Allocate, Claim, DockerSeen, Free, FreeIdle, Lookup, RequestCancelled
+from core.events import Allocate, Claim, Free, FreeIdle, Lookup, RequestCancelled, SetDockerState
 from core.facts.causes import Cause, Reason
 from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import answering
-from core.ipam.universe import IS_OFF, subnets_of
+from core.ipam.universe import IPAM_DISABLED, subnets_of
 from core.types import RequestId, address_of, cidr_of
 
 ALLOCATE, CLAIM = Reason(Cause.ALLOCATE), Reason(Cause.CLAIM)
@@ -28,7 +28,7 @@ class AddressRequests(Component):
     def allocate(self, request: RequestId, command: Allocate) -> None:
         """Answer with one address in each subnet, as soon as all of them are found."""
         if self._context.config.universe is None:
-            self._context.refuse(request, IS_OFF)
+            self._context.refuse(request, IPAM_DISABLED)
             return
         try:
             subnets = subnets_of(command.subnet) if command.subnet else self._context.config.subnets
@@ -89,7 +89,7 @@ class AddressRequests(Component):
             return
         self._context.answer(request, " ".join(map(str, self._allocator.release_unattached(ident))))
 
-    def docker_seen(self, request: RequestId, command: DockerSeen) -> None:
+    def docker_seen(self, request: RequestId, command: SetDockerState) -> None:
         """Pass on what is known of Docker, and answer at once."""
         try:
             named = [address_of(text) for text in command.named]

@@ -34,7 +34,7 @@ from core.ipam import (
     takeover,
 )
 from core.ipam.bootstrap import Bootstrap
-from core.ipam.decommission import Decommission, Vacates, forget_all
+from core.ipam.decommission import ContainerDetacher, Decommission, forget_all
 from core.ipam.delayed_release import DelayedRelease, unattached
 from core.ipam.duplicate_address_detection import DuplicateAddressDetection
 from core.ipam.hand_back import HandBacks
@@ -64,7 +64,7 @@ from core.ipam.space_grants import SpaceGrants
 from core.ipam.space_requests import SpaceRequests, WantedRange
 from core.ipam.status import IpamStatus, describe
 from core.ipam.takeover import Takeover
-from core.ipam.universe import IS_OFF, why_out_of
+from core.ipam.universe import IPAM_DISABLED, unusable_subnet_reason
 from core.persistence.previous_incarnations import has_recovered
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, PeerName, RequestId, Subnet
@@ -99,7 +99,7 @@ class Allocator(Component):
 
     timers = ("ipam/",)
 
-    def __init__(self, context: Context, host: Vacates) -> None:
+    def __init__(self, context: Context, host: ContainerDetacher) -> None:
         """`host` removes all interfaces when this host is reset."""
         self._context = context
         self._host = host
@@ -176,7 +176,7 @@ class Allocator(Component):
         parts = self._ready()
         if parts is None:
             self._context.refuse(
-                request, f"nothing can be taken over now: {self._general_delay().why or IS_OFF}; try again later"
+                request, f"nothing can be taken over now: {self._general_delay().why or IPAM_DISABLED}; try again later"
             )
             return
         parts.takeover.remove(request, peers, force=force)
@@ -247,7 +247,7 @@ class Allocator(Component):
         address in a subnet gets the same one again. `why` is recorded with each address.
         """
         for subnet in subnets:
-            problem = IS_OFF if self._universe is None else why_out_of(self._universe, subnet)
+            problem = IPAM_DISABLED if self._universe is None else unusable_subnet_reason(self._universe, subnet)
             if problem:
                 callback(problem)
                 return
@@ -378,7 +378,7 @@ class Allocator(Component):
         parts.takeover.step()
         parts.hand_backs.facts_changed()
         facts = self._context.facts
-        ring = (facts.version(RingClaim, RetiredRecord), self.bootstrap.membership.peers_elsewhere())
+        ring = (facts.version(RingClaim, RetiredRecord), self.bootstrap.membership.peers_on_other_rings())
         # Routes follow the facts with a delay, and a resting request must not miss that an owner has become reachable.
         reached = self._context.network.reached if parts.space_requests else None
         others = (facts.version(LinkRecord, PeerRecord, HomeRecord), reached)
@@ -414,8 +414,8 @@ class Allocator(Component):
             parts.hand_backs.timer()
         elif parts is not None and name == takeover.TIMER:
             parts.takeover.timer()
-        elif parts is not None and name == takeover.BACK_TIMER:
-            parts.takeover.back_timer()
+        elif parts is not None and name == takeover.TARGET_RETURNED_TIMER:
+            parts.takeover.target_returned_timer()
         self._serve_pending()
 
     def adopt(self) -> bool:
@@ -463,7 +463,7 @@ class Allocator(Component):
             allocation.callback(f"{PENDING_MAX} requests wait for addresses already: {self._general_delay().why}")
         else:
             parts = self._ready()
-            self._delayed_release.container_back(allocation.ident, None if parts is None else parts.space)
+            self._delayed_release.container_restarted(allocation.ident, None if parts is None else parts.space)
             self._pending[allocation.key] = allocation
             if self.bootstrap is not None and self.bootstrap.ring is None:
                 self.bootstrap.need()
@@ -528,7 +528,11 @@ class Allocator(Component):
     def _take_from_ended(self, address: Address) -> None:
         """Release an address that somebody asks for, if it is only kept for a container that has ended."""
         holder = self.leases.at(address)
-        if holder is not None and self._delayed_release.is_only_kept(holder, address) and not self.is_waiting(holder):
+        if (
+            holder is not None
+            and self._delayed_release.is_held_for_restart(holder, address)
+            and not self.is_waiting(holder)
+        ):
             self.leases.drop(holder, address)
 
     def _record_leases(self, allocation: PendingAllocation, cidrs: tuple[Cidr, ...]) -> None:

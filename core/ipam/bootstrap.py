@@ -197,7 +197,7 @@ class Bootstrap:
             "will follow"
         )
 
-    def other_divisions(self) -> list[tuple[str, ...]]:
+    def other_ring_ids(self) -> list[tuple[str, ...]]:
         """Return the names of all other rings of our range that any host has written down."""
         return [names for names in dict.fromkeys(names for _, names in self._decisions()) if names != self.names]
 

@@ -35,7 +35,7 @@ LAST_FACTS_MS = 1_000
 """Without a successor: time in which the last facts can reach a neighbour."""
 
 
-class Vacates(Protocol):
+class ContainerDetacher(Protocol):
     """Whoever can remove the interfaces of all containers: the replica."""
 
     def vacate(self, then: Callable[[], None]) -> None:
@@ -50,7 +50,7 @@ class Decommission:
         context: Context,
         bootstrap: Bootstrap,
         space: Space,
-        host: Vacates,
+        host: ContainerDetacher,
     ) -> None:
         self._context = context
         self._bootstrap = bootstrap
@@ -179,7 +179,7 @@ class Decommission:
         membership, me = self._bootstrap.membership, self._context.me
         absent = {**removed_peers(self._context), me: None, NOBODY: None}
         known = {**self._space.owners(), **dict.fromkeys(membership.neighbours())}
-        return [peer for peer in sorted(known) if peer not in absent and not membership.is_elsewhere(peer)]
+        return [peer for peer in sorted(known) if peer not in absent and not membership.is_on_other_ring(peer)]
 
     def _abort(self) -> None:
         self._end()

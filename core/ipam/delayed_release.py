@@ -1,7 +1,7 @@
 """Releases the addresses of ended containers after a delay, because a container may be restarted.
 
 The allocator calls it when a container has ended (`container_ended`), when one asks for addresses again
-(`container_back`), when the timer of a container fires (`expired`), and after the agent has started (`resume`).
+(`container_restarted`), when the timer of a container fires (`expired`), and after the agent has started (`resume`).
 
 An address is left behind if it is on no interface and its container has ended, or if the agent died between assigning
 the address and recording the interface. Addresses that scripts and plugins requested by themselves are not left behind
@@ -11,8 +11,8 @@ which sort it is, so a restarted agent continues from there, with the full delay
 A container that is back in time keeps its addresses, except those that another host owns or uses by now. So restarting
 a container resolves an address conflict. Source: Weave Net keeps addresses for the same time.
 
-Whoever asks for a particular address gets it at once if it is only kept (`is_only_kept`). Docker's containers cannot
-come back while Docker is away, so their delay begins anew when it answers (`docker_seen`).
+Whoever asks for a particular address gets it at once if it is only kept (`is_held_for_restart`). Docker's containers
+cannot come back while Docker is away, so their delay begins anew when it answers (`docker_seen`).
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class DelayedRelease:
         for cidr in self._leases.of(ident):
             record = self._leases.record(ident, cidr.address)
             if record is not None and not _may_be_left_behind(record):
-                self._leases.restate(ident, cidr, record.why.marked(Mark.ENDED))
+                self._leases.set_reason(ident, cidr, record.why.marked(Mark.ENDED))
         self._ended.pop(ident, None)
         self._schedule_release(ident)
 
@@ -79,13 +79,13 @@ class DelayedRelease:
                 self._schedule_release(ident)
         self._awaiting_docker = {}
 
-    def is_only_kept(self, ident: str, address: Address) -> bool:
+    def is_held_for_restart(self, ident: str, address: Address) -> bool:
         """Say whether an ident holds an address only in case its container comes back."""
         if ident not in self._ended or address in self._ended[ident]:
             return False
         return any(cidr.address == address for cidr in self.left_behind_by(ident))
 
-    def container_back(self, ident: str, space: Space | None) -> None:
+    def container_restarted(self, ident: str, space: Space | None) -> None:
         """Note that a container is back, if it had ended. `space` is None while this host may not act on its ranges.
 
         In that case `check_returned` checks the addresses later, as they may be from another ring than the one that
@@ -118,9 +118,9 @@ class DelayedRelease:
                 continue
             if why.cause is not Cause.ATTACH and record.why.cause is Cause.ATTACH:
                 # Otherwise the client would lose the address together with the interface that had it.
-                self._leases.restate(ident, cidr, why)
+                self._leases.set_reason(ident, cidr, why)
             elif Mark.ENDED in record.why.marks:
-                self._leases.restate(ident, cidr, record.why.without(Mark.ENDED))
+                self._leases.set_reason(ident, cidr, record.why.without(Mark.ENDED))
         if ident in self._ended and not self.left_behind_by(ident):
             del self._ended[ident]
             self._context.timer(TIMER + ident, None)

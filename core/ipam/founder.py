@@ -98,7 +98,7 @@ class Founder(Component):
             met = [record.ring for peer, _, record in facts.all(HomeRecord) if context.network.reachable(peer)]
             rings = [
                 (met.count(ring_id_of(bootstrap.universe, names)), names)
-                for names in bootstrap.other_divisions()
+                for names in bootstrap.other_ring_ids()
                 if self._has_had_several_owners(bootstrap, names)
             ]
             count, names = max(rings, default=(0, ()))
@@ -118,7 +118,7 @@ class Founder(Component):
         for key, lease in context.facts.of(context.me, AddressRecord):
             if Mark.ADOPTED not in lease.why.marks:
                 cidr = Cidr(Address(lease.address), lease.prefix)
-                self._allocator.leases.restate(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
+                self._allocator.leases.set_reason(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
         context.note(
             LogLevel.WARNING,
             "this host was launched without peers and began to allocate addresses alone, but the range is shared by an "

@@ -116,7 +116,7 @@ class Leases:
         """Return the fact about an address of an ident."""
         return self._context.facts.get(self._context.me, address_key(ident, address), AddressRecord)
 
-    def restate(self, ident: str, cidr: Cidr, why: Reason) -> None:
+    def set_reason(self, ident: str, cidr: Cidr, why: Reason) -> None:
         """Change the reason of a lease, but not its time."""
         record = self.record(ident, cidr.address)
         assert record is not None, f"{ident} holds {cidr}"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-FULL_HINT = "free some or use another subnet"
+RANGE_FULL_HINT = "free some or use another subnet"
 """End of the sentence for `Obstacle.FULL`. A proxy of version 0.1.0 decides by it and may run with this agent."""
 
 
@@ -43,5 +43,5 @@ _OBSTACLES = {obstacle.value: obstacle for obstacle in Obstacle}
 def obstacle_of(value: str | None, why: str) -> Obstacle:
     """Return the obstacle in an agent's report. Version 0.1.0 has only the sentence; later ones may add obstacles."""
     if value is None:
-        return Obstacle.FULL if why.endswith(FULL_HINT) else Obstacle.NONE
+        return Obstacle.FULL if why.endswith(RANGE_FULL_HINT) else Obstacle.NONE
     return _OBSTACLES.get(value, Obstacle.NONE)

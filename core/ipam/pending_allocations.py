@@ -20,7 +20,7 @@ from core.facts.causes import Reason
 from core.facts.types import NOBODY
 from core.ipam.absences import removal_caveat
 from core.ipam.leases import Leases
-from core.ipam.obstacles import FULL_HINT, Obstacle
+from core.ipam.obstacles import RANGE_FULL_HINT, Obstacle
 from core.ipam.peer_names import PeerLabels
 from core.ipam.ring import Ring
 from core.ipam.space import Space
@@ -178,8 +178,8 @@ class AddressFinder:
         delay = self._shortage(subnet, key)
         # An address that a stopped container asks for is given only when no other host has granted any.
         address = None if delay.obstacle is Obstacle.ASKED else self._space.lowest_free(*hosts, used)
-        if address is None and (delay.obstacle is Obstacle.FULL or self._space.has_only_doubtful(*hosts)):
-            address = self._space.lowest_doubtful(*hosts, used)
+        if address is None and (delay.obstacle is Obstacle.FULL or self._space.has_only_possibly_used(*hosts)):
+            address = self._space.lowest_possibly_used(*hosts, used)
         return SpaceNeeded((key,), delay) if address is None else AddressesFound((Cidr(address, subnet.prefix),))
 
     def _claim(self, ident: str, cidr: Cidr, *, is_in_use: bool) -> AddressesFound | AllocationFailed | SpaceNeeded:
@@ -210,7 +210,7 @@ class AddressFinder:
                 else SpaceNeeded((key,), Delay(Obstacle.UNOWNED, why))
             )
         name = "unknown" if owner is None else self._labels.of(owner)
-        is_away = owner is not None and self._space_requests.is_elsewhere(owner)
+        is_away = owner is not None and self._space_requests.is_on_other_ring(owner)
         failure = AWAY if is_away else self._space_requests.failure(key)
         if failure:
             return AllocationFailed(f"address {text} is owned by other peer {name} - {failure}")
@@ -239,7 +239,9 @@ class AddressFinder:
             return Delay(Obstacle.ASKED, why)
         tried, count = self._space_requests.tried(key), self._space_requests.owner_count(key)
         if not count:
-            return Delay(Obstacle.FULL, f"no free address in {subnet}, and nobody else owns any of it: {FULL_HINT}")
+            return Delay(
+                Obstacle.FULL, f"no free address in {subnet}, and nobody else owns any of it: {RANGE_FULL_HINT}"
+            )
         if not tried:
             why = f"no free address of our own in {subnet}; the others will be asked in a moment"
             return Delay(Obstacle.ASKED, why)
@@ -258,7 +260,7 @@ class AddressFinder:
             problem += f", {len(away)} launched with other settings since ({self._labels.listed(away)})"
             remedies.append("launch them with --ipalloc-range and --ipalloc-init as here")
         if not remedies:
-            return Delay(Obstacle.FULL, f"{problem}, none has any: {FULL_HINT}")
+            return Delay(Obstacle.FULL, f"{problem}, none has any: {RANGE_FULL_HINT}")
         obstacle = Obstacle.UNREACHABLE if lost or not away else Obstacle.ELSEWHERE
         return Delay(obstacle, f"{problem}; {'; '.join(remedies)}")
 

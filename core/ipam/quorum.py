@@ -23,7 +23,7 @@ TARGETS_MAX = 512
 """Peers in a takeover that waits: so many names and numbers fit into a fact."""
 
 
-def electorate(context: Context, targets: Iterable[str]) -> tuple[PeerName, ...]:
+def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName, ...]:
     """Return the peers that must answer before `targets` may be removed, ascending; the remover is one of them."""
     facts = context.facts
     known: dict[str, None] = dict.fromkeys(facts.peers())
@@ -35,13 +35,13 @@ def electorate(context: Context, targets: Iterable[str]) -> tuple[PeerName, ...]
     return tuple(PeerName(peer) for peer in sorted(known) if peer not in absent)
 
 
-def may_wait(context: Context, targets: Collection[str]) -> bool:
+def waits_indefinitely(context: Context, targets: Collection[str]) -> bool:
     """Say whether a takeover that begins now waits for absent hosts without a time limit.
 
     It does in a large network, whose hosts are never all there at once. Safety does not depend on the majority: it only
     keeps a host that is cut off from starting a second takeover beside that of the others.
     """
-    voters = electorate(context, targets)
+    voters = required_voters(context, targets)
     present = sum(1 for peer in voters if peer == context.me or context.network.reachable(peer))
     is_large = len(voters) + len(targets) > context.config.full_mesh_max
     return is_large and 2 * present > len(voters) and len(targets) <= TARGETS_MAX

@@ -49,12 +49,12 @@ class RingMembership:
         if self._context.facts.get(self._context.me, home_key(), HomeRecord) is not None:
             self._context.write(gone(home_key(), HomeRecord))
 
-    def is_elsewhere(self, peer: PeerName) -> bool:
+    def is_on_other_ring(self, peer: PeerName) -> bool:
         """Say whether a peer has another range, none, or another ring."""
         record = self._context.facts.get(peer, home_key(), HomeRecord)
         return record is not None and self._is_other_ring(record)
 
-    def peers_elsewhere(self) -> dict[PeerName, HomeRecord]:
+    def peers_on_other_rings(self) -> dict[PeerName, HomeRecord]:
         """Return the peers that allocate from another range or ring, without removed ones. O(changed home facts).
 
         The caller must not change the result.
@@ -89,12 +89,12 @@ class RingMembership:
 
     def alarm(self) -> str:
         """Describe the sides of a split, and say what to do; empty when all hosts share one ring."""
-        peers_elsewhere = self.peers_elsewhere()
-        if not peers_elsewhere:
+        peers_on_other_rings = self.peers_on_other_rings()
+        if not peers_on_other_rings:
             return ""
         ours = (self._universe, self.ring)
         sides: dict[tuple[str, str], list[PeerName]] = {ours: sorted((self._context.me, *self.neighbours()))}
-        for peer, record in peers_elsewhere.items():
+        for peer, record in peers_on_other_rings.items():
             sides.setdefault((record.universe, record.ring), []).append(peer)
         labels = PeerLabels(self._context)
         # The order is the same on all hosts, so that people recognise the message.

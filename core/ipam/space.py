@@ -126,12 +126,12 @@ class Space:
         """Return the lowest address of `preferred_runs`."""
         return next((start for start, _ in self.preferred_runs(lo, hi, without)), None)
 
-    def lowest_doubtful(self, lo: int, hi: int, without: Collection[Address]) -> Address | None:
+    def lowest_possibly_used(self, lo: int, hi: int, without: Collection[Address]) -> Address | None:
         """Return the lowest free address of ours in `[lo, hi)` that a removed ephemeral host last reported in use."""
         doubtful = self._remote_leases.doubtful(lo, hi)
         return next((at for at in doubtful if at not in without and self.free_count(at, at + 1)), None)
 
-    def has_only_doubtful(self, lo: int, hi: int) -> bool:
+    def has_only_possibly_used(self, lo: int, hi: int) -> bool:
         """Say whether all addresses in `[lo, hi)` that no host uses are doubtful, whichever host owns them."""
         doubtful = self._remote_leases.doubtful(lo, hi)
         if not doubtful:

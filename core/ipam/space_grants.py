@@ -43,7 +43,7 @@ class SpaceGrants:
         claimed an earlier grant gets no second one: the first is on its way. An asker that wants an address which is
         not ours has old facts and will learn the owner from newer ones, so it gets no answer.
         """
-        if self._membership.is_elsewhere(asker) or request.ring not in ("", self._ring.ring_id):
+        if self._membership.is_on_other_ring(asker) or request.ring not in ("", self._ring.ring_id):
             return "you share another range, or in another way"
         if asker in self._context.facts.fences:
             # The asker is being removed, and its remover would not know of a grant made now.
@@ -77,7 +77,7 @@ class SpaceGrants:
         """Return the free ranges to grant from. Addresses that somebody may want, or may still use, come last."""
         space = self._space
         runs = list(space.preferred_runs(lo, hi, self._leases.named)) or list(space.preferred_runs(lo, hi))
-        return runs or (list(space.free_runs(lo, hi)) if space.has_only_doubtful(lo, hi) else [])
+        return runs or (list(space.free_runs(lo, hi)) if space.has_only_possibly_used(lo, hi) else [])
 
     def _block(self, lo: Address, hi: Address, size: int, request: SpaceAsk) -> Range:
         """Return up to `size` addresses from the upper half of the free range `[lo, hi)`."""

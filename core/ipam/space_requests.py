@@ -165,9 +165,9 @@ class SpaceRequests:
         request = self._requests.get(key)
         return None if request is None else request.donor
 
-    def is_elsewhere(self, owner: PeerName) -> bool:
+    def is_on_other_ring(self, owner: PeerName) -> bool:
         """Say whether an owner cannot be asked because it has moved to another ring."""
-        return self._membership.is_elsewhere(owner)
+        return self._membership.is_on_other_ring(owner)
 
     def void_grant(self, address: Address) -> tuple[PeerName | None, PeerName | None]:
         """Return who granted an address that nobody owns here, and who is removing that grantor; None if unknown."""
@@ -194,7 +194,7 @@ class SpaceRequests:
         request.is_pausing = False
         network, ranked = self._context.network, self._ranked(request)
         for index, (hint, owner) in enumerate(ranked):
-            if self._membership.is_elsewhere(owner):
+            if self._membership.is_on_other_ring(owner):
                 request.tried[owner] = Outcome.ELSEWHERE
             elif not hint and not exact:
                 request.tried[owner] = Outcome.FULL

@@ -40,7 +40,7 @@ from core.facts.types import FenceRecord, NodeRecord, RingClaim, SeedAccepted, T
 from core.ipam.absences import removal_caveat
 from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.peer_names import PeerLabels
-from core.ipam.quorum import TARGETS_MAX, ballot_of, electorate, may_wait
+from core.ipam.quorum import TARGETS_MAX, ballot_of, required_voters, waits_indefinitely
 from core.ipam.removed_peers import Position, position, removed_peers, retire
 from core.ipam.ring import Ring
 from core.ipam.space import Space
@@ -53,7 +53,7 @@ UNDER_WAY = "another removal is under way here: 'weave status ipam' shows what i
 TIMER = "ipam/takeover"
 ANSWER_MS = 30_000
 """The request must cross the mesh and be written to every disk, and the answers must come back."""
-BACK_TIMER = "ipam/takeover/back"
+TARGET_RETURNED_TIMER = "ipam/takeover/back"
 BACK_MS = 10_000
 """How long a target must be reachable to count as alive. When a host that was cut off is back, its old facts may show
 links to dead peers for a moment, until it has published that they are gone."""
@@ -121,7 +121,7 @@ class Takeover:
         earlier = {} if record is None else attempts_of(record)
         self._note(peers)
         targets = tuple(sorted({**earlier, **peers}))
-        waits = not force and (record is not None or may_wait(self._context, targets))
+        waits = not force and (record is not None or waits_indefinitely(self._context, targets))
         attempts = tuple(earlier.get(target) or self._new_attempt() for target in targets) if waits else ()
         since_ms = record.since_ms if record is not None and waits else self._context.at.wall_ms
         self._ask(TakeoverRecord(targets, 0, "", force, since_ms, attempts))
@@ -180,7 +180,7 @@ class Takeover:
             why = f"{self._called(renewed)} has registered as a new node: nothing was removed"
             self._withdraw(record, renewed, why)
         elif not self._is_doubtful(record) and self._has_news(record):
-            voters = electorate(self._context, record.targets)
+            voters = required_voters(self._context, record.targets)
             if ballot_of(record.nonce, record.targets, voters) != record.ballot:
                 self._context.mark("takeover.voters-changed")
                 self._ask(record)
@@ -213,12 +213,12 @@ class Takeover:
             minutes = (FORCE_MS - ANSWER_MS) // 60_000
             self._answer_early(missing, f"or in {minutes} minutes without: addresses may then be used twice")
 
-    def back_timer(self) -> None:
+    def target_returned_timer(self) -> None:
         """End the removal of targets that have stayed reachable."""
         record = self._record()
         if record is None or not self._is_doubtful(record):
             return
-        self._context.timer(BACK_TIMER, BACK_MS)
+        self._context.timer(TARGET_RETURNED_TIMER, BACK_MS)
         back = [
             target
             for target, since_ms in self._back_since_ms.items()
@@ -235,7 +235,7 @@ class Takeover:
         context, record = self._context, self._record()
         if record is None:
             return ()
-        return tuple(unanswered(context, context.me, record, electorate(context, record.targets)))
+        return tuple(unanswered(context, context.me, record, required_voters(context, record.targets)))
 
     # Internal.
 
@@ -276,7 +276,7 @@ class Takeover:
     def _ask(self, record: TakeoverRecord) -> None:
         """Publish a takeover with a new ballot."""
         nonce = self._context.entropy.getrandbits(NONCE_BITS)
-        ballot = ballot_of(nonce, record.targets, electorate(self._context, record.targets))
+        ballot = ballot_of(nonce, record.targets, required_voters(self._context, record.targets))
         self._context.write(put(takeover_key(), replace(record, nonce=nonce, ballot=ballot)))
 
     def _note(self, targets: Iterable[str]) -> None:
@@ -346,7 +346,7 @@ class Takeover:
         before, now_ms = self._back_since_ms, self._context.at.mono_ms
         self._back_since_ms = {target: before.get(target, now_ms) for target in self._back(record)}
         if bool(before) != bool(self._back_since_ms):
-            self._context.timer(BACK_TIMER, None if before else BACK_MS)
+            self._context.timer(TARGET_RETURNED_TIMER, None if before else BACK_MS)
         return bool(self._back_since_ms)
 
     def _has_news(self, record: TakeoverRecord) -> bool:
@@ -394,7 +394,7 @@ class Takeover:
         self._nodes, self._positions = {}, {}
         if self._back_since_ms:
             self._back_since_ms = {}
-            self._context.timer(BACK_TIMER, None)
+            self._context.timer(TARGET_RETURNED_TIMER, None)
 
     def _unanswered(self, record: TakeoverRecord, missing: tuple[PeerName, ...]) -> str:
         names = self._called(record.targets)

@@ -42,7 +42,7 @@ from core.facts.types import (
     gone,
     put,
 )
-from core.ipam.quorum import ballot_of, electorate
+from core.ipam.quorum import ballot_of, required_voters
 from core.ipam.removed_peers import removed_peers
 from core.persistence.previous_incarnations import has_recovered
 from core.types import PeerName
@@ -91,7 +91,7 @@ class TakeoverVotes(Component):
         }
         if not due:
             return
-        if ballot_of(record.nonce, record.targets, electorate(context, record.targets)) != record.ballot:
+        if ballot_of(record.nonce, record.targets, required_voters(context, record.targets)) != record.ballot:
             return
         incarnation = context.facts.incarnation(taker)
         assert incarnation is not None, "its record is in the fact index"

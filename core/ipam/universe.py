@@ -23,7 +23,7 @@ INTERFACE_ID_BITS = 64
 """Length of the interface id in normal IPv6 subnets (RFC 4291 §2.5.1). Smaller ones cannot spare anycast addresses."""
 READABLE_MAX = 1 << 40
 """Greater counts are shown as powers of two, because nobody reads so many digits."""
-IS_OFF = "IP address allocation must be enabled to use 'net:'"
+IPAM_DISABLED = "IP address allocation must be enabled to use 'net:'"
 NOT_FOR_CONTAINERS = "IPv6 below 100::, link-local, site-local and multicast addresses are not for containers"
 _UNFIT = tuple(subnet_of(text) for text in ("::/8", "fe80::/9", "ff00::/8"))
 """IPv6 ranges that no container can use: special, link-local, site-local and multicast addresses.
@@ -99,7 +99,7 @@ def subnets_of(text: str) -> tuple[Subnet, ...]:
     return subnets
 
 
-def why_out_of(universe: Universe, subnet: Subnet) -> str:
+def unusable_subnet_reason(universe: Universe, subnet: Subnet) -> str:
     """Return why no address of a subnet can ever be assigned; empty when one can."""
     if subnet.size < ADDRESSES_MIN:
         return f"invalid subnet - smaller than minimum size {ADDRESSES_MIN}: {subnet}"
@@ -108,7 +108,7 @@ def why_out_of(universe: Universe, subnet: Subnet) -> str:
     return ""
 
 
-def why_unfit(address: Address) -> str:
+def unusable_address_reason(address: Address) -> str:
     """Return why no container can use an address; empty when one can."""
     if not is_v4(address) and any(address in unfit for unfit in _UNFIT):
         return NOT_FOR_CONTAINERS

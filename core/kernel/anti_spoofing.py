@@ -8,7 +8,7 @@ from core.kernel.stage import Stage
 
 
 @dataclass(frozen=True, slots=True)
-class TakenMacs:
+class ReservedMacs:
     """MAC addresses of containers and hosts of the whole network, in the map `taken_macs`. A container may send from
     one of them only if it was attached with it.
 
@@ -27,7 +27,7 @@ class TakenMacs:
 
 
 @dataclass(frozen=True, slots=True)
-class AgentPorts:
+class AgentPortFirewall:
     """Rules that keep containers from the ports at which hosts join the network; nftables table `weave-agent-ports`."""
 
     port: int

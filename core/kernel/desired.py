@@ -11,22 +11,22 @@ import hashlib
 from collections.abc import Iterable, Iterator
 
 from core.config import Config
-from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAME_SERVER_SUBNET, NAMES_ONLY
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_SUBNET, NAME_SERVER, NAME_SERVER_IPV6
 from core.facts.types import AttachmentRecord
 from core.kernel.objects import (
     Endpoint,
     EndpointAddress,
     EndpointRoute,
     EndpointUp,
-    HandedPair,
     KernelObject,
+    LibnetworkVeth,
 )
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.subnets import membership
 from core.types import PeerName
 
 MULTICAST = "224.0.0.0/4"
-NAME_SERVER_ROUTES = {NAME_SERVER: NAME_SERVER_SUBNET, NAME_SERVER_IPV6: f"{NAME_SERVER_IPV6}/128"}
+NAME_SERVER_ROUTES = {NAME_SERVER: DNS_SERVER_SUBNET, NAME_SERVER_IPV6: f"{NAME_SERVER_IPV6}/128"}
 HOST_IFNAME_PREFIX, INNER_IFNAME_PREFIX = "vethwepl", "vethwepg"
 HOST_IFNAME_DIGITS = 7
 """Linux allows 15 bytes in an interface name."""
@@ -48,7 +48,9 @@ def endpoint_objects(config: Config, container: str, ifname: str, record: Attach
     outer, inside = host_ifname(container, ifname), membership(config, record.addresses)
     if not netns:
         inner = inner_ifname(container, ifname)
-        yield HandedPair(container, ifname, outer, inner, record.mac, config.mtu, record.addresses, membership=inside)
+        yield LibnetworkVeth(
+            container, ifname, outer, inner, record.mac, config.mtu, record.addresses, membership=inside
+        )
         return
     if not record.addresses:
         return
@@ -67,16 +69,20 @@ def endpoint_objects(config: Config, container: str, ifname: str, record: Attach
 
 def name_server_addresses(*, has_ipv6: bool) -> tuple[str, ...]:
     """Return the fixed addresses of a host's name server."""
-    return (NAME_SERVER, NAMES_ONLY, NAME_SERVER_IPV6) if has_ipv6 else (NAME_SERVER, NAMES_ONLY)
+    return (
+        (NAME_SERVER, DNS_NO_RECURSION_ADDRESS, NAME_SERVER_IPV6)
+        if has_ipv6
+        else (NAME_SERVER, DNS_NO_RECURSION_ADDRESS)
+    )
 
 
-def name_server_for(addresses: Iterable[str]) -> str:
+def dns_server_for(addresses: Iterable[str]) -> str:
     """Return where a container with these addresses asks for names."""
     is_ipv6 = [":" in address for address in addresses]
     return NAME_SERVER_IPV6 if is_ipv6 and all(is_ipv6) else NAME_SERVER
 
 
-def outer_ifname(config: Config, attachment: AttachmentId) -> str:
+def host_side_ifname(config: Config, attachment: AttachmentId) -> str:
     """Return the device of this host that leads to an attachment."""
     return config.bridge if attachment == EXPOSED else host_ifname(*attachment)
 

@@ -12,7 +12,7 @@ from core.kernel.stage import Stage
 
 
 @dataclass(frozen=True, slots=True)
-class Edge:
+class NatRules:
     """The rules between the network and what is outside, while this host is exposed; nftables table `weave-edge`."""
 
     bridge: str

@@ -12,11 +12,11 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 
-from core.kernel.anti_spoofing import AgentPorts, TakenMacs
-from core.kernel.nat_objects import BridgeAddress, Edge, Services
-from core.kernel.policy_objects import PolicyChange, PolicyGate, PolicyPort, PolicyTables
+from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
+from core.kernel.nat_objects import BridgeAddress, NatRules, Services
+from core.kernel.policy_objects import EgressFirewall, PolicyChange, PolicyPort, PolicyTables
 from core.kernel.stage import Stage
-from core.kernel.subnets import FREE, Membership, Territory
+from core.kernel.subnets import FREE, IsolatedSubnet, Membership
 from core.types import PeerName, ShortId
 
 FASTDP = "fastdp"
@@ -25,7 +25,7 @@ SLEEVE = "sleeve"
 """Transport between neighbours: UDP by a process of ours, through a TAP device."""
 STREAM = "stream"
 """Transport between neighbours: the sleeve's datagrams, by the same process, on a TCP connection of their own."""
-BY_SLEEVE = (SLEEVE, STREAM)
+SLEEVE_TRANSPORTS = (SLEEVE, STREAM)
 """Transports for which the kernel hands frames to the sleeve's process."""
 
 
@@ -96,7 +96,7 @@ class DirectedArp:
 
 
 @dataclass(frozen=True, slots=True)
-class Hop:
+class NextHop:
     """The next hop of frames for a destination, in the map `hops`."""
 
     destination: ShortId
@@ -117,7 +117,7 @@ class Hop:
 
 
 @dataclass(frozen=True, slots=True)
-class Tree:
+class BroadcastTree:
     """The way of one source's broadcasts through this host, in the map `trees`."""
 
     source: ShortId
@@ -157,7 +157,7 @@ class Tap:
 
 
 @dataclass(frozen=True, slots=True)
-class NameServerPort:
+class DnsPort:
     """The port of the bridge at which containers reach the name server, with its program. Ours by name."""
 
     name: str
@@ -208,7 +208,7 @@ class Tunnel:
 
 
 @dataclass(frozen=True, slots=True)
-class Guard:
+class OverlayFirewall:
     """The overlay firewall: VXLAN passes only for neighbours with an exception of their own; nftables table
     `weave-guard`."""
 
@@ -217,7 +217,7 @@ class Guard:
     is_whole: bool = True
     """All rules are there. An observed guard may lack some; the desired state never says False."""
     first_trusted: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    """Addresses whose `Trust` is made in one step with the rules, so that their frames do not pause."""
+    """Addresses whose `PlaintextPeer` is made in one step with the rules, so that their frames do not pause."""
 
     stage = Stage.GUARD
 
@@ -227,7 +227,7 @@ class Guard:
 
 
 @dataclass(frozen=True, slots=True)
-class Trust:
+class PlaintextPeer:
     """An exception from the overlay firewall: a neighbour with which VXLAN need not be encrypted."""
 
     address: str
@@ -241,7 +241,7 @@ class Trust:
 
 
 @dataclass(frozen=True, slots=True)
-class Seal:
+class EspPolicy:
     """An exception from the overlay firewall: VXLAN with a neighbour inside ESP only. Ours by the policies' `reqid` and
     port."""
 
@@ -262,7 +262,7 @@ class Seal:
 
 
 @dataclass(frozen=True, slots=True)
-class Association:
+class EspAssociation:
     """Keys of ESP in one direction, XFRM's security association."""
 
     address: str
@@ -322,7 +322,7 @@ class Endpoint:
 
 
 @dataclass(frozen=True, slots=True)
-class HandedPair:
+class LibnetworkVeth:
     """A veth pair whose inner end another program moves into a container and configures there: Docker's libnetwork.
 
     Ours by `ifalias` `weave-handed:<container>/<ifname>><inner name>@<mac>=<addresses>`. The alias holds everything,
@@ -411,11 +411,33 @@ class EndpointUp:
         return ("up", self.container, self.ifname)
 
 
-_HostObject = Bridge | VxlanPort | Tap | Guard | Association | Identity | Tunnel | Trust | Seal | Edge | BridgeAddress
-_Attached = Endpoint | HandedPair | EndpointAddress | PolicyPort | EndpointRoute | EndpointUp
-_Policy = PolicyGate | PolicyTables | PolicyChange
-_ForContainers = NameServerPort | AgentPorts | TakenMacs
-KernelObject = _HostObject | Hop | Tree | DirectedArp | Territory | _Attached | Services | _Policy | _ForContainers
+_HostObject = (
+    Bridge
+    | VxlanPort
+    | Tap
+    | OverlayFirewall
+    | EspAssociation
+    | Identity
+    | Tunnel
+    | PlaintextPeer
+    | EspPolicy
+    | NatRules
+    | BridgeAddress
+)
+_Attached = Endpoint | LibnetworkVeth | EndpointAddress | PolicyPort | EndpointRoute | EndpointUp
+_Policy = EgressFirewall | PolicyTables | PolicyChange
+_ForContainers = DnsPort | AgentPortFirewall | ReservedMacs
+KernelObject = (
+    _HostObject
+    | NextHop
+    | BroadcastTree
+    | DirectedArp
+    | IsolatedSubnet
+    | _Attached
+    | Services
+    | _Policy
+    | _ForContainers
+)
 
 
 class Verb(Enum):
@@ -442,12 +464,12 @@ class Done:
 
 
 @dataclass(frozen=True, slots=True)
-class AlreadySo:
+class Unchanged:
     """Nothing had to be done."""
 
 
 @dataclass(frozen=True, slots=True)
-class Again:
+class RetryLater:
     """It failed, and may work later."""
 
     after_ms: int
@@ -466,4 +488,4 @@ class Refused:
     """The container has ended for which it was. That is no fault, and is not logged."""
 
 
-OpResult = Done | AlreadySo | Again | Refused
+OpResult = Done | Unchanged | RetryLater | Refused

@@ -33,6 +33,6 @@ class Part:
 
 
 NOTHING = Part()
-THE_HOST = Part(has_host=True)
-THE_POLICY = Part(has_policy=True)
+HOST_SCOPE = Part(has_host=True)
+POLICY_SCOPE = Part(has_policy=True)
 EVERYTHING = Part(has_host=True, is_everything=True)

@@ -14,31 +14,31 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from core.kernel.anti_spoofing import AgentPorts, TakenMacs
-from core.kernel.nat_objects import BridgeAddress, Edge, Services
+from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
+from core.kernel.nat_objects import BridgeAddress, NatRules, Services
 from core.kernel.objects import (
-    Again,
     Bridge,
+    BroadcastTree,
     Endpoint,
     EndpointAddress,
     EndpointRoute,
     EndpointUp,
-    Guard,
-    HandedPair,
-    Hop,
+    EspPolicy,
     Identity,
     KernelObject,
+    LibnetworkVeth,
+    NextHop,
     Op,
     OpResult,
+    OverlayFirewall,
     Refused,
-    Seal,
+    RetryLater,
     Tap,
-    Tree,
     Tunnel,
     Verb,
     VxlanPort,
 )
-from core.kernel.policy_objects import PolicyGate, PolicyPort
+from core.kernel.policy_objects import EgressFirewall, PolicyPort
 
 Key = tuple[str, ...]
 Objects = dict[Key, KernelObject]
@@ -74,19 +74,23 @@ def creation_order(item: KernelObject) -> tuple[int, bool, Key]:
     return (item.stage, isinstance(item, EndpointRoute), item.key)
 
 
-def held_back(op: Op, results: Iterable[tuple[Op, OpResult]]) -> Again | None:
+def blocked_by_failure(op: Op, results: Iterable[tuple[Op, OpResult]]) -> RetryLater | None:
     """Say why an operation must not be tried: an earlier one that guards it has just failed. None if it may.
 
     Whoever carries out a plan asks this before each operation, so that a failure in the middle leaves nothing open.
     """
     attachment = attachment_of(op.object)
-    if changes_policy(op) or (attachment is None and not is_guarded(op)):
+    if changes_policy(op) or (attachment is None and not needs_overlay_firewall(op)):
         return None
     for earlier, result in results:
-        is_it = isinstance(earlier.object, Guard) if attachment is None else attachment_of(earlier.object) == attachment
-        if isinstance(result, Again | Refused) and is_it:
+        is_it = (
+            isinstance(earlier.object, OverlayFirewall)
+            if attachment is None
+            else attachment_of(earlier.object) == attachment
+        )
+        if isinstance(result, RetryLater | Refused) and is_it:
             name = " ".join(earlier.object.key)
-            return Again(HELD_BACK_MS, f"waits for {earlier.verb.value} {name}, which failed: {result.why}")
+            return RetryLater(HELD_BACK_MS, f"waits for {earlier.verb.value} {name}, which failed: {result.why}")
     return None
 
 
@@ -96,21 +100,21 @@ def changes_policy(op: Op) -> bool:
     return isinstance(op.object, PolicyPort) and op.verb is Verb.CHANGE
 
 
-def is_guarded(op: Op) -> bool:
+def needs_overlay_firewall(op: Op) -> bool:
     """Say whether an operation lets frames pass that the guard must check, where a guard is wanted."""
     return isinstance(op.object, VxlanPort) and op.verb is not Verb.REMOVE
 
 
 def attachment_of(item: KernelObject) -> AttachmentId | None:
     """Return the attachment that an object belongs to; None for the host's own objects."""
-    if isinstance(item, Endpoint | HandedPair | EndpointAddress | PolicyPort | EndpointRoute | EndpointUp):
+    if isinstance(item, Endpoint | LibnetworkVeth | EndpointAddress | PolicyPort | EndpointRoute | EndpointUp):
         return (item.container, item.ifname)
-    if isinstance(item, Edge | BridgeAddress):
+    if isinstance(item, NatRules | BridgeAddress):
         return EXPOSED
     return None
 
 
-def vanish_with(item: KernelObject, objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
+def removed_together_with(item: KernelObject, objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
     """Return those of `objects` that the kernel removes by itself together with `item`."""
     if isinstance(item, Endpoint):
         return tuple(other for other in objects if attachment_of(other) == attachment_of(item) and other != item)
@@ -139,7 +143,7 @@ def _doomed(want: Objects, have: Objects, may_remove: bool) -> Objects:
     for attachment, members in parts.items():
         for item in members:
             if isinstance(item, Endpoint) and item.key in doomed:
-                doomed.update((other.key, other) for other in vanish_with(item, members))
+                doomed.update((other.key, other) for other in removed_together_with(item, members))
         guarded = any(isinstance(item, EndpointAddress) and item.key not in doomed for item in members)
         ipv4 = [item.key in doomed for item in members if isinstance(item, EndpointAddress) and item.is_ipv4]
         if ipv4 and all(ipv4):
@@ -152,7 +156,7 @@ def _doomed(want: Objects, have: Objects, may_remove: bool) -> Objects:
                 # Between its last old address and its first new one, an interface must be down.
                 doomed[item.key] = item
             if item.key in doomed:
-                doomed.update((other.key, other) for other in vanish_with(item, members))
+                doomed.update((other.key, other) for other in removed_together_with(item, members))
     return doomed
 
 
@@ -164,7 +168,7 @@ def _precedes_repair(item: KernelObject, kept: Objects) -> bool:
     if not isinstance(item, PolicyPort) or item.key in kept:
         return False
     pairs = (kept.get((kind, item.container, item.ifname)) for kind in ("endpoint", "pair"))
-    return any(isinstance(pair, Endpoint | HandedPair) and not pair.is_whole for pair in pairs)
+    return any(isinstance(pair, Endpoint | LibnetworkVeth) and not pair.is_whole for pair in pairs)
 
 
 def _fits_in_place(before: KernelObject, after: KernelObject) -> bool:
@@ -176,11 +180,13 @@ def _fits_in_place(before: KernelObject, after: KernelObject) -> bool:
     if isinstance(before, Endpoint) and isinstance(after, Endpoint):
         # It is repaired where it is: the container keeps its interface and its open connections.
         return replace(before, is_whole=True, mtu=after.mtu, membership=after.membership, limits=after.limits) == after
-    if isinstance(before, HandedPair) and isinstance(after, HandedPair):
+    if isinstance(before, LibnetworkVeth) and isinstance(after, LibnetworkVeth):
         # Libnetwork would not take the inner end of a new pair.
         return (before.host_ifname, before.mac) == (after.host_ifname, after.mac)
     if isinstance(before, Tap) and isinstance(after, Tap):
         return before.port == after.port
-    if isinstance(before, PolicyPort | PolicyGate | AgentPorts | TakenMacs):
+    if isinstance(before, PolicyPort | EgressFirewall | AgentPortFirewall | ReservedMacs):
         return True
-    return isinstance(before, Bridge | Identity | Guard | Tunnel | Seal | Hop | Tree | Edge | Services)
+    return isinstance(
+        before, Bridge | Identity | OverlayFirewall | Tunnel | EspPolicy | NextHop | BroadcastTree | NatRules | Services
+    )

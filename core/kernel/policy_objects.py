@@ -17,7 +17,7 @@ Three groups of objects, by the way they are written:
 
 - `PolicyPort` is one object of an attachment among others: `core.kernel.plan` creates it before `EndpointUp`. So a new
   container neither sends nor receives before its policies apply.
-- `PolicyGate` is one object of the host: the whole nftables table, replaced in one transaction.
+- `EgressFirewall` is one object of the host: the whole nftables table, replaced in one transaction.
 - `PolicyEntry` is a line of a table for the whole cluster, perhaps 50,000. The reconciler has them read once, as
   `PolicyTables`, and from then on writes what changes, as a `PolicyChange`.
 
@@ -28,7 +28,7 @@ first failure; every prefix is safe.
 Connections that the kernel remembers are judged anew after each change: after the entries of a `PolicyChange` are
 written, and after a `PolicyPort` is.
 
-How the driver learns of them: `execute(Op(CHANGE, PolicyChange))` writes the tables, and `observe_part` of a part with
+How the driver learns of them: `execute(Op(CHANGE, PolicyChange))` writes the tables, and `observe_scope` of a part with
 `has_policy` returns one `PolicyTables`. `policy_drops() -> tuple[PolicyDrop, ...]` says what was dropped.
 """
 
@@ -72,7 +72,7 @@ class PolicyPort:
     """Decides what it may receive, by the class of the sender."""
     out_of: SetId
     """Decides what it may send, by the class of the receiver. Unless this is `NO_SET`, what the container sends to this
-    host's stack is marked for `PolicyGate`. The driver creates the routing rule that drops marked packets first."""
+    host's stack is marked for `EgressFirewall`. The driver creates the routing rule that drops marked packets first."""
     addresses: tuple[str, ...]
     """Its IP addresses without prefix lengths, IPv4 and IPv6, ascending as text."""
 
@@ -84,7 +84,7 @@ class PolicyPort:
 
 
 @dataclass(frozen=True, slots=True)
-class OutsideRule:
+class EgressRule:
     """What containers may send, or may not, to addresses outside the network."""
 
     is_allowed: bool
@@ -98,16 +98,16 @@ class OutsideRule:
 
 
 @dataclass(frozen=True, slots=True)
-class OutsideRules:
+class EgressRules:
     """The rules of one set for addresses outside. The first that matches decides; if none does, the packet is dropped.
     Smaller blocks come first."""
 
     out_of: SetId
-    rules: tuple[OutsideRule, ...]
+    rules: tuple[EgressRule, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class PolicyGate:
+class EgressFirewall:
     """Policy for packets that leave the network through this host's stack: nftables table `weave-policy`, and a routing
     rule that drops whatever this table has not allowed.
 
@@ -119,7 +119,7 @@ class PolicyGate:
     sources: tuple[tuple[str, SetId], ...]
     """Addresses of containers here whose `out_of` is not `NO_SET`, ascending. Everything else that such a container
     sends is dropped."""
-    rules: tuple[OutsideRules, ...]
+    rules: tuple[EgressRules, ...]
     """Of every set in `sources`, ascending by `out_of`."""
     is_whole: bool = True
     """The table is complete and the routing rule exists. The desired state never says False."""

@@ -37,11 +37,22 @@ from core.component import Component
 from core.context import Context
 from core.effects import DumpKernel, Execute, LookAtKernel
 from core.events import KernelChanged, KernelDumped, OpsDone, Started
-from core.kernel.anti_spoofing import AgentPorts
+from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.desired import host_ifname
-from core.kernel.nat_objects import Edge, Services
-from core.kernel.objects import Again, Endpoint, Guard, HandedPair, KernelObject, Op, OpResult, Refused, Trust, Verb
-from core.kernel.part import EVERYTHING, NOTHING, THE_HOST, THE_POLICY, Part
+from core.kernel.nat_objects import NatRules, Services
+from core.kernel.objects import (
+    Endpoint,
+    KernelObject,
+    LibnetworkVeth,
+    Op,
+    OpResult,
+    OverlayFirewall,
+    PlaintextPeer,
+    Refused,
+    RetryLater,
+    Verb,
+)
+from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, POLICY_SCOPE, Part
 from core.kernel.plan import (
     EXPOSED,
     AttachmentId,
@@ -49,11 +60,11 @@ from core.kernel.plan import (
     Objects,
     attachment_of,
     changes_policy,
-    is_guarded,
+    needs_overlay_firewall,
     plan,
-    vanish_with,
+    removed_together_with,
 )
-from core.kernel.policy_objects import PolicyChange, PolicyGate, PolicyPort
+from core.kernel.policy_objects import EgressFirewall, PolicyChange, PolicyPort
 from core.log_level import LogLevel
 
 RUN_TIMER = "reconcile"
@@ -71,7 +82,7 @@ RETRY_MIN_MS = 100
 RETRY_MAX_MS = 10_000
 ALARM_DELAY_MS = 400
 """An operation whose retry waits this long was refused, or has failed three times in a row."""
-FIREWALL_TABLES = (AgentPorts, Edge, Guard, PolicyGate, Services, Trust)
+FIREWALL_TABLES = (AgentPortFirewall, NatRules, OverlayFirewall, EgressFirewall, Services, PlaintextPeer)
 """Objects that are nftables tables, or their elements."""
 OPS_MAX = 1024
 """Operations in one `Execute`, so that the shell reports progress at least every few seconds."""
@@ -111,7 +122,7 @@ class FailedOp:
     """An operation that failed when it was last tried."""
 
     op: Op
-    result: Again | Refused
+    result: RetryLater | Refused
     delay_ms: int
     """Time between the last try and the next."""
     due_ms: int
@@ -277,10 +288,10 @@ class Reconciler(Component):
         for op, result in event.results:
             if isinstance(op.object, PolicyChange):
                 self._policy_changed(op, result)
-            elif isinstance(result, Again | Refused):
+            elif isinstance(result, RetryLater | Refused):
                 # The operation may have taken effect all the same, or half of it: only a dump tells.
                 owner = owner_of(op.object)
-                self._to_look_at |= THE_HOST if owner == EXPOSED else Part((host_ifname(*owner),))
+                self._to_look_at |= HOST_SCOPE if owner == EXPOSED else Part((host_ifname(*owner),))
                 self._failures[op] = self._failure(op, result, self._failures.get(op))
             else:
                 self._failures.pop(op, None)
@@ -294,7 +305,7 @@ class Reconciler(Component):
         failure = None if self.knows_policy else self.policy_failure
         if self._is_policy_wanted or (failure is not None and failure.due_ms <= self._context.at.mono_ms):
             self._is_policy_wanted, self._is_busy = False, True
-            self._context.emit(LookAtKernel(THE_POLICY))
+            self._context.emit(LookAtKernel(POLICY_SCOPE))
         elif self._to_look_at:
             part, self._to_look_at = self._to_look_at, NOTHING
             self._is_busy = True
@@ -305,7 +316,7 @@ class Reconciler(Component):
     def _policy_changed(self, op: Op, result: OpResult) -> None:
         """Take in the result of a change of the tables of network policy. After a failure, it is not known what they
         hold: they are read again when the next try is due."""
-        if isinstance(result, Again | Refused):
+        if isinstance(result, RetryLater | Refused):
             self.knows_policy = False
             self.policy_failure = self._failure(op, result, self.policy_failure)
             self._is_run_wanted = True
@@ -379,16 +390,18 @@ class Reconciler(Component):
             failure = self._failures.get(op)
             attachment = attachment_of(op.object)
             if failure is not None and failure.due_ms > now:
-                is_unguarded = is_unguarded or isinstance(op.object, Guard)
+                is_unguarded = is_unguarded or isinstance(op.object, OverlayFirewall)
                 if attachment is not None:
                     waiting[attachment] = True
-            elif changes_policy(op) or (attachment not in waiting and not (is_unguarded and is_guarded(op))):
+            elif changes_policy(op) or (
+                attachment not in waiting and not (is_unguarded and needs_overlay_firewall(op))
+            ):
                 ready.append(op)
             else:
                 self._context.mark("reconciler.held-back")
         return tuple(ready)
 
-    def _failure(self, op: Op, result: Again | Refused, before: FailedOp | None) -> FailedOp:
+    def _failure(self, op: Op, result: RetryLater | Refused, before: FailedOp | None) -> FailedOp:
         """Return when to try again, given the failure before; log a new refusal."""
         if isinstance(result, Refused):
             delay_ms = RETRY_MAX_MS
@@ -409,7 +422,7 @@ class Reconciler(Component):
             self._known.put(op.object)
             return
         self._known.drop(op.object.key)
-        for other in vanish_with(op.object, self._known.of(owner_of(op.object))):
+        for other in removed_together_with(op.object, self._known.of(owner_of(op.object))):
             self._known.drop(other.key)
 
     def _arm_retry(self) -> None:
@@ -468,7 +481,7 @@ class KnownObjects:
         """Store an object; it replaces the one with the same key."""
         self._all[item.key] = item
         self._of.setdefault(owner_of(item), {})[item.key] = item
-        if isinstance(item, Endpoint | HandedPair):
+        if isinstance(item, Endpoint | LibnetworkVeth):
             self._names[item.host_ifname] = (item.container, item.ifname)
         elif isinstance(item, PolicyPort):
             self.policy_ports[item.key] = item
@@ -482,7 +495,7 @@ class KnownObjects:
         del self._of[owner][key]
         if not self._of[owner]:
             del self._of[owner]
-        if isinstance(item, Endpoint | HandedPair):
+        if isinstance(item, Endpoint | LibnetworkVeth):
             self._names.pop(item.host_ifname, None)
         elif isinstance(item, PolicyPort):
             del self.policy_ports[key]

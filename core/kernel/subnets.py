@@ -28,7 +28,7 @@ FREE = Membership()
 
 
 @dataclass(frozen=True, slots=True)
-class Territory:
+class IsolatedSubnet:
     """A subnet that some container is in, on any host. Containers outside it do not reach it. In the map `subnets`."""
 
     subnet: str

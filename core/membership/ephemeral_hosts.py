@@ -25,7 +25,7 @@ from core.ipam.absences import HELD_LINKS_MS, removal_caveat
 from core.ipam.allocator import Allocator
 from core.ipam.ephemeral_peers import is_ephemeral, timeout_of
 from core.ipam.peer_names import PeerLabels
-from core.ipam.quorum import electorate
+from core.ipam.quorum import required_voters
 from core.ipam.removed_peers import Position, position, removed_peers
 from core.mesh.mesh import Mesh
 from core.types import PeerName
@@ -171,5 +171,5 @@ class EphemeralHosts(Component):
 
     def _absent_permanent(self) -> list[PeerName]:
         context = self._context
-        lost = (peer for peer in electorate(context, ()) if not context.network.reachable(peer))
+        lost = (peer for peer in required_voters(context, ()) if not context.network.reachable(peer))
         return [peer for peer in lost if not is_ephemeral(context.facts, peer)]

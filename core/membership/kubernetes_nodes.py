@@ -38,7 +38,7 @@ from core.ipam.absences import removal_caveat
 from core.ipam.allocator import Allocator
 from core.ipam.bootstrap import NAMES_MAX
 from core.ipam.peer_names import PeerLabels
-from core.ipam.quorum import TARGETS_MAX, electorate, may_wait
+from core.ipam.quorum import TARGETS_MAX, required_voters, waits_indefinitely
 from core.ipam.removed_peers import removed_peers
 from core.ipam.takeover_votes import takeovers, unanswered
 from core.log_level import LogLevel
@@ -259,7 +259,9 @@ class ClusterNodes(Component):
         ours = under_way.get(context.me)
         if ours is not None and ours.attempts:
             return tuple(peer for peer in found if peer not in ours.targets)[: TARGETS_MAX - len(ours.targets)]
-        if any(taker not in found for taker in under_way) or (self._unreached(found) and not may_wait(context, found)):
+        if any(taker not in found for taker in under_way) or (
+            self._unreached(found) and not waits_indefinitely(context, found)
+        ):
             return ()
         listed = {node.uid: None for node in event.nodes}
         records = self._records(event)
@@ -273,7 +275,7 @@ class ClusterNodes(Component):
 
     def _unreached(self, lost: tuple[PeerName, ...]) -> tuple[PeerName, ...]:
         """Return the peers that have yet to agree to a removal and cannot be reached."""
-        voters = electorate(self._context, lost)
+        voters = required_voters(self._context, lost)
         for taker, record in takeovers(self._context).items():
             if record.attempts and taker not in lost and all(peer in record.targets for peer in lost):
                 voters = (taker, *unanswered(self._context, taker, record, voters))

@@ -95,7 +95,7 @@ def remaining(peers: Iterable[OldPeer], free: Sequence[Range]) -> tuple[OldPeer,
     return tuple(peer for peer in peers if peer.is_connected or (peer.ranges and not _has_claimed(peer, free)))
 
 
-def usurpers(peers: Iterable[OldPeer], free: Sequence[Range]) -> tuple[OldPeer, ...]:
+def conflicting_routers(peers: Iterable[OldPeer], free: Sequence[Range]) -> tuple[OldPeer, ...]:
     """Return the running routers that own ranges of migrated hosts, as after Weave Net's `weave rmpeer`."""
     return tuple(peer for peer in peers if peer.is_connected and _has_claimed(peer, free))
 

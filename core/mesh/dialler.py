@@ -47,7 +47,7 @@ from core.types import LinkId, PeerName, RequestId, host_port_of
 RETRY = "mesh/retry"
 WAIT_MIN_MS = 2_000
 WAIT_MAX_MS = 360_000
-CALL_EVERY_MS = 15_000
+DIAL_INTERVAL_MS = 15_000
 """The long-run interval between two calls of a host to all its lost targets together. A call costs one to three
 packets. After a long partition, hosts find each other again within about this time."""
 LOST_MS = 300_000
@@ -65,7 +65,7 @@ REDIAL_MS = 2_500
 and 3 seconds, and then rarely."""
 STABLE_MS = 30_000
 """A session that was up for this long does not count as a failure."""
-EARLY_CALL_MS = 300
+EARLY_DIAL_MS = 300
 """When a peer is heard of again, its lost neighbours dial it within this time, and not all at the same moment."""
 STALE_MS = 100
 """A call without an answer for longer than this was begun before the peer was back. It is not worth waiting for,
@@ -141,7 +141,7 @@ class Dialler(Component):
         return tuple(entry.target for entry in self._dial_targets.values() if entry.is_named or entry.is_listed)
 
     @property
-    def may_find_somebody(self) -> bool:
+    def has_untried_targets(self) -> bool:
         """Whether a neighbour may still be found: some target has not failed to answer."""
         return self._awaits_nodes or any(
             not entry.is_silent and entry.state != "final" for entry in self._dial_targets.values()
@@ -382,7 +382,7 @@ class Dialler(Component):
             self.discover()
         self.dial_due()
 
-    def heard_of(self, peer: PeerName) -> None:
+    def peer_facts_arrived(self, peer: PeerName) -> None:
         """Dial a lost peer soon, because new facts of it have arrived."""
         if not self._waiting:
             return
@@ -391,7 +391,7 @@ class Dialler(Component):
         for entry in self._dial_targets.values():
             if entry.peer != peer or entry.early_call != "allowed" or not entry.wait_ms or not _may_call(entry, now):
                 continue
-            due_ms = now + self._context.entropy.randint(0, EARLY_CALL_MS)
+            due_ms = now + self._context.entropy.randint(0, EARLY_DIAL_MS)
             if due_ms < entry.due_ms or entry.state == "dialling":
                 entry.state, entry.due_ms, entry.early_call, is_sooner = "idle", due_ms, "made", True
                 self._context.mark("dialler.heard-of")
@@ -503,7 +503,7 @@ class Dialler(Component):
             entry.wait_ms = max(LOST_WAIT_MS, LOST_CALLS_MS * self._waiting)
             entry.due_ms = self._context.at.mono_ms + self._jittered(entry.wait_ms)
             return
-        wait_max_ms = min(CALL_EVERY_MS * max(1, self._waiting), WAIT_MAX_MS)
+        wait_max_ms = min(DIAL_INTERVAL_MS * max(1, self._waiting), WAIT_MAX_MS)
         entry.wait_ms = min(max(WAIT_MIN_MS, entry.wait_ms * 3 // 2), wait_max_ms)
         entry.due_ms = self._context.at.mono_ms + self._jittered(entry.wait_ms)
 

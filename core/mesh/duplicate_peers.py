@@ -110,7 +110,7 @@ class DuplicatePeers:
 
     # Another host has this host's name.
 
-    def met_duplicate(self, hello: Hello, remote: HostPort) -> str:
+    def duplicate_name_seen(self, hello: Hello, remote: HostPort) -> str:
         """Record that another host's Hello has this host's name; return what to tell it and people."""
         me, now = self._context.me, self._context.at.mono_ms
         why = f"another host has our name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
@@ -120,7 +120,7 @@ class DuplicatePeers:
         self._context.bar(why, DISPUTE_MS)
         return why
 
-    def met_other(self, remote: HostPort) -> None:
+    def other_name_seen(self, remote: HostPort) -> None:
         """Take in a Hello with another name.
 
         It may come from the host that had this host's name and was given a new one.

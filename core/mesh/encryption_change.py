@@ -20,7 +20,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
-from core.kernel.objects import FASTDP, Guard, Hop, KernelObject, Seal, Trust
+from core.kernel.objects import FASTDP, EspPolicy, KernelObject, NextHop, OverlayFirewall, PlaintextPeer
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import Reconciler
 from core.mesh.link_policy import LinkPolicy
@@ -77,27 +77,27 @@ class EncryptionChange(Component):
         config = self._context.config
         if not config.has_password:
             observed = self._reconciler.observed_of(EXPOSED)
-            if any(isinstance(item, Guard) for item in observed):
+            if any(isinstance(item, OverlayFirewall) for item in observed):
                 # A plan would remove the exceptions first. They vanish with the firewall.
-                yield from (item for item in observed if isinstance(item, Trust))
+                yield from (item for item in observed if isinstance(item, PlaintextPeer))
         elif config.accepts_none:
             held, policies = self._protection(), self._transports.link_policies
             trusted = tuple(
                 place.host
                 for peer, place in self._overlay.neighbour_addresses().items()
                 if self._uses_vxlan(self._context.me, peer)
-                and not isinstance(held.get(place.host), Seal)
+                and not isinstance(held.get(place.host), EspPolicy)
                 and (peer not in policies or policies[peer].is_changing or not policies[peer].is_sealed)
             )
-            trusted += tuple(host for host in self._former_paths() if not isinstance(held.get(host), Seal))
+            trusted += tuple(host for host in self._former_paths() if not isinstance(held.get(host), EspPolicy))
             # This one counts, not that of `Overlay`, which comes later.
-            yield Guard(config.port + 1, first_trusted=trusted)
-            yield from map(Trust, trusted)
+            yield OverlayFirewall(config.port + 1, first_trusted=trusted)
+            yield from map(PlaintextPeer, trusted)
 
-    def _advance(self, peer: PeerName, policy: LinkPolicy, held: Seal | Trust | None) -> None:
+    def _advance(self, peer: PeerName, policy: LinkPolicy, held: EspPolicy | PlaintextPeer | None) -> None:
         me, now_ms, detour = self._context.me, self._context.at.mono_ms, self._detours[policy.session]
         uses_vxlan = self._uses_vxlan(me, peer)
-        differs = policy.is_sealed != isinstance(held, Seal) and (uses_vxlan or held is not None)
+        differs = policy.is_sealed != isinstance(held, EspPolicy) and (uses_vxlan or held is not None)
         is_ready = self._transports.has_sleeve(peer) if uses_vxlan else not self._uses_vxlan(peer, me)
         if not differs or now_ms - detour.begun_ms >= DETOUR_MAX_MS:
             self._transports.end_change(peer)
@@ -114,14 +114,14 @@ class EncryptionChange(Component):
         """Return the addresses to which the kernel still sends VXLAN by direct paths of the agent before."""
         known = {place.host: None for place in self._overlay.neighbour_addresses().values()}
         observed = self._reconciler.observed_of(EXPOSED) if self._transports.own_links.is_sparse else ()
-        hops = (item for item in observed if isinstance(item, Hop) and item.by == FASTDP)
+        hops = (item for item in observed if isinstance(item, NextHop) and item.by == FASTDP)
         return {hop.address: None for hop in hops if hop.address not in known}
 
-    def _protection(self) -> dict[str, Seal | Trust]:
+    def _protection(self) -> dict[str, EspPolicy | PlaintextPeer]:
         """Return what decides about VXLAN with each address in the kernel. A seal counts more than trust."""
         observed = self._reconciler.observed_of(EXPOSED)
-        trusts = {item.address: item for item in observed if isinstance(item, Trust)}
-        return {**trusts, **{item.address: item for item in observed if isinstance(item, Seal)}}
+        trusts = {item.address: item for item in observed if isinstance(item, PlaintextPeer)}
+        return {**trusts, **{item.address: item for item in observed if isinstance(item, EspPolicy)}}
 
     def _uses_vxlan(self, sender: PeerName, receiver: PeerName) -> bool:
         link = self._context.facts.get(sender, link_key(receiver), LinkRecord)

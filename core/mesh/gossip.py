@@ -21,10 +21,10 @@ from collections.abc import Iterable, Iterator
 from core.component import Component
 from core.context import Context
 from core.effects import Send
-from core.events import Misbehaved, Persisted
+from core.events import Persisted, ProtocolViolated
 from core.log_level import LogLevel
 from core.mesh.dialler import Dialler
-from core.mesh.pending_requests import ASK_AGAIN_MS, PendingRequests
+from core.mesh.pending_requests import REQUEST_TIMEOUT_MS, PendingRequests
 from core.mesh.session import Closed
 from core.mesh.sessions import Sessions
 from core.protocol.messages import Buckets, Deltas, Digest, Have, Message, Need
@@ -141,7 +141,7 @@ class Gossip(Component):
         """Handle a message. Whoever breaks a rule is disconnected."""
         fault = self._handle(link, message)
         if fault is not None:
-            self._sessions.misbehaved(Misbehaved(link, fault))
+            self._sessions.protocol_violated(ProtocolViolated(link, fault))
 
     def _handle(self, link: LinkId, message: Message) -> str | None:
         """Handle a message; return the rule that it broke, if any."""
@@ -278,7 +278,7 @@ class Gossip(Component):
     def _arm_retry(self) -> None:
         if self._pending and not self._is_retry_armed:
             self._is_retry_armed = True
-            self._context.timer(ASK, ASK_AGAIN_MS)
+            self._context.timer(ASK, REQUEST_TIMEOUT_MS)
 
     def _send_missing(self, link: LinkId, known: tuple[tuple[Origin, int], ...]) -> None:
         """Send the facts that a neighbour lacks, in as few messages as frames allow."""
@@ -315,7 +315,7 @@ class Gossip(Component):
                         self._context.mark("gossip.stream-replaced")
                     offers[link] = delta.head.seq
                     self._schedule_announcement(origin, offers)
-                    self._dialler.heard_of(PeerName(origin.peer))
+                    self._dialler.peer_facts_arrived(PeerName(origin.peer))
                 case Gap(_, known):
                     self._context.mark("gossip.gap")
                     needs.append((origin, known))

@@ -30,7 +30,7 @@ from core.component import Component
 from core.context import Context
 from core.effects import Send
 from core.events import KernelDumped, OpsDone
-from core.kernel.objects import Association, KernelObject, Refused, Seal, Trust, Verb
+from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, PlaintextPeer, Refused, Verb
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import Reconciler
@@ -77,7 +77,7 @@ class _Associations:
     """The neighbour's epoch by which this host sends, and has said so."""
     renewal_asked: int = LOST
     """The neighbour's newest epoch for which this host has asked for a replacement."""
-    installed: dict[tuple[str, ...], Association] = field(default_factory=dict)
+    installed: dict[tuple[str, ...], EspAssociation] = field(default_factory=dict)
     """The associations that the kernel was once known to hold."""
     due_ms: dict[str, int] = field(default_factory=dict)
     """When to `retire` old associations, and when to `renew`, on the monotonic clock."""
@@ -140,7 +140,7 @@ class IpsecRekey(Component):
         refused = [
             op.object
             for op, result in event.results
-            if isinstance(op.object, Association) and op.verb is Verb.CREATE and isinstance(result, Refused)
+            if isinstance(op.object, EspAssociation) and op.verb is Verb.CREATE and isinstance(result, Refused)
         ]
         for peer, state in self._by_peer.items():
             for item in refused:
@@ -152,7 +152,7 @@ class IpsecRekey(Component):
         """Replace associations that have vanished from the kernel or have carried enough."""
         if not (event.of or EVERYTHING).has_host:
             return
-        present = {item.key: item for item in event.objects if isinstance(item, Association)}
+        present = {item.key: item for item in event.objects if isinstance(item, EspAssociation)}
         for peer, state in self._by_peer.items():
             for key, item in tuple(state.installed.items()):
                 if key not in present:
@@ -188,7 +188,7 @@ class IpsecRekey(Component):
         observed = self._reconciler.observed or ()
         kept: dict[str, list[KernelObject]] = {}
         for item in observed:
-            if isinstance(item, Association | Seal | Trust):
+            if isinstance(item, EspAssociation | EspPolicy | PlaintextPeer):
                 kept.setdefault(item.address, []).append(item)
         policies = self._mesh.transport_selection.link_policies
         changing = {peer: None for peer, policy in policies.items() if policy.is_changing}
@@ -206,33 +206,33 @@ class IpsecRekey(Component):
             yield self._inbound(state, epoch, spi)
         for epoch, spi in state.outbound.items():
             yield self._outbound(state, epoch, spi)
-        earlier = [item for item in kept if isinstance(item, Association) and item.session != state.policy.session]
+        earlier = [item for item in kept if isinstance(item, EspAssociation) and item.session != state.policy.session]
         if state.retired == LOST:
             yield from (item for item in earlier if item.is_inbound)
         ready = [
             spi for epoch, spi in state.outbound.items() if self._reconciler.has(self._outbound(state, epoch, spi))
         ]
         if ready:
-            yield Seal(address, port, ready[-1])
+            yield EspPolicy(address, port, ready[-1])
             if state.used == LOST:
                 yield from (item for item in earlier if not item.is_inbound)
             return
-        sent_by = next((item.spi for item in kept if isinstance(item, Seal)), 0)
+        sent_by = next((item.spi for item in kept if isinstance(item, EspPolicy)), 0)
         served = next((item for item in earlier if not item.is_inbound and item.spi == sent_by), None)
         if served is not None:
             self._context.mark("seals.earlier-serves")
             yield served
-        yield Seal(address, port, 0 if served is None else sent_by)
+        yield EspPolicy(address, port, 0 if served is None else sent_by)
 
-    def _inbound(self, state: _Associations, epoch: int, spi: int) -> Association:
+    def _inbound(self, state: _Associations, epoch: int, spi: int) -> EspAssociation:
         return self._association(state, epoch, spi, is_inbound=True)
 
-    def _outbound(self, state: _Associations, epoch: int, spi: int) -> Association:
+    def _outbound(self, state: _Associations, epoch: int, spi: int) -> EspAssociation:
         return self._association(state, epoch, spi, is_inbound=False)
 
-    def _association(self, state: _Associations, epoch: int, spi: int, *, is_inbound: bool) -> Association:
+    def _association(self, state: _Associations, epoch: int, spi: int, *, is_inbound: bool) -> EspAssociation:
         policy = state.policy
-        return Association(
+        return EspAssociation(
             address=policy.remote.host,
             is_inbound=is_inbound,
             spi=spi,
@@ -258,14 +258,14 @@ class IpsecRekey(Component):
             self._send(peer, EspOffer(state.epoch, newest))
         theirs = max(state.outbound, default=LOST)
         address, port = state.policy.remote.host, self._context.config.port + 1
-        if theirs > state.used and has(Seal(address, port, state.outbound[theirs])):
+        if theirs > state.used and has(EspPolicy(address, port, state.outbound[theirs])):
             state.used = theirs
             state.outbound = {theirs: state.outbound[theirs]}
             self._send(peer, EspTaken(theirs))
         self._arm_timer(peer, state)
         self._reconciler.dirty(EXPOSED)
 
-    def _association_lost(self, peer: PeerName, state: _Associations, item: Association) -> None:
+    def _association_lost(self, peer: PeerName, state: _Associations, item: EspAssociation) -> None:
         """Drop an association that the kernel has lost or refused."""
         state.installed.pop(item.key, None)
         if item.is_inbound:
@@ -281,7 +281,7 @@ class IpsecRekey(Component):
         self._reconciler.dirty(EXPOSED)
 
     def _check_volume(
-        self, peer: PeerName, state: _Associations, present: Mapping[tuple[str, ...], Association]
+        self, peer: PeerName, state: _Associations, present: Mapping[tuple[str, ...], EspAssociation]
     ) -> None:
         """Begin a new epoch if this host's has carried enough; ask for one if the neighbour's has."""
         limit = self._context.config.rotate_bytes

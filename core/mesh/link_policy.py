@@ -19,8 +19,8 @@ from core.types import HostPort
 
 OFF_HERE = "switched off here"
 OFF_THERE = "switched off there"
-NO_ESP_HERE = "no ESP in this kernel"
-NO_ESP_THERE = "no ESP in its kernel"
+NO_LOCAL_ESP = "no ESP in this kernel"
+NO_REMOTE_ESP = "no ESP in its kernel"
 FOR_IPV6 = " for IPv6"
 """Follows the two reasons above if the kernel has ESP for IPv4."""
 ONLY_IPV4 = "one end sends VXLAN by IPv4 only, and the connection is by IPv6"
@@ -29,10 +29,10 @@ UNSEALED = "its connection is not encrypted"
 CODES = {
     OFF_HERE: Problem.TRANSPORT_DISABLED,
     OFF_THERE: Problem.TRANSPORT_DISABLED,
-    NO_ESP_HERE: Problem.ESP_UNSUPPORTED,
-    NO_ESP_THERE: Problem.ESP_UNSUPPORTED,
-    NO_ESP_HERE + FOR_IPV6: Problem.ESP_UNSUPPORTED,
-    NO_ESP_THERE + FOR_IPV6: Problem.ESP_UNSUPPORTED,
+    NO_LOCAL_ESP: Problem.ESP_UNSUPPORTED,
+    NO_REMOTE_ESP: Problem.ESP_UNSUPPORTED,
+    NO_LOCAL_ESP + FOR_IPV6: Problem.ESP_UNSUPPORTED,
+    NO_REMOTE_ESP + FOR_IPV6: Problem.ESP_UNSUPPORTED,
     ONLY_IPV4: Problem.ADDRESS_UNSUPPORTED,
     LINK_LOCAL: Problem.ADDRESS_UNSUPPORTED,
     UNSEALED: Problem.PASSWORD_MISSING,
@@ -146,7 +146,7 @@ def is_ipv4(host: str) -> bool:
     return True
 
 
-def takes_vxlan(config: Config, host: str) -> bool:
+def can_send_vxlan_to(config: Config, host: str) -> bool:
     """Say whether this host can send VXLAN to a numeric address.
 
     The kernel gets no zone with the address, so it would not know the link of an IPv6 address that is link-local.
@@ -164,15 +164,15 @@ def _why_not_by(host: str, config: Config, offered: list[str]) -> str:
         return ""
     if not (config.fastdp_ipv6 and FASTDP_IPV6 in offered):
         return ONLY_IPV4
-    return "" if takes_vxlan(config, host) else LINK_LOCAL
+    return "" if can_send_vxlan_to(config, host) else LINK_LOCAL
 
 
 def _why_no_esp(config: Config, hello: Hello, offered: list[str], *, is_ipv4: bool) -> str:
     if not (config.esp and hello.esp):
-        return NO_ESP_THERE if config.esp else NO_ESP_HERE
+        return NO_REMOTE_ESP if config.esp else NO_LOCAL_ESP
     if is_ipv4 or (config.esp_ipv6 and ESP_IPV6 in offered):
         return ""
-    return (NO_ESP_THERE if config.esp_ipv6 else NO_ESP_HERE) + FOR_IPV6
+    return (NO_REMOTE_ESP if config.esp_ipv6 else NO_LOCAL_ESP) + FOR_IPV6
 
 
 def _missing(transport: str, offered: list[str], *, is_here: bool) -> str:

@@ -151,7 +151,7 @@ class Mesh(Component):
         if not self._has_started or self.sessions.is_refused:
             return False
         if not self._is_alone and not self.gossip.has_caught_up:
-            self._is_alone = not self.dialler.may_find_somebody and self.sessions.count() == 0
+            self._is_alone = not self.dialler.has_untried_targets and self.sessions.count() == 0
         return self._is_alone or self.gossip.has_caught_up
 
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:

@@ -13,28 +13,28 @@ from types import MappingProxyType
 from core.component import Component
 from core.config import Config
 from core.context import Context
-from core.defaults import MTU_MIN_IPV6, NAME_SERVER_DEVICE, SLEEVE_DEVICE
+from core.defaults import DNS_SERVER_DEVICE, MTU_MIN_IPV6, SLEEVE_DEVICE
 from core.facts.keys import peer_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.kernel.objects import (
-    BY_SLEEVE,
     FASTDP,
     SLEEVE,
+    SLEEVE_TRANSPORTS,
     Bridge,
+    BroadcastTree,
     DirectedArp,
-    Guard,
-    Hop,
+    DnsPort,
     Identity,
     KernelObject,
-    NameServerPort,
+    NextHop,
+    OverlayFirewall,
+    PlaintextPeer,
     Tap,
-    Tree,
-    Trust,
     Tunnel,
     VxlanPort,
 )
 from core.kernel.plan import EXPOSED
-from core.mesh.link_policy import LinkPolicy, takes_vxlan
+from core.mesh.link_policy import LinkPolicy, can_send_vxlan_to
 from core.mesh.mesh import Mesh
 from core.mesh.routing import TreeRole
 from core.types import HostPort, PeerName, ShortId
@@ -135,7 +135,7 @@ def overlay_objects(
     ids = {peer: short_ids[peer] for peer in sorted(short_ids) if peer != config.peer}
     if short_id is not None:
         ids[config.peer] = short_id
-    via_sleeve = {peer: None for peer, transport in transports.items() if transport in BY_SLEEVE}
+    via_sleeve = {peer: None for peer, transport in transports.items() if transport in SLEEVE_TRANSPORTS}
     underlay = dict(_underlay(config, neighbour_addresses, via_sleeve))
     yield from _devices(config)
     if short_id is not None:
@@ -153,13 +153,11 @@ def _devices(config: Config) -> Iterator[KernelObject]:
     yield VxlanPort(f"vxlan-{port}", port, config.mtu, config.bridge)
     if config.name_server_addresses:
         # The port would lose its IPv6 address with a smaller MTU.
-        yield NameServerPort(
-            NAME_SERVER_DEVICE, config.bridge, max(config.mtu, MTU_MIN_IPV6), config.name_server_addresses
-        )
+        yield DnsPort(DNS_SERVER_DEVICE, config.bridge, max(config.mtu, MTU_MIN_IPV6), config.name_server_addresses)
     if config.sleeve:
         yield Tap(TAP_NAME, config.mtu, config.port)
     if config.has_password:
-        yield Guard(port)
+        yield OverlayFirewall(port)
 
 
 def _tunnels(
@@ -183,10 +181,10 @@ def _tunnels(
         )
 
 
-def _trusts(config: Config, link_policies: Mapping[PeerName, LinkPolicy]) -> Iterator[Trust]:
+def _trusts(config: Config, link_policies: Mapping[PeerName, LinkPolicy]) -> Iterator[PlaintextPeer]:
     for policy in link_policies.values():
         if config.has_password and policy.is_trusted and not policy.no_fastdp:
-            yield Trust(policy.remote.host)
+            yield PlaintextPeer(policy.remote.host)
 
 
 def _underlay(
@@ -194,7 +192,7 @@ def _underlay(
 ) -> Iterator[tuple[PeerName, HostPort]]:
     """Yield each neighbour with the address of its overlay device."""
     for peer, endpoint in neighbour_addresses.items():
-        if takes_vxlan(config, endpoint.host):
+        if can_send_vxlan_to(config, endpoint.host):
             yield peer, endpoint
         elif peer in via_sleeve:
             yield peer, HostPort(NOWHERE, config.port + 1)
@@ -206,14 +204,14 @@ def _hops(
     next_hops: Mapping[PeerName, PeerName],
     underlay: Mapping[PeerName, HostPort],
     via_sleeve: Mapping[PeerName, None],
-) -> Iterator[Hop]:
+) -> Iterator[NextHop]:
     own = ids.get(me)
     for peer in sorted(next_hops):
         via = next_hops[peer]
         if peer == me or peer not in ids or via not in ids or via not in underlay or ids[peer] == own:
             continue
         endpoint = underlay[via]
-        yield Hop(ids[peer], ids[via], endpoint.host, endpoint.port, SLEEVE if via in via_sleeve else FASTDP)
+        yield NextHop(ids[peer], ids[via], endpoint.host, endpoint.port, SLEEVE if via in via_sleeve else FASTDP)
 
 
 def _trees(
@@ -222,7 +220,7 @@ def _trees(
     underlay: Mapping[PeerName, HostPort],
     trees: Mapping[PeerName, TreeRole],
     via_sleeve: Mapping[PeerName, None],
-) -> Iterator[Tree]:
+) -> Iterator[BroadcastTree]:
     # Our own tree comes first: in a clash of short ids no other tree may replace it.
     for source in sorted(trees, key=lambda peer: (peer != me, peer)):
         parent, children = trees[source]
@@ -231,10 +229,10 @@ def _trees(
             continue
         if parent is None:
             onward, by_sleeve = _branches(children, ids, underlay, via_sleeve)
-            yield Tree(ids[source], None, onward, None, by_sleeve)
+            yield BroadcastTree(ids[source], None, onward, None, by_sleeve)
         elif parent in underlay:
             onward, by_sleeve = _branches(children, ids, underlay, via_sleeve)
-            yield Tree(ids[source], underlay[parent].host, onward, ids.get(parent), by_sleeve)
+            yield BroadcastTree(ids[source], underlay[parent].host, onward, ids.get(parent), by_sleeve)
 
 
 def _branches(

@@ -36,7 +36,7 @@ def attempts(keys: Keys, *, peer_has_two: bool) -> tuple[Attempt, ...]:
     return likely + others if peer_has_two else likely
 
 
-def answering_key(keys: Keys, *, has_password: bool, wants_new: bool) -> bytes | None:
+def acceptor_key(keys: Keys, *, has_password: bool, wants_new: bool) -> bytes | None:
     """Return the key with which an acceptor answers a dialler that has said this."""
     fitting = [key for key in keys if (key is not None) == has_password] or keys
     return fitting[0 if wants_new else -1]

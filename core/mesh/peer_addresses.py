@@ -1,7 +1,7 @@
 """Collects the underlay IP addresses of other hosts from the links that all hosts publish.
 
 An address is kept after its link has gone, because the host may return before any link shows it. The firewall blocks
-containers from the agents' ports at these addresses (`AgentPorts`), because anyone who reaches one can join the
+containers from the agents' ports at these addresses (`AgentPortFirewall`), because anyone who reaches one can join the
 network.
 """
 
@@ -15,7 +15,7 @@ from core.component import Component
 from core.context import Context
 from core.facts.keys import read_link_key
 from core.facts.types import LinkRecord
-from core.kernel.anti_spoofing import AgentPorts
+from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
 from core.types import PeerName
@@ -33,7 +33,7 @@ class PeerAddresses(Component):
         self._context = context
         self._changed_keys = context.facts.watch_keys((LinkRecord,)) if context.config.guards_ports else {}
         self._addresses: dict[PeerName, tuple[str, ...]] = {}
-        self._rules: AgentPorts | None = None
+        self._rules: AgentPortFirewall | None = None
 
     def facts_changed(self) -> None:
         """Read the links that have changed."""
@@ -49,7 +49,7 @@ class PeerAddresses(Component):
             return ()
         if self._rules is None:
             found = dict.fromkeys(address for addresses in self._addresses.values() for address in addresses)
-            self._rules = AgentPorts(self._context.config.port, tuple(sorted(found)))
+            self._rules = AgentPortFirewall(self._context.config.port, tuple(sorted(found)))
         return (self._rules,)
 
     def _add(self, peer: PeerName, address: str) -> None:

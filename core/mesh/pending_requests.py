@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from core.types import LinkId
 from crdt.fact import Origin
 
-ASK_AGAIN_MS = 2_000
+REQUEST_TIMEOUT_MS = 2_000
 """The time a neighbour has to answer before another one is asked. It begins anew with each answer to a request that is
 no younger: a new host asks for everything at once, and needs many seconds to read the facts of a large network."""
 
@@ -91,7 +91,7 @@ class PendingRequests:
     def _is_late(self, ask: _Ask, now_ms: int) -> bool:
         asked_ms, answered_ms = self._progress.get(ask.link, (ask.at_ms, ask.at_ms))
         since_ms = max(ask.at_ms, answered_ms) if asked_ms <= ask.at_ms else ask.at_ms
-        return now_ms - since_ms >= ASK_AGAIN_MS
+        return now_ms - since_ms >= REQUEST_TIMEOUT_MS
 
     def _ask_next(self, origin: Origin, now_ms: int) -> LinkId | None:
         """Choose the neighbour that has announced the highest number; without any, drop the request."""

@@ -36,14 +36,14 @@ from typing import Any
 from core.component import Component
 from core.context import Context
 from core.effects import Hangup, Send
-from core.events import LinkDown, LinkUp, Misbehaved, Received
+from core.events import LinkDown, LinkUp, ProtocolViolated, Received
 from core.facts.types import LinkRecord
 from core.health.problems import Problem
 from core.mesh.duplicate_peers import DuplicatePeers
 from core.mesh.link_policy import addresses_of, is_trusted_host, link_policy_of, transports_of
 from core.mesh.session import RENEWAL_TIMER, RENEWALS_MAX, Closed, Session, SessionListener, SessionState, limit_of
 from core.mesh.status import OURSELF
-from core.mesh.transport_selection import AWAY_TELL_MS, AWAY_TIMER, TransportSelection
+from core.mesh.transport_selection import PROBER_DOWN_NOTICE_MS, PROBER_DOWN_TIMER, TransportSelection
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
 from core.types import LinkId, PeerName
 from crdt.fact import Origin
@@ -77,7 +77,7 @@ Handler = Callable[[Session, Any], None]  # takes the message of its key
 class Sessions(Component):
     """All connections of this host, and the sessions on them."""
 
-    timers = (HEARTBEAT, HANDSHAKE, ANSWER, HOLD, AWAY_TIMER)
+    timers = (HEARTBEAT, HANDSHAKE, ANSWER, HOLD, PROBER_DOWN_TIMER)
 
     def __init__(self, context: Context, transports: TransportSelection) -> None:
         self._context = context
@@ -204,7 +204,7 @@ class Sessions(Component):
         if session is not None:
             self._end(session, event.reason, event.code)
 
-    def misbehaved(self, event: Misbehaved) -> None:
+    def protocol_violated(self, event: ProtocolViolated) -> None:
         """Close the connection to a peer that broke a rule."""
         session = self._sessions.get(event.link)
         if session is not None:
@@ -226,10 +226,10 @@ class Sessions(Component):
         return True
 
     def _spoke_too_early(self, session: Session, message: Message) -> None:
-        self.misbehaved(Misbehaved(session.link, f"{type(message).__name__} before Hello"))
+        self.protocol_violated(ProtocolViolated(session.link, f"{type(message).__name__} before Hello"))
 
     def _hello_repeated(self, session: Session, _hello: Hello) -> None:
-        self.misbehaved(Misbehaved(session.link, "a second Hello"))
+        self.protocol_violated(ProtocolViolated(session.link, "a second Hello"))
 
     def _keep(self, session: Session, message: Message) -> None:
         if len(session.queued) < QUEUED_MAX:
@@ -264,7 +264,7 @@ class Sessions(Component):
     def timer(self, name: str) -> None:
         if name == HEARTBEAT:
             self._send_heartbeats()
-        elif name == AWAY_TIMER:
+        elif name == PROBER_DOWN_TIMER:
             self._tell_unprobed()
         elif name.startswith(HANDSHAKE):
             session = self._sessions.get(LinkId(int(name.removeprefix(HANDSHAKE))))
@@ -310,7 +310,7 @@ class Sessions(Component):
                 self._context.emit(Send(link, Heartbeat(is_unprobed=peer in unprobed)))
         self._told_unprobed = tuple(unprobed)
         if unprobed:
-            self._context.timer(AWAY_TIMER, AWAY_TELL_MS)
+            self._context.timer(PROBER_DOWN_TIMER, PROBER_DOWN_NOTICE_MS)
 
     def _hello_received(self, session: Session, hello: Hello) -> None:
         context = self._context
@@ -322,13 +322,13 @@ class Sessions(Component):
         elif hello.peer == context.me and hello.uid == self._uid:
             self.close(session, OURSELF, Problem.OWN_ADDRESS)
         elif hello.peer == context.me:
-            self.close(session, self.duplicate_peers.met_duplicate(hello, session.remote), Problem.NAME_IN_USE)
+            self.close(session, self.duplicate_peers.duplicate_name_seen(hello, session.remote), Problem.NAME_IN_USE)
         elif not session.outbound and Origin(hello.peer, hello.incarnation) in context.config.former_peers:
             self.close(session, "the peer belongs to this node's previous cluster", Problem.FORMER_CLUSTER)
         elif hello.peer not in self._by_peer and len(self._by_peer) >= limit_of(context.config):
             self.close(session, f"Connection limit reached ({limit_of(context.config)})", Problem.CONNECTION_LIMIT)
         else:
-            self.duplicate_peers.met_other(session.remote)
+            self.duplicate_peers.other_name_seen(session.remote)
             self._admit(session, hello)
 
     def _admit(self, session: Session, hello: Hello) -> None:

@@ -23,7 +23,7 @@ from itertools import islice
 from core.component import Component
 from core.context import Context
 from core.effects import Send
-from core.events import PeersTalked
+from core.events import PeerTrafficSeen
 from core.mesh.dialler import Dialler
 from core.mesh.direct_paths import DirectPaths
 from core.mesh.neighbour_choice import has_detour, walks
@@ -109,7 +109,7 @@ class SparseGraph(Component):
         if self._links.is_sparse:
             self._review(is_graph_new=False)
 
-    def talked(self, event: PeersTalked) -> None:
+    def talked(self, event: PeerTrafficSeen) -> None:
         """Take in where frames of this host have gone."""
         numbers = dict.fromkeys(event.short_ids)
         self._direct_paths.talked(peer for peer, number in self._short_ids.of_peers().items() if number in numbers)

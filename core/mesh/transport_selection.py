@@ -14,8 +14,9 @@ neighbour's prober may still be starting.
 **While a prober is unavailable** (it has died, hangs or starts late, at either end), lost probes say nothing about the
 fast datapath, which the kernels carry. So the fast datapath keeps its state for as long as this host's prober is
 unavailable. The agent also notifies its neighbours once a second (`Heartbeat.is_unprobed`), so that they do not mistake
-the silence for a failure. Each notice is valid for `AWAY_MS`, so a simultaneous link failure is still detected. The
-fast datapath also keeps its state while there is no session, because the neighbour's agent is restarting then.
+the silence for a failure. Each notice is valid for `PROBER_DOWN_VALID_MS`, so a simultaneous link failure is still
+detected. The fast datapath also keeps its state while there is no session, because the neighbour's agent is restarting
+then.
 
 On a host without a datapath, and with a neighbour that has no session name, a link is established at once.
 
@@ -51,14 +52,14 @@ ASSUMED_MS = 5_000
 """A prober needs about two seconds to find that a transport is up, and more under heavy loss."""
 HANDOVER_MS = 60_000
 """On a very busy host, the new sleeve may take this long to start and to take over from the old one."""
-AWAY_TELL_MS = 1_000
+PROBER_DOWN_NOTICE_MS = 1_000
 """The interval between notices that this host's prober is unavailable."""
-AWAY_MS = 3_000
+PROBER_DOWN_VALID_MS = 3_000
 """How long such a notice is valid: two in a row may be late."""
 PROBER = "prober"
 """A value of `PathDown.transport`: no transport is down, but the prober's process has ended."""
 TIMER = "mesh/path/"
-AWAY_TIMER = "mesh/unprobed"
+PROBER_DOWN_TIMER = "mesh/unprobed"
 NOT_PROBED = "no answer to probes yet"
 CHANGING = "encryption is being switched on or off; packets pass meanwhile"
 
@@ -152,7 +153,7 @@ class TransportSelection(Component):
         self._context.timer(TIMER + peer, ASSUMED_MS)
         if self.unprobed == (peer,):
             # With more than one neighbour in this state the timer is set already.
-            self._context.timer(AWAY_TIMER, AWAY_TELL_MS)
+            self._context.timer(PROBER_DOWN_TIMER, PROBER_DOWN_NOTICE_MS)
         transport = self._best(neighbour)
         return bool(transport), transport
 
@@ -246,7 +247,7 @@ class TransportSelection(Component):
         if neighbour is None or not neighbour.policy.is_probed:
             return
         if is_away:
-            neighbour.away_until_ms = now_ms + AWAY_MS
+            neighbour.away_until_ms = now_ms + PROBER_DOWN_VALID_MS
             fast = neighbour.paths[FASTDP]
             is_silent = not neighbour.has_path(PathState.UP)
             if fast.lost_ms is not None and now_ms - fast.lost_ms < ASSUMED_MS and is_silent:
@@ -254,7 +255,7 @@ class TransportSelection(Component):
                 fast.apply(PathInput.LOSS_EXPLAINED)
                 fast.lost_ms = None
                 self._update_link(neighbour)
-            self._context.timer(TIMER + peer, AWAY_MS)
+            self._context.timer(TIMER + peer, PROBER_DOWN_VALID_MS)
         elif self._is_prober_away(neighbour):
             neighbour.away_until_ms = now_ms
             self._restart_assuming(neighbour)
@@ -271,7 +272,9 @@ class TransportSelection(Component):
             if age_ms >= 2 * ASSUMED_MS and not self._is_held(neighbour, transport):
                 path.apply(PathInput.ASSUMPTION_EXPIRED)
         if neighbour.has_path(PathState.ASSUMED):
-            left_ms = next((limit for limit in (ASSUMED_MS, 2 * ASSUMED_MS) if limit > age_ms), age_ms + AWAY_MS)
+            left_ms = next(
+                (limit for limit in (ASSUMED_MS, 2 * ASSUMED_MS) if limit > age_ms), age_ms + PROBER_DOWN_VALID_MS
+            )
             self._context.timer(name, left_ms - age_ms)
 
     # Queries.
@@ -335,7 +338,7 @@ class TransportSelection(Component):
         if not neighbour.policy.is_probed:
             return
         if neighbour.apply(cause):
-            self._context.timer(AWAY_TIMER, 0)
+            self._context.timer(PROBER_DOWN_TIMER, 0)
         for path in neighbour.paths.values():
             if path.apply(PathInput.PROBER_UNAVAILABLE):
                 self._context.mark("paths.prober-lost")

@@ -1,10 +1,11 @@
 """Publishes this host's underlay addresses and link MTU, and selects the container MTU.
 
-The I/O layer reports both in `UnderlaySeen`. Network policies identify a host by its addresses. The overlay is a single
-Ethernet segment, so every host without `--mtu` uses the lowest MTU that any reachable host has published. The result
-becomes `Context.config.mtu`, and the reconciler updates the interfaces in place.
+The I/O layer reports both in `UnderlayChanged`. Network policies identify a host by its addresses. The overlay is a
+single Ethernet segment, so every host without `--mtu` uses the lowest MTU that any reachable host has published. The
+result becomes `Context.config.mtu`, and the reconciler updates the interfaces in place.
 
-The MTU decreases immediately, but increases only after `RISE_MS`, so that restarting a host does not change it.
+The MTU decreases immediately, but increases only after `MTU_RAISE_DELAY_MS`, so that restarting a host does not change
+it.
 """
 
 from __future__ import annotations
@@ -15,15 +16,15 @@ from core.attach.interface_settings import MTU_MIN
 from core.component import Component
 from core.context import Context
 from core.defaults import MTU_MIN_IPV6
-from core.events import UnderlaySeen
+from core.events import UnderlayChanged
 from core.facts.index import FactIndex
 from core.facts.keys import underlay_key
 from core.facts.types import AttachmentRecord, UnderlayRecord, put
 from core.log_level import LogLevel
 from core.types import IPV6, Address, PeerName, cidr_of
 
-RISE_TIMER = "underlay/rise"
-RISE_MS = 60_000
+MTU_RAISE_TIMER = "underlay/rise"
+MTU_RAISE_DELAY_MS = 60_000
 ADDRESSES_MAX = 16
 """The maximum number of underlay addresses that are used per host."""
 UNKNOWN = UnderlayRecord((), 0, 0)
@@ -37,7 +38,7 @@ def addresses_of(facts: FactIndex, peer: PeerName) -> tuple[Address, ...]:
 class Underlay(Component):
     """The fact `underlay/self`, and the MTU of this host."""
 
-    timers = (RISE_TIMER,)
+    timers = (MTU_RAISE_TIMER,)
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -50,7 +51,7 @@ class Underlay(Component):
         if self._mtu_max:
             context.config = replace(context.config, mtu=self._usable(before.mtu))
 
-    def seen(self, event: UnderlaySeen) -> None:
+    def seen(self, event: UnderlayChanged) -> None:
         """Record this host's addresses and link MTU. While it has no neighbours, the last known MTU applies."""
         self._addresses, self._state = event.addresses, ()
         if self._context.config.learns_mtu:
@@ -70,7 +71,7 @@ class Underlay(Component):
             self._set_mtu(self._usable(min(wanted, context.config.mtu)))
         if self._is_rising != (wanted > context.config.mtu):
             self._is_rising = not self._is_rising
-            context.timer(RISE_TIMER, RISE_MS if self._is_rising else None)
+            context.timer(MTU_RAISE_TIMER, MTU_RAISE_DELAY_MS if self._is_rising else None)
         record = UnderlayRecord(self._addresses, self._mtu_max, context.config.mtu)
         if record != _record_of(facts, context.me) and context.room:
             context.write(put(underlay_key(), record))

@@ -116,7 +116,7 @@ class Incarnations(Component):
         self._rollbacks += 1
         pending, context.changes = context.changes, []
         context.facts.new_incarnation(me)
-        self._pending_writes.start_over(me, [*facts, *pending])
+        self._pending_writes.restart_incarnation(me, [*facts, *pending])
         self._is_writing = True
         self._mesh.new_incarnation()
 

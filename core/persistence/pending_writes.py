@@ -141,7 +141,7 @@ class PendingWrites(Component):
         if self._waiting:
             self._release()
 
-    def start_over(self, me: Origin, changes: list[Change]) -> None:
+    def restart_incarnation(self, me: Origin, changes: list[Change]) -> None:
         """Switch to a new incarnation that starts with these changes. Queued effects now wait for them instead."""
         self.own = Stream.empty(me)
         self._merged = 0

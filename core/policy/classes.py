@@ -197,7 +197,7 @@ class Classes:
             self.stale_blocks.update(dict.fromkeys((*network, *self._network, *self._edges)))
             self._network = network
 
-    def somebody_in(self, block: Subnet) -> Somebody | None:
+    def class_of_block(self, block: Subnet) -> Somebody | None:
         """Return the class of the addresses in a block that are in no smaller one, and no container's; None if no
         policy needs the block."""
         if block not in self._edges and block not in self._network:

@@ -3,7 +3,7 @@
 The replica calls `facts_changed` after facts have changed, and passes on what the kernel reports. The `Reconciler` does
 the rest. It gets two kinds of objects from here:
 
-- `PolicyPort` and `PolicyGate` are compared with what the kernel holds, like all objects.
+- `PolicyPort` and `EgressFirewall` are compared with what the kernel holds, like all objects.
 - The tables for the whole cluster may have 50,000 entries. So they are compared once, and again after a failure. From
   then on the reconciler takes what has changed (`take_change`), and writes it ahead of everything else.
 
@@ -25,13 +25,13 @@ from core.context import Context
 from core.events import KernelDumped, OpsDone, PolicyDropsExplain, PolicyExplain, PolicyRemove, PolicySet
 from core.facts.keys import attachment_key, enforced_key, node_key
 from core.facts.types import AttachmentRecord, EnforcedRecord, NodeRecord, gone, put
-from core.kernel.objects import Endpoint, HandedPair, KernelObject
+from core.kernel.objects import Endpoint, KernelObject, LibnetworkVeth
 from core.kernel.plan import EXPOSED
-from core.kernel.policy_objects import NO_SET, PolicyChange, PolicyGate, PolicyPort, PolicyTables
+from core.kernel.policy_objects import NO_SET, EgressFirewall, PolicyChange, PolicyPort, PolicyTables
 from core.kernel.reconciler import Reconciler
 from core.policy.containers import Containers
 from core.policy.drops import drops_text
-from core.policy.explain import Unclear, explain
+from core.policy.explain import AmbiguousTarget, explain
 from core.policy.model import Policy
 from core.policy.outside import outside_rules
 from core.policy.registry import PolicyId, PolicyRegistry
@@ -58,7 +58,7 @@ class Enforcement(Component):
         universe = context.config.universe
         self.tables = Tables(() if universe is None else tuple(universe.parts))
         self._containers: Containers | None = None
-        self._gate: PolicyGate | None = None
+        self._gate: EgressFirewall | None = None
         self._is_report_due = False
         self._writer_state: tuple[object, ...] = ()
         self._writes = False
@@ -89,7 +89,7 @@ class Enforcement(Component):
 
     def facts_changed(self) -> None:
         """Take in changed facts. Cheap if there are none that concern policy."""
-        if self.registry.has_to_copy and self.is_writer():
+        if self.registry.has_pending_copies and self.is_writer():
             self.registry.copy_listed()
         changed = self.registry.take_changed()
         if self._containers is None:
@@ -121,7 +121,7 @@ class Enforcement(Component):
         """Yield the objects of interfaces, and the `PolicyPort` of each that has one."""
         for item in objects:
             yield item
-            if isinstance(item, Endpoint | HandedPair) and self.is_active:
+            if isinstance(item, Endpoint | LibnetworkVeth) and self.is_active:
                 port = self._port_of(item)
                 if port is not None:
                     yield port
@@ -141,7 +141,7 @@ class Enforcement(Component):
 
     def ops_done(self, event: OpsDone) -> None:
         """Take in the sets that interfaces have now."""
-        if any(isinstance(op.object, PolicyPort | Endpoint | HandedPair) for op, _ in event.results):
+        if any(isinstance(op.object, PolicyPort | Endpoint | LibnetworkVeth) for op, _ in event.results):
             self._settle()
 
     def perform(self, request: RequestId, command: PolicyCommand) -> None:
@@ -157,7 +157,7 @@ class Enforcement(Component):
                     if self._containers is not None:
                         text = explain(self._context, self.registry, self.tables, command)
                     self._context.answer(request, text)
-                except Unclear as error:
+                except AmbiguousTarget as error:
                     self._context.refuse(request, str(error))
 
     def describe(self) -> PolicyStatus | None:
@@ -225,7 +225,7 @@ class Enforcement(Component):
         if ports is not None:
             self.tables.hold(each for port in ports for each in (port.into, port.out_of) if each != NO_SET)
 
-    def _port_of(self, item: Endpoint | HandedPair) -> PolicyPort | None:
+    def _port_of(self, item: Endpoint | LibnetworkVeth) -> PolicyPort | None:
         """Return the policy of an interface; None while it keeps having none."""
         me = (self._context.me, item.container)
         workload, sets = self.tables.classes.workloads.get(me), self.tables.sets_of(me)
@@ -238,7 +238,7 @@ class Enforcement(Component):
         addresses = tuple(sorted(address_text(cidr_of(text).address) for text in own))
         return PolicyPort(item.container, item.ifname, item.host_ifname, sets.into, sets.out_of, addresses)
 
-    def _make_gate(self) -> PolicyGate | None:
+    def _make_gate(self) -> EgressFirewall | None:
         sources = {
             address_text(address): self.tables.sets_of(each).out_of
             for each in self.tables.local()
@@ -250,4 +250,4 @@ class Enforcement(Component):
         rules = tuple(outside_rules(self.tables, set_id) for set_id in sorted(dict.fromkeys(sources.values())))
         universe = self._context.config.universe
         networks = () if universe is None else tuple(map(str, universe.parts))
-        return PolicyGate(networks, tuple(sorted(sources.items())), rules)
+        return EgressFirewall(networks, tuple(sorted(sources.items())), rules)

@@ -20,7 +20,7 @@ MATCHES_MAX = 8
 """Containers of the same name that a message lists."""
 
 
-class Unclear(ValueError):
+class AmbiguousTarget(ValueError):
     """It cannot be said who is meant; the text says why."""
 
 
@@ -42,7 +42,7 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     sources, targets = _ends(context, tables, command.source), _ends(context, tables, command.target)
     pairs = [(one, other) for one in sources for other in targets if is_v4(one.address) == is_v4(other.address)]
     if not pairs:
-        raise Unclear(f"{command.source} and {command.target} have no addresses of the same family")
+        raise AmbiguousTarget(f"{command.source} and {command.target} have no addresses of the same family")
     source, target = pairs[0]
     to = f"{target.title} at {port}/{command.port.partition('/')[2] or 'tcp'}"
     if source.key is not None and source.key == target.key:
@@ -109,9 +109,9 @@ def _ends(context: Context, tables: Tables, text: str) -> list[End]:
     present = [key for key in found if key in tables.classes.workloads]
     if len(present) > 1:
         names = ", ".join(_title(context, key) for key in present[:MATCHES_MAX])
-        raise Unclear(f"{text} may be any of {names}: write its namespace in front, or an address")
+        raise AmbiguousTarget(f"{text} may be any of {names}: write its namespace in front, or an address")
     if not present:
-        raise Unclear(f"no container on the network is called {text[:64]!r}; see 'weave ps' at its host")
+        raise AmbiguousTarget(f"no container on the network is called {text[:64]!r}; see 'weave ps' at its host")
     workload = tables.classes.workloads[present[0]]
     return [End(_title(context, present[0]), address, workload, present[0]) for address in workload.addresses]
 
@@ -140,5 +140,5 @@ def _port(text: str) -> tuple[int, int]:
     number, _, protocol = text.partition("/")
     kind = PROTOCOLS.get((protocol or "tcp").upper())
     if kind is None or not (number.isascii() and number.isdigit()) or not 0 < int(number[:6]) <= PORT_MAX:
-        raise Unclear(f"{text[:64]!r} is no port: write 1 to {PORT_MAX}, and /udp or /sctp if it is not TCP")
+        raise AmbiguousTarget(f"{text[:64]!r} is no port: write 1 to {PORT_MAX}, and /udp or /sctp if it is not TCP")
     return kind, int(number)

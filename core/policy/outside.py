@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.kernel.policy_objects import ANY_PROTOCOL, PORT_BITS, OutsideRule, OutsideRules, SetId
+from core.kernel.policy_objects import ANY_PROTOCOL, PORT_BITS, EgressRule, EgressRules, SetId
 from core.policy.model import Block
-from core.policy.tables import NOBODY_KNOWN, Tables
+from core.policy.tables import UNKNOWN_IDENTITY, Tables
 from core.policy.verdicts import Verdict
 from core.types import Subnet
 
 EVERYWHERE = ("0.0.0.0/0", "::/0")
 
 
-def outside_rules(tables: Tables, set_id: SetId) -> OutsideRules:
+def outside_rules(tables: Tables, set_id: SetId) -> EgressRules:
     """Return the rules of a set that decides what containers send."""
     rule_set = tables.sets[set_id]
     blocks: dict[Subnet, None] = {}
@@ -26,17 +26,17 @@ def outside_rules(tables: Tables, set_id: SetId) -> OutsideRules:
             for peer in rule.peers or ():
                 if isinstance(peer, Block):
                     blocks.update(dict.fromkeys((peer.cidr, *peer.excepts)))
-    found: list[OutsideRule] = []
+    found: list[EgressRule] = []
     for block in sorted(blocks, key=lambda one: (-one.prefix, one.lo)):
-        somebody = tables.classes.somebody_in(block) or NOBODY_KNOWN
+        somebody = tables.classes.class_of_block(block) or UNKNOWN_IDENTITY
         found.extend(_rules(str(block), tables.verdicts(rule_set, somebody)))
-    anybody = tables.verdicts(rule_set, NOBODY_KNOWN)
+    anybody = tables.verdicts(rule_set, UNKNOWN_IDENTITY)
     if len(anybody) > 1 or anybody[0][-1]:
         found.extend(rule for cidr in EVERYWHERE if cidr not in map(str, blocks) for rule in _rules(cidr, anybody))
-    return OutsideRules(set_id, tuple(found))
+    return EgressRules(set_id, tuple(found))
 
 
-def _rules(cidr: str, verdicts: tuple[Verdict, ...]) -> Iterator[OutsideRule]:
+def _rules(cidr: str, verdicts: tuple[Verdict, ...]) -> Iterator[EgressRule]:
     """Yield the rules of one block: the exceptions, with adjacent ports in one rule, then the rest."""
     (_, _, _, rest), *others = verdicts
     begun: tuple[int, int, int] | None = None
@@ -46,8 +46,8 @@ def _rules(cidr: str, verdicts: tuple[Verdict, ...]) -> Iterator[OutsideRule]:
             begun = (protocol, begun[1], last)
             continue
         if begun is not None:
-            yield OutsideRule(not rest, cidr, *begun)
+            yield EgressRule(not rest, cidr, *begun)
         begun = (protocol, port, last)
     if begun is not None:
-        yield OutsideRule(not rest, cidr, *begun)
-    yield OutsideRule(rest, cidr, ANY_PROTOCOL)
+        yield EgressRule(not rest, cidr, *begun)
+    yield EgressRule(rest, cidr, ANY_PROTOCOL)

@@ -1,8 +1,8 @@
 """Parses Kubernetes policies: NetworkPolicy `v1`, and ClusterNetworkPolicy `v1alpha2` and `v1beta1`.
 
 `policy_of` accepts a policy only if all of it can be enforced; commands use it, and refuse the rest. Policies from an
-API server cannot be refused, because they exist already. `closed_policy_of` therefore replaces what cannot be enforced
-by something stricter, and says so in `Policy.problem`.
+API server cannot be refused, because they exist already. `fail_closed_policy_of` therefore replaces what cannot be
+enforced by something stricter, and says so in `Policy.problem`.
 
 A newer version of ClusterNetworkPolicy may add peers and fields. A rule that has one matches nothing if it accepts, and
 denies everything if it denies or passes on. Source: the comments of
@@ -32,7 +32,7 @@ from core.policy.model import (
     Tier,
     Workloads,
 )
-from core.policy.reader import PolicyError, fields, items, number, selector, shown, text, why_no_port_name
+from core.policy.reader import PolicyError, fields, invalid_port_name_reason, items, number, selector, shown, text
 from core.types import PORT_MAX, Subnet, cidr_of
 
 NETWORK_POLICY, CLUSTER_POLICY = "NetworkPolicy", "ClusterNetworkPolicy"
@@ -69,7 +69,7 @@ def policy_of(document: Any) -> Policy:
     return policy
 
 
-def closed_policy_of(document: Any) -> Policy:
+def fail_closed_policy_of(document: Any) -> Policy:
     """Read a policy that exists already. What cannot be enforced becomes stricter, and `problem` says why.
 
     Raises: PolicyError if it has no kind or name.
@@ -145,7 +145,7 @@ def _network_policy(value: Any, where: str, namespace: str, name: str) -> Policy
     )
     into, out_of = ingress if INGRESS in types else None, egress if EGRESS in types else None
     # Such a name matches no port. The other rules of a policy that exists stay as they are.
-    wrong = (why_no_port_name(port.name) for rule in (*ingress, *egress) for port in rule.ports if port.name)
+    wrong = (invalid_port_name_reason(port.name) for rule in (*ingress, *egress) for port in rule.ports if port.name)
     return Policy(Tier.NAMESPACE, namespace, name, subject, into, out_of, problem=next(filter(None, wrong), ""))
 
 

@@ -60,7 +60,7 @@ def fits(document: str) -> bool:
     return unpacked(packed(record)) == record
 
 
-def is_short(document: dict[str, Any]) -> bool:
+def is_placeholder(document: dict[str, Any]) -> bool:
     """Say whether a document stands for one that was too long. Any: what it holds is unknown until it is read."""
     about = document.get("metadata")
     notes = about.get("annotations") if isinstance(about, dict) else None

@@ -60,7 +60,7 @@ def number(value: Any, where: str, first: int, last: int) -> int:
     return value
 
 
-def why_no_port_name(name: str) -> str:
+def invalid_port_name_reason(name: str) -> str:
     """Say why no port can have this name; empty if one can."""
     if PORT_NAME.fullmatch(name):
         return ""

@@ -24,8 +24,8 @@ from core.facts.types import NodeRecord, PolicyRecord, gone, put
 from core.log_level import LogLevel
 from core.policy.digest import digest
 from core.policy.model import Policy, policy_within
-from core.policy.parse import API_VERSIONS, DEFAULT_NAMESPACE, closed_policy_of, identity_of, label_name, policy_of
-from core.policy.policy_copies import TOO_LARGE, fits, is_short, packed, unpacked
+from core.policy.parse import API_VERSIONS, DEFAULT_NAMESPACE, fail_closed_policy_of, identity_of, label_name, policy_of
+from core.policy.policy_copies import TOO_LARGE, fits, is_placeholder, packed, unpacked
 from core.policy.reader import ITEMS_MAX, PolicyError, shown, text
 from core.types import PeerName, RequestId
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, size_of
@@ -235,7 +235,7 @@ class PolicyRegistry:
         self._to_copy.update(keys)
 
     @property
-    def has_to_copy(self) -> bool:
+    def has_pending_copies(self) -> bool:
         """Whether the API server has said something that one node must write."""
         return bool(self._to_copy)
 
@@ -340,8 +340,8 @@ def _known(key: str, record: PolicyRecord) -> Known | None:
             return None
         if document.get("kind") == NAMESPACE:
             return Known(key, _namespace(document), record)
-        policy = policy_within(closed_policy_of(document), record.cluster)
-        return Known(key, replace(policy, problem=TOO_LARGE) if is_short(document) else policy, record)
+        policy = policy_within(fail_closed_policy_of(document), record.cluster)
+        return Known(key, replace(policy, problem=TOO_LARGE) if is_placeholder(document) else policy, record)
     except PolicyError:
         return None
 

@@ -13,7 +13,7 @@ from core.policy.classes import WorkloadId
 from core.policy.model import Action, Policy, Tier
 from core.policy.registry import PolicyRegistry
 from core.policy.tables import Tables
-from core.policy.verdicts import speaks_of
+from core.policy.verdicts import rule_matches
 
 REACH_MAX = 20_000
 """Containers times policies, up to which the status says who may reach whom: it takes some 50 ms."""
@@ -111,7 +111,7 @@ def _reach(tables: Tables, policy: Policy) -> Iterator[tuple[WorkloadId, ...] | 
         if policy.tier != Tier.NAMESPACE or rules is None or any(rule.peers is None for rule in accepting):
             yield None
         else:
-            yield tuple(sorted(key for key in there if any(speaks_of(rule, matched[key]) for rule in accepting)))
+            yield tuple(sorted(key for key in there if any(rule_matches(rule, matched[key]) for rule in accepting)))
 
 
 def _kind(policy: Policy) -> str:

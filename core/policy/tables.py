@@ -33,7 +33,7 @@ from core.policy.rule_index import RuleIndex
 from core.policy.verdicts import NamedPort, Somebody, Verdict
 from core.types import Address, Subnet, address_text
 
-NOBODY_KNOWN = Somebody()
+UNKNOWN_IDENTITY = Somebody()
 
 
 @dataclass(slots=True)
@@ -360,7 +360,7 @@ class Tables:
 
     def _classify_block(self, block: Subnet) -> None:
         key: Key = ("block", str(block))
-        before, somebody = self.entries.get(key), self.classes.somebody_in(block)
+        before, somebody = self.entries.get(key), self.classes.class_of_block(block)
         self._put(key, None if somebody is None else BlockClass(str(block), self._enter(somebody)))
         if isinstance(before, BlockClass):
             self._class_users[before.class_id] -= 1
@@ -378,7 +378,7 @@ class Tables:
 
     def _enter(self, somebody: Somebody) -> ClassId:
         """Return the class of somebody, and count one more member."""
-        class_id = ANYBODY if somebody == NOBODY_KNOWN else ClassId(self._numbers.of(somebody))
+        class_id = ANYBODY if somebody == UNKNOWN_IDENTITY else ClassId(self._numbers.of(somebody))
         self._class_users[class_id] = self._class_users.get(class_id, 0) + 1
         if class_id != ANYBODY and class_id not in self._somebodies:
             self._somebodies[class_id] = somebody
@@ -397,12 +397,12 @@ class Tables:
                     self._put(rule.key, None)
 
     def _add_rules(self, rule_set: RuleSet, class_id: ClassId) -> None:
-        somebody = self._somebodies.get(class_id, NOBODY_KNOWN)
+        somebody = self._somebodies.get(class_id, UNKNOWN_IDENTITY)
         found = self.verdicts(rule_set, somebody)
         if class_id == ANYBODY:
             # What has no rule is dropped anyway.
             found = found if found[0][-1] else found[1:]
-        elif found == self.verdicts(rule_set, NOBODY_KNOWN):
+        elif found == self.verdicts(rule_set, UNKNOWN_IDENTITY):
             return
         rules = tuple(PolicyRule(rule_set.set_id, class_id, *each) for each in found)
         rule_set.rules[class_id] = rules

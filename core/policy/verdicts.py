@@ -52,7 +52,7 @@ class SomeHost(Somebody):
         return self.as_caller if is_into else self.matched
 
 
-def speaks_of(rule: Rule, matched: Collection[int]) -> bool:
+def rule_matches(rule: Rule, matched: Collection[int]) -> bool:
     """Say whether a rule certainly means somebody, whatever the port."""
     return rule.peers is None or not rule.peer_digests.isdisjoint(matched)
 
@@ -115,14 +115,14 @@ def _with_rules_for(policy: Policy, matched: Collection[int], *, is_into: bool, 
         counting = (Action.DENY, Action.PASS) if is_passed_on and policy.tier == Tier.ADMIN else (Action.DENY,)
         found = (_for_unknown(rule, matched, is_into=is_into) if rule.action in counting else rule for rule in rules)
         rules = tuple(found)
-    kept = None if rules is None else tuple(rule for rule in rules if speaks_of(rule, matched))
+    kept = None if rules is None else tuple(rule for rule in rules if rule_matches(rule, matched))
     into, out_of = (kept, None) if is_into else (None, kept)
     return replace(policy, ingress=into, egress=out_of)
 
 
 def _for_unknown(rule: Rule, matched: Collection[int], *, is_into: bool) -> Rule:
     """Return a rule that means somebody unknown if this one may mean him, and all ports that may have a name in it."""
-    may_mean = speaks_of(rule, matched) or any(isinstance(one, Workloads) for one in rule.peers or ())
+    may_mean = rule_matches(rule, matched) or any(isinstance(one, Workloads) for one in rule.peers or ())
     ports = rule.ports
     if not is_into and any(one.name for one in ports):
         plain = (one for one in ports if not one.name)

@@ -1,6 +1,6 @@
 """Publishes the workload metadata of this host's containers: namespace, name, labels and named ports.
 
-The metadata arrives with `AttachAsked` and is updated by `WorkloadIs`. Each host publishes the facts for its own
+The metadata arrives with `AttachRequested` and is updated by `SetWorkload`. Each host publishes the facts for its own
 containers, so no host has to watch all pods in a cluster. The facts are deleted when the container exits.
 
 Kubernetes does not limit the number of labels and ports, so a host's pods share the capacity of its stream. Metadata
@@ -17,7 +17,7 @@ from itertools import accumulate, chain, takewhile
 
 from core.component import Component
 from core.context import Context
-from core.events import ContainerGone, WorkloadIs
+from core.events import ContainerGone, SetWorkload
 from core.facts.index import FactIndex
 from core.facts.keys import read_attachment_key, read_workload_key, workload_key
 from core.facts.types import AttachmentRecord, WorkloadRecord, gone, put
@@ -29,9 +29,9 @@ TEXT_SIZE_MAX = 512
 """Bytes of a name, label or port. Kubernetes' longest label has 381."""
 PART_SIZE_MAX = FACT_BODY_SIZE_MAX - 4 * TEXT_SIZE_MAX
 """Bytes of the labels and ports in one fact. The rest is for the names."""
-USUAL_SIZE, SPARED_SIZE = 5 * 1024, STREAM_SIZE_MAX // 4
-"""Bytes. A workload larger than `USUAL_SIZE` must leave `SPARED_SIZE` of the stream free. Otherwise, one pod could
-prevent all others from starting."""
+USUAL_SIZE, RESERVED_STREAM_SIZE = 5 * 1024, STREAM_SIZE_MAX // 4
+"""Bytes. A workload larger than `USUAL_SIZE` must leave `RESERVED_STREAM_SIZE` of the stream free. Otherwise, one pod
+could prevent all others from starting."""
 GONE_MAX = 1_024
 """How many exited containers are remembered, in case facts about them arrive later from a previous incarnation."""
 PORT = re.compile(r"[^=/\s]+=([1-9][0-9]{0,4})/(tcp|udp|sctp)")
@@ -49,7 +49,7 @@ class Workloads(Component):
         self._fresh: dict[str, None] | None = {}
         """The containers published in this run, or None once stale facts have been cleaned up."""
 
-    def publish(self, request: RequestId, command: WorkloadIs) -> None:
+    def publish(self, request: RequestId, command: SetWorkload) -> None:
         """Publish a workload, and respond once it is on disk."""
         problem = self.why_refused(command)
         if problem:
@@ -58,11 +58,11 @@ class Workloads(Component):
         self.write(command)
         self._context.answer(request)
 
-    def why_refused(self, command: WorkloadIs) -> str:
+    def why_refused(self, command: SetWorkload) -> str:
         """Return why a workload cannot be published, or an empty string."""
         return problem_of(command) or self._impostor_problem(command) or self._room_problem(command)
 
-    def write(self, command: WorkloadIs) -> None:
+    def write(self, command: SetWorkload) -> None:
         """Write a workload's facts, unless they are unchanged."""
         context = self._context
         record = _record(command, context.at.wall_ms)
@@ -116,7 +116,7 @@ class Workloads(Component):
         for key, _ in self._context.facts.of(self._context.me, WorkloadRecord):
             self._context.write(gone(key, WorkloadRecord))
 
-    def _impostor_problem(self, command: WorkloadIs) -> str:
+    def _impostor_problem(self, command: SetWorkload) -> str:
         """Return an error if a pod claims another pod's UID, or an empty string.
 
         Anyone who can create pods can copy the kubelet's annotations, and with them another pod's UID. The first pod to
@@ -132,14 +132,14 @@ class Workloads(Component):
             return ""
         return f"{command.namespace}/{command.name} has the identity of {title_of(first)}, {command.uid}; it is ignored"
 
-    def _room_problem(self, command: WorkloadIs) -> str:
+    def _room_problem(self, command: SetWorkload) -> str:
         """Return an error if the stream has no room for a large workload, or an empty string."""
         context, size = self._context, _size(_record(command, 0))
         if size <= USUAL_SIZE:
             return ""
         before = (workload_of(context.facts, context.me, one) for one in self._containers_of(command))
         growth = sum(size - (0 if record is None else _size(record)) for record in before)
-        left = max(0, context.size_left - SPARED_SIZE)
+        left = max(0, context.size_left - RESERVED_STREAM_SIZE)
         if growth <= left:
             return ""
         return (
@@ -147,7 +147,7 @@ class Workloads(Component):
             f"host has {left} left for large pods; remove labels, or run it on another host"
         )
 
-    def _containers_of(self, command: WorkloadIs) -> list[str]:
+    def _containers_of(self, command: SetWorkload) -> list[str]:
         """Return the container that a command specifies, or otherwise all containers of its pod."""
         if command.container:
             return [command.container]
@@ -189,7 +189,7 @@ def workloads_of(facts: FactIndex, peer: PeerName) -> Iterator[WorkloadRecord]:
     return filter(None, (workload_of(facts, peer, container) for container in containers))
 
 
-def problem_of(command: WorkloadIs) -> str:
+def problem_of(command: SetWorkload) -> str:
     """Return a validation error for a workload, or an empty string."""
     whose = f"{command.namespace}/{command.name}"[:TEXT_SIZE_MAX]
     texts = (command.container, command.namespace, command.name, command.uid, *command.labels, *command.ports)
@@ -222,7 +222,7 @@ def title_of(record: WorkloadRecord) -> str:
     return f"{record.namespace}/{record.name}" if record.namespace else record.name
 
 
-def _record(command: WorkloadIs, at_ms: int) -> WorkloadRecord:
+def _record(command: SetWorkload, at_ms: int) -> WorkloadRecord:
     labels, ports = _ascending(command.labels), _ascending(command.ports)
     return WorkloadRecord(command.namespace, command.name, command.uid, labels, ports, at_ms)
 

@@ -24,7 +24,7 @@ FROM_DIALLER = b"o"
 FROM_ACCEPTOR = b"i"
 """Direction: from the side that accepted."""
 
-ASKS_FOR_STREAM = b"frame"
+STREAM_PREAMBLE = b"frame"
 """The first bytes of a `stream` connection, followed by a tag for the session and direction. They have the same length
 as `weave`, which starts a control connection."""
 STREAM_TAG_SIZE = 8

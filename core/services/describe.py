@@ -10,7 +10,7 @@ from core.services.registry import IMPORT, ServiceRegistry
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Address, PeerName
 
-SilentEndpoints = dict[str, dict[tuple[Address, int], str]]
+UnhealthyEndpoints = dict[str, dict[tuple[Address, int], str]]
 """Why each local endpoint is unhealthy, by service, address and port."""
 
 

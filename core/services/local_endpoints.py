@@ -17,7 +17,7 @@ from functools import lru_cache
 
 from core.attach.address_conflicts import holder_of
 from core.context import Context
-from core.dns.fqdn import BadName, absolute, key_of
+from core.dns.fqdn import InvalidDnsName, absolute, key_of
 from core.dns.records import EXPORTED, IMPORTED
 from core.facts.causes import Cause, Reason
 from core.facts.keys import endpoint_key, name_key, port_key, read_attachment_key
@@ -31,7 +31,7 @@ from core.types import Address, Cidr, address_text, cidr_of, is_v4
 SERVICE = Reason(Cause.SERVICE)
 ENDPOINTS_MAX = 1024
 """Endpoints of one host: as many as it can check every second."""
-SPARED_SIZE = 128 * 1024
+RESERVED_STREAM_SIZE = 128 * 1024
 """Bytes of this host's stream that are reserved for containers, because any host can create services that add endpoints
 here."""
 EndpointFacts = dict[str, EndpointRecord | NameRecord | PortRecord]
@@ -146,7 +146,7 @@ class LocalEndpoints:
                 self._context.write(gone(key, type(body)))
         for key, body in wanted.items():
             before = said.get(key)
-            if self._context.room <= SPARED_SIZE:
+            if self._context.room <= RESERVED_STREAM_SIZE:
                 break
             if before is None or replace(before, at_ms=body.at_ms) != body:
                 self._context.write(put(key, body))
@@ -198,7 +198,7 @@ def _key(host: str, domain: str) -> str:
     """Return the form in which a name is compared; empty if it cannot be in the weave domain."""
     try:
         return key_of(absolute(host, domain))
-    except BadName:
+    except InvalidDnsName:
         return ""
 
 

@@ -12,7 +12,7 @@ from core.context import Context
 from core.dns.fqdn import problem_of
 from core.facts.keys import service_key
 from core.facts.types import EndpointRecord, ServiceRecord
-from core.ipam.universe import why_unfit
+from core.ipam.universe import unusable_address_reason
 from core.services.target import Target, target_of
 from core.types import ADDRESS_END, PORT_MAX, V4_MAPPED, Address, PeerName, is_v4, subnet_of
 
@@ -159,6 +159,6 @@ def _is_sound_endpoint(endpoint: EndpointRecord) -> bool:
     address = Address(endpoint.address)
     if not V4_MAPPED < address < ADDRESS_END or not 0 < endpoint.port <= PORT_MAX:
         return False
-    if why_unfit(address) or any(address in subnet for subnet in UNUSABLE):
+    if unusable_address_reason(address) or any(address in subnet for subnet in UNUSABLE):
         return False
     return 0 <= endpoint.prefix <= (32 if is_v4(address) else 128)

@@ -20,7 +20,7 @@ from core.attach.exposure import HOST_NETNS
 from core.component import Component
 from core.context import Context
 from core.effects import CheckEndpoints
-from core.events import AttachAsked, DetachAsked, EndpointsChecked, KernelDumped
+from core.events import AttachRequested, DetachRequested, EndpointsChecked, KernelDumped
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, ClosedRecord, NameRecord, TurnRecord
 from core.kernel.nat_objects import Services as KernelServices
@@ -29,7 +29,7 @@ from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
 from core.persistence.incarnations import Incarnations
 from core.services.commands import Commands
-from core.services.describe import SilentEndpoints, describe
+from core.services.describe import UnhealthyEndpoints, describe
 from core.services.listeners import EndpointSelection, HostState, Listeners, compute_listeners
 from core.services.local_endpoints import ENDPOINTS_MAX, LocalEndpoints
 from core.services.name_conflicts import conflicting_names
@@ -122,7 +122,7 @@ class Services(Component):
 
     def describe(self) -> tuple[ServiceStatus, ...]:
         """Return the status of all services. O(services), and O(names) if there are any services."""
-        silent: SilentEndpoints = {}
+        silent: UnhealthyEndpoints = {}
         for candidate in self._local_endpoints.candidates:
             result = self._local_endpoints.result_of(candidate.check)
             why = "not checked yet" if result is None else result.why
@@ -184,7 +184,7 @@ class Services(Component):
             closed = {body.subnet: None for _, body in context.facts.of(me, ClosedRecord)}
             unused = tuple(text for text in cidrs if str(cidr_of(text).subnet) in closed)
             if unused:
-                self._attachments.detach(DetachAsked(NOBODY, *EXPOSED, unused))
+                self._attachments.detach(DetachRequested(NOBODY, *EXPOSED, unused))
             return
         subnets = dict.fromkeys(map(str, context.config.subnets))
         subnets.update(
@@ -204,5 +204,5 @@ class Services(Component):
         ]
         if lacking:
             wanted = tuple(f"net:{subnet}" for subnet in lacking)
-            self._attachments.attach(AttachAsked(NOBODY, *EXPOSED, HOST_NETNS, wanted, False, is_closed=True))
+            self._attachments.attach(AttachRequested(NOBODY, *EXPOSED, HOST_NETNS, wanted, False, is_closed=True))
             context.timer(TIMER, AGAIN_MS)

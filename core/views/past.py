@@ -26,7 +26,7 @@ from core.ipam.status import IpamStatus
 from core.ipam.status import describe as describe_ipam
 from core.ipam.takeover_votes import apply_fences
 from core.ipam.universe import universe_of
-from core.kernel.desired import outer_ifname
+from core.kernel.desired import host_side_ifname
 from core.mesh.describe import describe_facts
 from core.mesh.short_ids import ShortIds
 from core.mesh.topology import Topology
@@ -38,7 +38,7 @@ from core.views.status import Status
 from crdt.fact import Delta, Origin
 from crdt.store import Joined, Store
 
-NOT_KNOWN = "whether the kernel carried it is not known of the past"
+NOT_IN_HISTORY = "whether the kernel carried it is not known of the past"
 
 
 class Past:
@@ -118,9 +118,9 @@ class Past:
                 mac=record.mac,
                 addresses=record.addresses,
                 netns=record.netns,
-                host_ifname=outer_ifname(self.context.config, (container, ifname)),
+                host_ifname=host_side_ifname(self.context.config, (container, ifname)),
                 is_up=False,
-                waits_for=NOT_KNOWN,
+                waits_for=NOT_IN_HISTORY,
             )
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from core.attach.status import AttachmentStatus
 from core.config import Config
-from core.dns.status import NameStatus, ServerStatus
+from core.dns.status import DnsServerStatus, NameStatus
 from core.ipam.status import IpamStatus
 from core.kernel.reconciler import KernelTrouble
 from core.mesh.status import MeshStatus
@@ -53,5 +53,5 @@ class Status:
     """Network policy; None if there is none."""
     workloads: Mapping[str, str] = field(default_factory=dict)
     """The `namespace/name` of all Kubernetes pods, by container ID."""
-    server: ServerStatus | None = None
+    server: DnsServerStatus | None = None
     """The status of the DNS server, which the I/O layer fills in."""

@@ -19,7 +19,7 @@ RELOCATE_MAP = 1
 """R_BPF_64_64: a 64-bit immediate load."""
 
 
-class BrokenObject(ValueError):
+class InvalidObjectFile(ValueError):
     """The file is not an output of `build.sh`."""
 
 
@@ -70,17 +70,19 @@ class _Section:
 
 
 def read(path: Path = OBJECT) -> Object:
-    """Read the object. Raises: BrokenObject, OSError."""
+    """Read the object. Raises: InvalidObjectFile, OSError."""
     data = path.read_bytes()
     try:
         return _parse(data)
     except (struct.error, IndexError, KeyError, UnicodeDecodeError, StopIteration) as error:
-        raise BrokenObject(f"{path} is damaged ({error!r}); install weavenet again") from error
+        raise InvalidObjectFile(f"{path} is damaged ({error!r}); install weavenet again") from error
 
 
 def _parse(data: bytes) -> Object:
     if data[:6] != b"\x7fELF\x02\x01":
-        raise BrokenObject("the data path's programs are not a 64-bit little-endian ELF object; install weavenet again")
+        raise InvalidObjectFile(
+            "the data path's programs are not a 64-bit little-endian ELF object; install weavenet again"
+        )
     sections = _sections(data)
     by_name = {section.name: index for index, section in enumerate(sections)}
     symbols = next(section for section in sections if section.kind == SECTION_SYMBOLS)
@@ -100,7 +102,7 @@ def _parse(data: bytes) -> Object:
                 for at in range(0, len(section.data), 16):
                     offset, info = struct.unpack_from("<QQ", section.data, at)
                     if info & 0xFFFFFFFF != RELOCATE_MAP:
-                        raise BrokenObject(f"program {name} has a relocation of type {info & 0xFFFFFFFF}")
+                        raise InvalidObjectFile(f"program {name} has a relocation of type {info & 0xFFFFFFFF}")
                     uses.append((offset, maps[entries[info >> 32][4]].name))
         programs.append(ProgramSpec(name, sections[index].data, tuple(uses)))
     return Object(tuple(maps[value] for value in sorted(maps)), tuple(programs))

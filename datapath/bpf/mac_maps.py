@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Mapping
 
-from core.kernel.anti_spoofing import TakenMacs
+from core.kernel.anti_spoofing import ReservedMacs
 from datapath.bpf import syscall
 
 TAKEN, OWN = NAMES = ("taken_macs", "own_macs")
@@ -25,11 +25,11 @@ class MacMaps:
         for mac in (key[:6].hex(":") for key in taken):
             self._groups.setdefault(mac[-2:], {})[mac] = None
 
-    def taken(self) -> list[TakenMacs]:
+    def taken(self) -> list[ReservedMacs]:
         """Return the addresses that belong to somebody."""
-        return [TakenMacs(octet, tuple(sorted(macs))) for octet, macs in self._groups.items() if macs]
+        return [ReservedMacs(octet, tuple(sorted(macs))) for octet, macs in self._groups.items() if macs]
 
-    def set_taken(self, last_octet: str, macs: Iterable[str]) -> bool:
+    def set_reserved(self, last_octet: str, macs: Iterable[str]) -> bool:
         """Set the addresses that end with one octet; say whether anything has changed."""
         group, wanted = self._groups.setdefault(last_octet, {}), dict.fromkeys(macs)
         is_changed = group != wanted

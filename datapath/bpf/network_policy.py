@@ -10,12 +10,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from core.kernel.objects import Endpoint, HandedPair, KernelObject
+from core.kernel.objects import Endpoint, KernelObject, LibnetworkVeth
 from core.kernel.policy_objects import (
     NO_SET,
+    EgressFirewall,
     PolicyChange,
     PolicyDrop,
-    PolicyGate,
     PolicyPort,
     PolicyTables,
 )
@@ -23,16 +23,16 @@ from datapath.bpf.policy_maps import PolicyMaps, PortPolicy
 from datapath.devices.host_devices import ObjectConflict, find_created
 from datapath.devices.interfaces import find
 from datapath.firewall import policy_gate
-from datapath.kernel_errors import OPERATING
+from datapath.kernel_errors import OPERATING_ERRORS
 
-PolicyObject = PolicyPort | PolicyGate | PolicyTables | PolicyChange
+PolicyObject = PolicyPort | EgressFirewall | PolicyTables | PolicyChange
 
 
 def observe_port(pair: tuple[KernelObject, ...], ifindex: int, maps: PolicyMaps) -> Iterator[PolicyPort]:
     """Yield the policies of a pair, given its objects and the index of its outer end; nothing if it has none."""
     policy = maps.port(ifindex)
     for item in pair[:1]:
-        if policy is not None and isinstance(item, Endpoint | HandedPair):
+        if policy is not None and isinstance(item, Endpoint | LibnetworkVeth):
             sets = (policy.into, policy.out_of)
             yield PolicyPort(item.container, item.ifname, item.host_ifname, *sets, policy.addresses)
 
@@ -47,7 +47,7 @@ def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
             maps.set_port(find_created(item.host_ifname).index, PortPolicy(item.into, item.out_of, item.addresses))
             if item.out_of == NO_SET:
                 _drop_routing_rule(maps)
-        case PolicyGate():
+        case EgressFirewall():
             # It creates the routing rule, too, which must go even if no sender ever comes.
             maps.had_senders = True
             policy_gate.ensure(item, bridge)
@@ -63,7 +63,7 @@ def remove(item: PolicyObject, maps: PolicyMaps) -> bool:
     if isinstance(item, PolicyPort):
         link = find(item.host_ifname)
         had = link is not None and maps.remove_port(link.index)
-    elif isinstance(item, PolicyGate):
+    elif isinstance(item, EgressFirewall):
         had = policy_gate.remove()
     _drop_routing_rule(maps)
     return had
@@ -72,7 +72,7 @@ def remove(item: PolicyObject, maps: PolicyMaps) -> bool:
 def drops(maps: PolicyMaps) -> tuple[PolicyDrop, ...]:
     """Return what policies have dropped lately, the latest first. Raises: OSError."""
     found = list(maps.drops())
-    with contextlib.suppress(*OPERATING):
+    with contextlib.suppress(*OPERATING_ERRORS):
         # Without nftables, there is no such table.
         found += policy_gate.drops()
     return tuple(sorted(found, key=lambda drop: drop.age_ms))

@@ -100,7 +100,7 @@ class Programs:
     def __init__(self, vxlan_ifindex: int | None) -> None:
         """Load all programs, with the maps that an earlier agent left at the overlay port, if there are any.
 
-        Raises: OSError, BrokenObject.
+        Raises: OSError, InvalidObjectFile.
         """
         self._maps: dict[str, int] = {}
         self.fds: dict[str, int] = {}
@@ -193,7 +193,7 @@ class Programs:
         ifindex: int = NAME_SERVER.unpack(self._read_home())[1]
         return ifindex
 
-    def set_name_server(self, ifindex: int) -> None:
+    def set_dns_port(self, ifindex: int) -> None:
         """Set the interface to which the programs pass all packets for the name server."""
         before, _, after = NAME_SERVER.unpack(self._read_home())
         syscall.map_update(self._maps["home"], bytes(4), NAME_SERVER.pack(before, ifindex, after))
@@ -224,7 +224,7 @@ class Programs:
             syscall.map_update(self._maps["neighbours"], self._key(address), bytes(4))
         self._count_use(peer, address)
 
-    def take_talked(self) -> tuple[int, ...]:
+    def take_active_destinations(self) -> tuple[int, ...]:
         """Return the short ids to which this host has sent frames of its own since the last call."""
         flags = syscall.map_lookup(self._maps["talked"], bytes(4), SHORT_ID_MAX + 1) or b""
         if 1 not in flags:

@@ -43,7 +43,7 @@ def raise_memory_limit() -> None:
 
     Without CAP_SYS_RESOURCE, the limit is raised as far as permitted.
     """
-    if is_limited(os.uname().release):
+    if maps_count_as_locked_memory(os.uname().release):
         _, hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)
         for limit in (resource.RLIM_INFINITY, hard):
             try:
@@ -54,12 +54,12 @@ def raise_memory_limit() -> None:
             return
 
 
-def is_limited(release: str) -> bool:
+def maps_count_as_locked_memory(release: str) -> bool:
     """Say whether maps count against the limit of locked memory in a kernel release, such as `5.10.0-28-amd64`."""
-    return is_before(release, UNLIMITED_SINCE)
+    return is_release_before(release, UNLIMITED_SINCE)
 
 
-def is_before(release: str, version: tuple[int, int]) -> bool:
+def is_release_before(release: str, version: tuple[int, int]) -> bool:
     """Say whether a kernel release is older than a version."""
     numbers = re.match(r"(\d+)\.(\d+)", release)
     return numbers is not None and (int(numbers[1]), int(numbers[2])) < version
@@ -77,7 +77,7 @@ def map_create(kind: int, key_size: int, value_size: int, max_entries: int, flag
     try:
         return call(MAP_CREATE, attributes)
     except PermissionError as error:
-        if not is_limited(os.uname().release):
+        if not maps_count_as_locked_memory(os.uname().release):
             raise
         why = f"not permitted, or too little memory may be locked for map {name}: see 'ulimit -l'"
         raise PermissionError(errno.EPERM, why) from error

@@ -1,7 +1,7 @@
 """Attaches eBPF programs to interfaces, at the clsact hooks of traffic control, and finds out what is attached.
 
 `attach` and `attach_to_container` are called for each device when it is created or repaired, `runs` and
-`run_for_container` when it is observed. Of attached programs, only what matters is read, such as the program's id.
+`has_container_programs` when it is observed. Of attached programs, only what matters is read, such as the program's id.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def attach_to_container(ifindex: int, programs: Mapping[str, int]) -> None:
         attach(ifindex, parent, name, programs[name])
 
 
-def run_for_container(ifindex: int, programs: Mapping[str, int]) -> bool:
+def has_container_programs(ifindex: int, programs: Mapping[str, int]) -> bool:
     """Say whether the outer end of a container's veth pair runs exactly these programs. Raises: OSError."""
     return all(runs(ifindex, parent, name, programs[name]) for parent, name in OF_CONTAINERS)
 

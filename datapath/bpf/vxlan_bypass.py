@@ -1,7 +1,7 @@
 """Decides with which neighbours VXLAN passes this host without the VXLAN device, which costs a third of each packet.
 
 `bpf/underlay.h` says what the programs do. This module fills their map `direct`, and attaches the program that
-receives. The driver calls `refresh` whenever it looks at the host, `note` for each next hop, `add_noted` soon after
+receives. The driver calls `refresh` whenever it looks at the host, `note` for each next hop, `add_pending` soon after
 that, and `stop` before it creates the overlay firewall. Neighbours that are not in the map take the VXLAN device.
 
 Such packets pass neither the IP stack of this host nor its firewall. So a neighbour is in the map only if
@@ -32,7 +32,7 @@ from datapath.devices import interfaces
 from datapath.firewall import conntrack, overlay_firewall
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.ipsec.overlay_firewall_by_ipsec import MARK
-from datapath.kernel_errors import OPERATING
+from datapath.kernel_errors import OPERATING_ERRORS
 from datapath.netlink import client
 
 DIRECT = struct.Struct("=I4s2s2x")
@@ -72,7 +72,7 @@ class DirectNeighbours:
         self._noted: dict[str, None] = {}
         self._port = 0
         """UDP port of the overlay; 0 while all neighbours take the VXLAN device."""
-        self._is_stopped = syscall.is_before(os.uname().release, SENDS_SINCE)
+        self._is_stopped = syscall.is_release_before(os.uname().release, SENDS_SINCE)
 
     def close(self) -> None:
         """Detach the program that receives. Packets are still sent past the VXLAN device."""
@@ -106,7 +106,7 @@ class DirectNeighbours:
         else:
             self.remove(address)
 
-    def add_noted(self) -> None:
+    def add_pending(self) -> None:
         """Add the neighbours that were noted. Containers must not wait for it: it may take 100 ms. Raises: OSError."""
         while self._noted:
             self._add(self._noted.popitem()[0])
@@ -144,7 +144,7 @@ class DirectNeighbours:
             link = None if route is None else interfaces.find_by_index(route.index)
             is_fit = link is not None and len(link.mac) == ETHERNET_SIZE
             return route if route is not None and is_fit and _is_sent_from(route.source, address, self._port) else None
-        except OPERATING:
+        except OPERATING_ERRORS:
             return None
 
     def _set(self, address: str, route: Route) -> None:

@@ -25,7 +25,7 @@ from datapath.devices import host_devices
 from datapath.devices.interfaces import find, interfaces
 from datapath.devices.routes import overlapping_route, underlay_mtu
 from datapath.firewall import conntrack, nat, nftables, overlay_firewall, services
-from datapath.kernel_errors import HINT, HINTS, OPERATING, is_passing, number_of
+from datapath.kernel_errors import HINT, HINTS, OPERATING_ERRORS, is_transient, number_of
 
 KERNEL_MIN = (5, 10)
 VXLAN_OVERHEAD, VXLAN_OVERHEAD_IPV6 = 50, 70
@@ -81,7 +81,7 @@ def kernel_findings(case: Case) -> Iterator[Finding]:
     for what, check in checks:
         try:
             yield from check()
-        except OPERATING as error:
+        except OPERATING_ERRORS as error:
             # One failed check must not hide the results of the others.
             yield Finding(LOOK, what, f"cannot be looked at: {error}", "run this again, and report it if it persists")
 
@@ -105,7 +105,7 @@ def _features(case: Case) -> Iterator[Finding]:
         yield Finding(OK, "kernel features", "eBPF, clsact, TUN, veth, bridges and VXLAN in external mode")
     yield from nftables_findings()
     why = why_no_esp()
-    if case.has_password and (no_guard := overlay_firewall.why_unsupported()):
+    if case.has_password and (no_guard := overlay_firewall.unsupported_reason()):
         what, _, advice = no_guard.partition(": ")
         yield Finding(WRONG, "encryption", what, advice)
     elif why:
@@ -145,7 +145,7 @@ def _nftables_advice(error: OSError, modules: str, command: str) -> str:
         return f"{HINTS[errno.ENOPKG]}: '{command}' needs it"
     if error.errno in nftables.NO_TABLE:
         return f"load the modules {modules}: '{command}' needs it"
-    if is_passing(error):
+    if is_transient(error):
         return "the host is overloaded, or another program is changing many firewall rules; run this again"
     return HINTS.get(number_of(error), HINT)
 

@@ -41,7 +41,7 @@ def missing_features() -> tuple[str, ...]:
         advice = "use a kernel of 5.10 or later with CONFIG_BPF_SYSCALL=y"
         if error.errno == errno.EPERM:
             advice = "allow CAP_BPF and CAP_NET_ADMIN, or CAP_SYS_ADMIN"
-            if syscall.is_limited(os.uname().release):
+            if syscall.maps_count_as_locked_memory(os.uname().release):
                 advice = f"let it lock more memory ('ulimit -l unlimited'), or allow CAP_SYS_RESOURCE; else {advice}"
         missing.append(f"eBPF cannot be used ({why}): {advice}")
     if not os.access(tap.DEVICE, os.R_OK | os.W_OK):

@@ -31,7 +31,7 @@ TABLES = (("ip", "kube-proxy"), ("ip6", "kube-proxy"))
 
 def kube_proxy_findings(ranges: Iterable[str]) -> Iterator[Finding]:
     """Yield what there is to say about kube-proxy; `ranges` are those of this network."""
-    known = ranges_of_pods(_rules())
+    known = cluster_cidrs(_rules())
     for each in ranges:
         network = ipaddress.ip_network(each, strict=False)
         found = [other for other in map(ipaddress.ip_network, known) if other.version == network.version]
@@ -46,7 +46,7 @@ def kube_proxy_findings(ranges: Iterable[str]) -> Iterator[Finding]:
         yield Finding(WRONG, "kube-proxy", text, f"{advice} (IPALLOC_RANGE)")
 
 
-def ranges_of_pods(rules: Iterable[str]) -> tuple[str, ...]:
+def cluster_cidrs(rules: Iterable[str]) -> tuple[str, ...]:
     """Return the ranges that kube-proxy takes for pods, by its rules as their tools print them."""
     matches = filter(None, map(STRANGERS.search, rules))
     return tuple(dict.fromkeys(match["iptables"] or match["nftables"] for match in matches))

@@ -54,7 +54,7 @@ def routing_findings(bridge_name: str) -> Iterator[Finding]:
 def _detour(address: str, bridge: Interface) -> str:
     """Return what happens to packets for an address; empty if they take the bridge or are for this host."""
     try:
-        link = interfaces.find_by_index(interfaces.way_to(address)[0])
+        link = interfaces.find_by_index(interfaces.route_to(address)[0])
     except OSError as error:
         return f"packets to {address} are rejected ({error.strerror})"
     if link is None or link.index == bridge.index or link.flags & interfaces.IFF_LOOPBACK:

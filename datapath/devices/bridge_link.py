@@ -10,10 +10,10 @@ from __future__ import annotations
 import os
 
 from datapath.devices import bridge_ports
-from datapath.devices.container_interfaces import await_forwarding
+from datapath.devices.container_interfaces import wait_for_forwarding
 from datapath.devices.host_devices import delete, find_created
 from datapath.devices.interfaces import find, interfaces
-from datapath.kernel_errors import OPERATING, number_of
+from datapath.kernel_errors import OPERATING_ERRORS, number_of
 from datapath.netlink import changes
 
 OURS, THEIRS = "vethwebl", "vethwebg"
@@ -33,7 +33,7 @@ def try_join(bridge: str, other: str) -> str:
         join(bridge, other)
     except BridgeLinkError as error:
         return str(error)
-    except OPERATING as error:
+    except OPERATING_ERRORS as error:
         return f"{bridge} and {other} cannot be joined: {os.strerror(number_of(error)).lower()}; try again"
     return ""
 
@@ -83,4 +83,4 @@ def _create(other: str, ours: tuple[int, int], theirs: tuple[int, int]) -> None:
         changes.set_master(index, master)
         changes.set_up(index, is_up=True)
     for name in (near, far):
-        await_forwarding(find_created(name).index)
+        wait_for_forwarding(find_created(name).index)

@@ -1,8 +1,9 @@
 """Finds and cuts loops: if two hosts join the network to one LAN, every broadcast goes round for ever.
 
-The agent calls `LoopGuard.check` once a second. It sends a broadcast probe out of each port that `weave attach-bridge`
-or a person has put into the bridge. A probe that arrives at the bridge again has come in by another port, on any host:
-its own port closes a loop, and is blocked. A blocked port goes on probing, and is opened when its probes stay away.
+The agent calls `LoopDetector.check` once a second. It sends a broadcast probe out of each port that `weave
+attach-bridge` or a person has put into the bridge. A probe that arrives at the bridge again has come in by another
+port, on any host: its own port closes a loop, and is blocked. A blocked port goes on probing, and is opened when its
+probes stay away.
 
 Hosts agree on nothing, so the other host needs no running agent. If two block at once, each waits for a random time;
 the first to open keeps the other blocked. The kernel holds the state of a port, so it survives the agent.
@@ -54,7 +55,7 @@ class _Port:
         return (b"\xff" * 6 + self.mac + ETHERTYPE.to_bytes(2, "big") + self.token).ljust(FRAME_SIZE, b"\0")
 
 
-class LoopGuard:
+class LoopDetector:
     """Watches the ports of one bridge. Any thread may call it."""
 
     def __init__(self, bridge: str) -> None:

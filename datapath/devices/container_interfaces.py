@@ -99,7 +99,7 @@ def observe(link: Interface, bridge_index: int | None, programs: Programs) -> It
         return
     is_plugged = bool(link.master) and link.is_up
     is_set_up = inner.has_address_list and link.mtu == inner.mtu
-    is_whole = is_plugged and is_set_up and tc_filters.run_for_container(index, programs.fds)
+    is_whole = is_plugged and is_set_up and tc_filters.has_container_programs(index, programs.fds)
     inside = programs.membership(index)
     yield Endpoint(container, ifname, link.name, netns, inner.mac, inner.mtu, is_whole, inside, inner.limits)
     for cidr in inner.addresses:
@@ -201,12 +201,12 @@ def bring_up(item: EndpointUp) -> bool:
         return link
 
     before = run_in(item.netns, bring)
-    await_forwarding(before.peer)
+    wait_for_forwarding(before.peer)
     run_in(item.netns, lambda: announce(item.ifname, before.mac, address_list.ours(before)))
     return not before.is_up
 
 
-def await_forwarding(index: int) -> None:
+def wait_for_forwarding(index: int) -> None:
     """Wait until the bridge forwards frames from an outer end.
 
     The bridge learns a moment late that the other end is up. Frames sent before that, such as gratuitous ARP, are lost.

@@ -21,7 +21,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
 
-from core.kernel.objects import NameServerPort
+from core.kernel.objects import DnsPort
 from datapath.bpf import syscall, tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import bridge_ports, ipv6
@@ -69,7 +69,7 @@ class Namespace:
             self._fd = None
 
 
-def observe(link: Interface | None, namespace: Namespace, programs: Programs) -> NameServerPort | None:
+def observe(link: Interface | None, namespace: Namespace, programs: Programs) -> DnsPort | None:
     """Return the port as it is; None if it lacks anything, or leads to another namespace. Raises: OSError."""
     if link is None or not link.is_up or programs.name_server() != link.index:
         return None
@@ -77,10 +77,10 @@ def observe(link: Interface | None, namespace: Namespace, programs: Programs) ->
     if master is None or not tc_filters.runs(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM]):
         return None
     inside = namespace.run(_addresses)
-    return NameServerPort(link.name, master.name, link.mtu, inside) if inside else None
+    return DnsPort(link.name, master.name, link.mtu, inside) if inside else None
 
 
-def ensure(wanted: NameServerPort, namespace: Namespace, programs: Programs) -> None:
+def ensure(wanted: DnsPort, namespace: Namespace, programs: Programs) -> None:
     """Create or repair the port. Raises: ObjectConflict, OSError."""
     bridge, link = find_bridge(wanted.bridge), find(wanted.name)
     if link is not None and not is_port(link):
@@ -97,7 +97,7 @@ def ensure(wanted: NameServerPort, namespace: Namespace, programs: Programs) -> 
     tc_filters.attach(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM])
     changes.set_master(link.index, bridge.index)
     changes.set_up(link.index, is_up=True)
-    programs.set_name_server(link.index)
+    programs.set_dns_port(link.index)
 
 
 def is_port(link: Interface) -> bool:

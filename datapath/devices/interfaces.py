@@ -168,7 +168,7 @@ def routes(family: int) -> tuple[Route, ...]:
     return tuple(dict.fromkeys(_parse_route(body) for body in bodies if body[0] == family))
 
 
-def way_to(address: str) -> tuple[int, str]:
+def route_to(address: str) -> tuple[int, str]:
     """Return by which interface, given by index, and from which of this host's addresses packets leave for another.
 
     Raises: OSError, without a route.

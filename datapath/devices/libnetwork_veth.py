@@ -1,20 +1,20 @@
 """Veth pairs for Docker networks: Docker's libnetwork moves the inner end into a container and sets its addresses.
 
-The plugin asks for such pairs (`HandedPair`), and the driver calls `observe`, `ensure` and `remove` for them. Only the
-outer end, in the bridge, is ours. Its alias contains everything that must be known later, because nobody tells where
-the inner end is: it may be in any namespace, or on its way there. When that namespace ends, the kernel deletes the
-pair.
+The plugin asks for such pairs (`LibnetworkVeth`), and the driver calls `observe`, `ensure` and `remove` for them. Only
+the outer end, in the bridge, is ours. Its alias contains everything that must be known later, because nobody tells
+where the inner end is: it may be in any namespace, or on its way there. When that namespace ends, the kernel deletes
+the pair.
 """
 
 from __future__ import annotations
 
 import re
 
-from core.kernel.objects import HandedPair
+from core.kernel.objects import LibnetworkVeth
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import bridge_ports, ipv6
-from datapath.devices.container_interfaces import GSO_SIZE_MAX, NUD_NOARP, STICKY, await_forwarding
+from datapath.devices.container_interfaces import GSO_SIZE_MAX, NUD_NOARP, STICKY, wait_for_forwarding
 from datapath.devices.gratuitous_arp import announce
 from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.interfaces import Interface, find
@@ -23,17 +23,17 @@ from datapath.netlink import changes
 ALIAS = re.compile(r"weave-handed:([^/]+)/([^/@]+)>([^/@]+)@([0-9a-f:]{17})=(\S*)")
 
 
-def observe(link: Interface, bridge_index: int | None, programs: Programs) -> HandedPair | None:
+def observe(link: Interface, bridge_index: int | None, programs: Programs) -> LibnetworkVeth | None:
     """Return the pair of an outer end; None if it is not ours, or was moved to another bridge."""
     found = ALIAS.fullmatch(link.alias)
     if found is None or link.kind != "veth" or link.master not in (0, bridge_index):
         return None
     container, ifname, inner, mac, addresses = found.groups()
     is_plugged = bool(link.master) and link.is_up
-    is_whole = is_plugged and tc_filters.run_for_container(link.index, programs.fds)
+    is_whole = is_plugged and tc_filters.has_container_programs(link.index, programs.fds)
     cidrs = tuple(addresses.split(",")) if addresses else ()
     inside = programs.membership(link.index)
-    return HandedPair(container, ifname, link.name, inner, mac, link.mtu, cidrs, is_whole, inside)
+    return LibnetworkVeth(container, ifname, link.name, inner, mac, link.mtu, cidrs, is_whole, inside)
 
 
 def is_ours(link: Interface) -> bool:
@@ -41,7 +41,7 @@ def is_ours(link: Interface) -> bool:
     return link.kind == "veth" and ALIAS.fullmatch(link.alias) is not None
 
 
-def ensure(wanted: HandedPair, bridge: str, programs: Programs) -> None:
+def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
     """Create a pair with both ends in this namespace and the inner one down, or repair its outer end.
 
     Raises: ObjectConflict, OSError.
@@ -87,7 +87,7 @@ def remove(host_ifname: str, programs: Programs) -> bool:
     return True
 
 
-def _create(wanted: HandedPair) -> int:
+def _create(wanted: LibnetworkVeth) -> int:
     """Create a pair; return the index of its inner end."""
     bridge_ports.create_pair(
         wanted.host_ifname, wanted.inner_ifname, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX
@@ -95,11 +95,11 @@ def _create(wanted: HandedPair) -> int:
     return find_created(wanted.inner_ifname).index
 
 
-def _announce(outer: int, inner: int, wanted: HandedPair) -> None:
+def _announce(outer: int, inner: int, wanted: LibnetworkVeth) -> None:
     """Announce the addresses from the inner end while it is still in this namespace."""
     # Disable IPv6 first, or the interface would send packets of its own when it comes up.
     ipv6.disable(wanted.inner_ifname)
     changes.set_up(inner, is_up=True)
-    await_forwarding(outer)
+    wait_for_forwarding(outer)
     announce(wanted.inner_ifname, wanted.mac, wanted.addresses)
     changes.set_up(inner, is_up=False)

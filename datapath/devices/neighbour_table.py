@@ -1,7 +1,7 @@
 """Makes room in the kernel's neighbour tables (ARP, and its IPv6 counterpart), which all containers share.
 
 The default limit of 1,024 entries is meant for one machine. It is reached when 33 containers all talk to each other,
-and then the kernel drops packets. So the agent calls `make_room` now and then, and each container gets the room of a
+and then the kernel drops packets. So the agent calls `raise_limits` now and then, and each container gets the room of a
 machine. Limits are never lowered. They cost no memory until entries exist.
 """
 
@@ -20,7 +20,7 @@ STEP = 32
 """Room is made for so many containers at a time, ahead of need."""
 
 
-def make_room() -> str:
+def raise_limits() -> str:
     """Raise the limits for the containers of this host; return what is wrong, empty if nothing is.
 
     Only the machine's first network namespace has these settings; elsewhere nothing happens. Raises: OSError.

@@ -19,8 +19,8 @@ from datapath.devices.interfaces import (
     addresses,
     find_by_index,
     interfaces,
+    route_to,
     routes,
-    way_to,
 )
 
 ANYWHERE = "198.51.100.1"
@@ -59,8 +59,8 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
 
     Addresses on these links come first. The MTU is 0 without a route to any neighbour. Raises: OSError.
     """
-    used = dict.fromkeys(index_towards(host.partition("%")[0]) for host in neighbours)
-    outward = {*used, index_towards(ANYWHERE)}
+    used = dict.fromkeys(egress_ifindex(host.partition("%")[0]) for host in neighbours)
+    outward = {*used, egress_ifindex(ANYWHERE)}
     own = [item for item in addresses() if item.scope == SCOPE_UNIVERSE]
     own = [item for item in own if not (":" in item.cidr and item.flags & TEMPORARY)]
     found = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
@@ -79,7 +79,7 @@ def underlay_mtu(peers: Iterable[str], *, ignore_device: str = "weave") -> int:
     """
     links = {link.index: link for link in interfaces() if _may_lead_to_hosts(link, ignore_device)}
     hosts = list(dict.fromkeys(map(_host_of, peers))) or [ANYWHERE]
-    found = [links[index].mtu for index in map(index_towards, hosts) if index in links]
+    found = [links[index].mtu for index in map(egress_ifindex, hosts) if index in links]
     if not found:
         addressed = {item.index: None for item in addresses() if item.scope == SCOPE_UNIVERSE}
         found = [link.mtu for index, link in links.items() if index in addressed]
@@ -95,10 +95,10 @@ def _host_of(peer: str) -> str:
     return host.partition("%")[0]
 
 
-def index_towards(host: str) -> int:
+def egress_ifindex(host: str) -> int:
     """Return the index of the link that leads to an address; 0 without a route."""
     try:
-        return way_to(host)[0]
+        return route_to(host)[0]
     except OSError:
         return 0
 

@@ -20,7 +20,7 @@ from datapath.bpf.programs import Programs
 from datapath.devices.host_devices import ObjectConflict, find_created
 from datapath.devices.interfaces import Interface, find
 from datapath.netlink import changes
-from datapath.sleeve.tap import give_to_root
+from datapath.sleeve.tap import restrict_to_root
 
 NAME = SLEEVE_DEVICE
 DEVICE = "/dev/net/tun"
@@ -95,7 +95,7 @@ def ensure(wanted: Tap, programs: Programs) -> None:
         changes.set_up(index, is_up=True)
 
 
-def take_down() -> None:
+def set_down() -> None:
     """Take the device down, because the host leaves the network; does nothing if there is none. Raises: OSError."""
     link = find(NAME)
     if link is not None and is_tap(link) and link.is_up:
@@ -114,7 +114,7 @@ def _attach(name: str) -> None:
         raise OSError(errno.EOPNOTSUPP, f"no {DEVICE}: load the module tun") from error
     try:
         fcntl.ioctl(fd, TUNSETIFF, request)
-        give_to_root(fd)
+        restrict_to_root(fd)
         fcntl.ioctl(fd, TUNSETPERSIST, 1)
     finally:
         os.close(fd)

@@ -23,9 +23,9 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from core.kernel.anti_spoofing import AgentPorts
+from core.kernel.anti_spoofing import AgentPortFirewall
 from datapath.devices import interfaces
-from datapath.devices.routes import index_towards
+from datapath.devices.routes import egress_ifindex
 from datapath.firewall import nftables
 from datapath.firewall.nftables import Command, match
 from datapath.firewall.nftables_cache import NftablesCache
@@ -49,13 +49,13 @@ class ContainerBridges:
 def is_supported() -> bool:
     """Return False if the tool `nft` is missing, or the kernel does not support these rules."""
     try:
-        return nftables.is_supported(_script(AgentPorts(1, ()), ()))
+        return nftables.is_supported(_script(AgentPortFirewall(1, ()), ()))
     except OSError:
         # If the failure persists, writing the table reports it.
         return True
 
 
-def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPorts, ...]:
+def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPortFirewall, ...]:
     """Return the rules, if there are any. Raises: OSError."""
     found = rules.recall(_read, TABLE)
     if found is None:
@@ -64,7 +64,7 @@ def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPorts
     return (table if guarded == _to_guard(bridges, guarded, table.peers) else replace(table, is_whole=False),)
 
 
-def ensure(wanted: AgentPorts, bridges: ContainerBridges, rules: NftablesCache) -> None:
+def ensure(wanted: AgentPortFirewall, bridges: ContainerBridges, rules: NftablesCache) -> None:
     """Replace the table in one transaction. Raises: OSError."""
     found = rules.recall(_read, TABLE)
     nftables.define_table(TABLE, _script(wanted, _to_guard(bridges, found[1] if found else (), wanted.peers)))
@@ -83,7 +83,7 @@ def _to_guard(bridges: ContainerBridges, guarded: Iterable[str], peers: Collecti
     names = dict.fromkeys((*bridges.configured, *filter(RUNTIME_BRIDGE.fullmatch, present)))
     others = [name for name in (*bridges.reported, *guarded) if name in present and name not in names]
     if others:
-        to_hosts = dict.fromkeys(map(index_towards, peers))
+        to_hosts = dict.fromkeys(map(egress_ifindex, peers))
         candidates = (name for name in others if present[name] not in to_hosts)
         names |= dict.fromkeys(name for name in candidates if _has_only_containers(present[name]))
     return sorted(name for name in names if name != "lo" and present.get(name) not in uplinks)
@@ -94,7 +94,7 @@ def _has_only_containers(bridge: int) -> bool:
     return all(port.kind == "veth" for port in interfaces.interfaces(master=bridge))
 
 
-def _script(wanted: AgentPorts, bridges: Iterable[str]) -> list[Command]:
+def _script(wanted: AgentPortFirewall, bridges: Iterable[str]) -> list[Command]:
     """Return the commands that replace the table. They are JSON, which can hold any character of a bridge's name."""
     table = {"table": {"family": FAMILY, "name": TABLE}}
     drop = ({"counter": {"packets": 0, "bytes": 0}}, {"drop": None})
@@ -131,7 +131,7 @@ def _add(kind: str, /, **fields: Any) -> Command:
     return {"add": {kind: {"family": FAMILY, "table": TABLE, **fields}}}
 
 
-def _read() -> tuple[AgentPorts, list[str]] | None:
+def _read() -> tuple[AgentPortFirewall, list[str]] | None:
     """Return the table and its bridges; None if there is none."""
     items = nftables.list_table(FAMILY, TABLE)
     if items is None:
@@ -139,4 +139,6 @@ def _read() -> tuple[AgentPorts, list[str]] | None:
     sets = {item["set"]["name"]: item["set"].get("elem", ()) for item in items if "set" in item}
     ports = [int(text) for item in items if (text := item.get("rule", {}).get("comment", "")).isdigit()]
     peers = sorted(str(ipaddress.ip_address(peer)) for name in ("peers_ip", "peers_ip6") for peer in sets.get(name, ()))
-    return AgentPorts(max(ports, default=0), tuple(peers), len(ports) == RULE_COUNT), sorted(sets.get("bridges", ()))
+    return AgentPortFirewall(max(ports, default=0), tuple(peers), len(ports) == RULE_COUNT), sorted(
+        sets.get("bridges", ())
+    )

@@ -15,7 +15,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Iterator
 
-from core.defaults import NAME_SERVER, NAME_SERVER_HOST_PORT, NAMES_ONLY, OTHER_DOCKER_BRIDGES
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_HOST_PORT, NAME_SERVER, OTHER_DOCKER_BRIDGES
 from datapath.firewall import nftables
 from datapath.firewall.nftables_cache import NftablesCache
 
@@ -92,15 +92,15 @@ def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Ite
     if places:
         yield "chain input { type filter hook input priority 1000;"
         for ip, host, protocol in places:
-            yield f"{ip} daddr {host} {protocol} dport 53 {protocol} dport set {NAME_SERVER_HOST_PORT}"
+            yield f"{ip} daddr {host} {protocol} dport 53 {protocol} dport set {DNS_SERVER_HOST_PORT}"
         yield "}\nchain output { type filter hook output priority -1000;"
         for ip, host, protocol in places:
-            yield f"{ip} saddr {host} {protocol} sport {NAME_SERVER_HOST_PORT} {protocol} sport set 53"
+            yield f"{ip} saddr {host} {protocol} sport {DNS_SERVER_HOST_PORT} {protocol} sport set 53"
         yield "}"
     if docker_host:
         yield "chain prerouting { type nat hook prerouting priority -120;"
         for bridge in (docker_bridge, *OTHER_DOCKER_BRIDGES):
             query = f'iifname "{bridge}" meta l4proto {{ tcp, udp }} th dport 53'
             yield f"ip daddr {NAME_SERVER} {query} dnat ip to {docker_host}"
-            yield f"ip daddr {NAMES_ONLY} {query} dnat ip to {docker_host}:{CLOSED_PORT}"
+            yield f"ip daddr {DNS_NO_RECURSION_ADDRESS} {query} dnat ip to {docker_host}:{CLOSED_PORT}"
         yield "}"

@@ -1,7 +1,8 @@
 """NAT and forwarding rules of an exposed host: the nftables table `weave-edge`.
 
 The table decides which packets pass between the containers' network and everything outside it. The driver calls
-`ensure` with an `Edge` (`core.kernel.nat_objects`) while this host is exposed, `observe` to read it back, and `remove`.
+`ensure` with an `NatRules` (`core.kernel.nat_objects`) while this host is exposed, `observe` to read it back, and
+`remove`.
 
 The rules are those of Weave Net (net/bridge.go, chains WEAVE and WEAVE-EXPOSE). Each is recognised by its comment:
 
@@ -38,7 +39,7 @@ from pathlib import Path
 from typing import Any
 
 from core.defaults import DOCKER_BRIDGE
-from core.kernel.nat_objects import Edge
+from core.kernel.nat_objects import NatRules
 from datapath.firewall import iptables_accept, nftables
 from datapath.firewall.nftables import Command, match
 from datapath.firewall.nftables_cache import FOREIGN_TABLE, NftablesCache, forward_chains
@@ -73,7 +74,7 @@ this host's address, so the host answers with a reset that ends a container's co
 it looks like a segment for the host itself. Source: kube-proxy's `--conntrack-tcp-be-liberal`."""
 
 
-def observe(rules: NftablesCache | None = None, docker_bridge: str = "") -> Edge | None:
+def observe(rules: NftablesCache | None = None, docker_bridge: str = "") -> NatRules | None:
     """Return the rules as they are; None when there is no table. `rules` is a cache of tables.
 
     With `docker_bridge`, rules that name another default bridge of Docker are not whole. Raises: OSError.
@@ -98,7 +99,7 @@ def needs_marks(rules: NftablesCache) -> bool:
     return any(iptables_accept.would_drop(shown) for _, shown in forward_chains(rules))
 
 
-def ensure(wanted: Edge, docker_bridge: str = DOCKER_BRIDGE) -> None:
+def ensure(wanted: NatRules, docker_bridge: str = DOCKER_BRIDGE) -> None:
     """Replace the table, and enable IP forwarding on this host. Raises: OSError."""
     versions = _versions(wanted)
     nftables.define_table(TABLE, _script(wanted, docker_bridge, with_marks=iptables_accept.is_needed(versions)))
@@ -120,7 +121,7 @@ def remove(bridge: str = "weave") -> bool:
 
 def trial_script() -> list[Command]:
     """Return a script that `nft --check` accepts only if this kernel supports all these rules; it is never executed."""
-    return _script(Edge("weave", ("10.32.0.0/12",), ("10.32.0.0/12",)), DOCKER_BRIDGE, with_marks=True)
+    return _script(NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",)), DOCKER_BRIDGE, with_marks=True)
 
 
 def is_forwarding(version: int) -> bool:
@@ -140,7 +141,7 @@ def _enable_forwarding(version: int) -> None:
     FORWARDING[version].write_text("1", encoding="ascii")
 
 
-def _script(wanted: Edge, docker_bridge: str, *, with_marks: bool) -> list[Command]:
+def _script(wanted: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Command]:
     """Return the commands that replace the table."""
     table = {"table": {"family": FAMILY, "name": TABLE}}
     commands: list[Command] = [{"add": table}, {"delete": table}, {"add": table}]
@@ -171,7 +172,7 @@ Rule = tuple[str, str, tuple[dict[str, Any], ...]]
 """Chain, comment and expressions of a rule."""
 
 
-def _rules(wanted: Edge, docker_bridge: str, *, with_marks: bool) -> list[Rule]:
+def _rules(wanted: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Rule]:
     """Return the rules in order. Rules that most packets match come first, to save time.
 
     Marks slow down all forwarding by some percent, so there are none unless `with_marks`.
@@ -230,7 +231,7 @@ def _rules(wanted: Edge, docker_bridge: str, *, with_marks: bool) -> list[Rule]:
     return rules
 
 
-def _invalid(wanted: Edge, drop: tuple[dict[str, Any], ...]) -> Iterator[Rule]:
+def _invalid(wanted: NatRules, drop: tuple[dict[str, Any], ...]) -> Iterator[Rule]:
     """Yield the rules for invalid packets. Those that stay on the bridge, or need no translation, pass: the host may
     see only one direction of their connections."""
     is_invalid = match({"ct": {"key": "state"}}, "invalid", "in")
@@ -254,13 +255,13 @@ def _to_itself(version: int, is_translated: dict[str, Any]) -> Iterator[tuple[st
     yield f"itself {version}", (is_translated, match({"concat": [sender, receiver]}, own), {"masquerade": None})
 
 
-def _read() -> tuple[Edge, str] | None:
+def _read() -> tuple[NatRules, str] | None:
     """Return the rules in the table, and the bridge of Docker that they name. IP forwarding is not checked."""
     items = nftables.list_table(FAMILY, TABLE)
     return None if items is None else _parse(items)
 
 
-def _parse(items: list[dict[str, Any]]) -> tuple[Edge, str]:
+def _parse(items: list[dict[str, Any]]) -> tuple[NatRules, str]:
     """Parse the table from nft's JSON."""
     chains: dict[str, tuple[str, str, int]] = {}
     rules: list[tuple[str, str]] = []
@@ -282,7 +283,7 @@ def _parse(items: list[dict[str, Any]]) -> tuple[Edge, str]:
         tuple(sorted({text.removeprefix(word) for text in comments if text.startswith(word)}))
         for word in ("exposed ", "out ", "closed ")
     )
-    found = Edge(bridge, networks, masqueraded, tuple(local), closed)
+    found = NatRules(bridge, networks, masqueraded, tuple(local), closed)
     has_marks = UNMARK in chains
     wanted = sorted((chain, comment) for chain, comment, _ in _rules(found, docker_bridge, with_marks=has_marks))
     is_whole = (
@@ -291,7 +292,7 @@ def _parse(items: list[dict[str, Any]]) -> tuple[Edge, str]:
     return replace(found, is_whole=is_whole), docker_bridge
 
 
-def _passes_iptables(edge: Edge, has_marks: bool) -> bool:
+def _passes_iptables(edge: NatRules, has_marks: bool) -> bool:
     """Return whether iptables accepts what our table accepts, and nothing else on our account. Raises: OSError."""
     return not any(
         (iptables_accept.would_drop(shown) and not has_marks)
@@ -313,7 +314,7 @@ def _range(element: Any) -> str:
     return ""
 
 
-def _versions(edge: Edge) -> tuple[int, ...]:
+def _versions(edge: NatRules) -> tuple[int, ...]:
     return tuple(sorted({_version(network) for network in (*edge.networks, *edge.closed)}))
 
 

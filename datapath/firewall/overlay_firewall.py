@@ -100,7 +100,7 @@ def ensure(port: int, trusted: tuple[str, ...] = ()) -> None:
         overlay_firewall_by_ipsec.remove()
 
 
-def why_unsupported() -> str:
+def unsupported_reason() -> str:
     """Return why this kernel cannot block unencrypted VXLAN, and what to do; empty when it can. Changes nothing."""
     try:
         nftables.check(_rules(TRIAL_PORT, with_esp=False))

@@ -1,9 +1,9 @@
 """Network policy for packets that leave the network through this host's stack: the nftables table `weave-policy`.
 
-The driver calls `ensure` with a `PolicyGate` (`core.kernel.policy_objects`), `observe` to read it back, and `remove`.
-Where such a packet really goes is known only after kube-proxy, Docker or rules of the administrator have translated its
-destination. So the eBPF programs cannot judge it. They mark it (`PENDING`) if a policy selects its sender, and this
-table takes the mark away from all that is allowed:
+The driver calls `ensure` with a `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read it back, and
+`remove`. Where such a packet really goes is known only after kube-proxy, Docker or rules of the administrator have
+translated its destination. So the eBPF programs cannot judge it. They mark it (`PENDING`) if a policy selects its
+sender, and this table takes the mark away from all that is allowed:
 
     judge      After the translation (-100) and before routing. Answers, packets for this host, and packets for other
                containers pass; the programs judge the last ones when they leave the stack.
@@ -33,7 +33,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
-from core.kernel.policy_objects import ANY_PROTOCOL, OutsideRule, OutsideRules, PolicyDrop, PolicyGate, SetId
+from core.kernel.policy_objects import ANY_PROTOCOL, EgressFirewall, EgressRule, EgressRules, PolicyDrop, SetId
 from datapath.devices.host_devices import ObjectConflict
 from datapath.firewall import nftables
 from datapath.firewall.nat import VOUCHED
@@ -70,13 +70,13 @@ PREFERENCE = 50
 FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 
-def observe(bridge: str, rules: NftablesCache) -> PolicyGate | None:
+def observe(bridge: str, rules: NftablesCache) -> EgressFirewall | None:
     """Return the gate as it is; None when there is no table. Raises: OSError."""
     found = rules.recall(lambda: _read(bridge), TABLE)
     return found if found is None or has_routing_rule() else replace(found, is_whole=False)
 
 
-def ensure(wanted: PolicyGate, bridge: str) -> None:
+def ensure(wanted: EgressFirewall, bridge: str) -> None:
     """Replace the table in one transaction. Raises: OSError, ObjectConflict."""
     if not PLAIN_NAME.fullmatch(bridge):
         raise ObjectConflict(
@@ -179,7 +179,7 @@ def _routing_rule(family: int) -> bytes:
 # The table.
 
 
-def _script(wanted: PolicyGate, bridge: str) -> str:
+def _script(wanted: EgressFirewall, bridge: str) -> str:
     lines = [f"table {FAMILY} {TABLE}", f"delete table {FAMILY} {TABLE}", f"table {FAMILY} {TABLE} {{"]
     limits = f"flags dynamic,timeout; timeout {REFUSED_SECONDS}s; size {REFUSED_MAX};"
     for version in VERSIONS:
@@ -201,7 +201,7 @@ def _script(wanted: PolicyGate, bridge: str) -> str:
     return "\n".join((*lines, "}", ""))
 
 
-def _rules(wanted: PolicyGate, bridge: str) -> dict[str, list[tuple[str, str]]]:
+def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str]]]:
     """Return comment and text of each rule, by chain. Chains come before those that lead to them."""
     allowed, update = "goto allowed", "update @{} {{ meta l4proto . {} saddr . {} daddr{} counter }}"
     refused = []
@@ -237,7 +237,7 @@ def _rules(wanted: PolicyGate, bridge: str) -> dict[str, list[tuple[str, str]]]:
     return chains
 
 
-def _outside_rule(rule: OutsideRule) -> tuple[str, str]:
+def _outside_rule(rule: EgressRule) -> tuple[str, str]:
     word, target = ("allow", "goto allowed") if rule.is_allowed else ("deny", "goto refused")
     version = _version(rule.cidr)
     text = f"meta nfproto ipv{version}"
@@ -251,7 +251,7 @@ def _outside_rule(rule: OutsideRule) -> tuple[str, str]:
     return comment, f"{text} {target}"
 
 
-def _read(bridge: str) -> PolicyGate | None:
+def _read(bridge: str) -> EgressFirewall | None:
     items = nftables.list_table(FAMILY, TABLE)
     if items is None:
         return None
@@ -271,8 +271,8 @@ def _read(bridge: str) -> PolicyGate | None:
     judged = comments.get("judge", ())
     networks = tuple(text.removeprefix("network ") for text in judged if text.startswith("network "))
     sets = sorted(int(name.removeprefix("set")) for name in comments if re.fullmatch(r"set\d+", name))
-    rules = tuple(OutsideRules(SetId(number), tuple(_parse(comments[f"set{number}"]))) for number in sets)
-    found = PolicyGate(networks, tuple(sorted(sources)), rules)
+    rules = tuple(EgressRules(SetId(number), tuple(_parse(comments[f"set{number}"]))) for number in sets)
+    found = EgressFirewall(networks, tuple(sorted(sources)), rules)
     wanted = {chain: [comment for comment, _ in each] for chain, each in _rules(found, bridge).items()}
     return replace(found, is_whole=chains == CHAINS and comments == wanted)
 
@@ -285,10 +285,10 @@ def _sources(table: dict[str, Any]) -> Iterator[tuple[str, SetId]]:
                 yield address, SetId(int(target.removeprefix("set")))
 
 
-def _parse(comments: list[str]) -> Iterator[OutsideRule]:
+def _parse(comments: list[str]) -> Iterator[EgressRule]:
     for found in filter(None, map(RULE.fullmatch, comments)):
         word, cidr, *numbers = found.groups()
-        yield OutsideRule(word == "allow", cidr, *map(int, numbers))
+        yield EgressRule(word == "allow", cidr, *map(int, numbers))
 
 
 def _version(text: str) -> int:

@@ -19,7 +19,7 @@ from collections.abc import Iterable
 
 from datapath.firewall import conntrack, iptables_accept, nftables, nftables_netlink, stateful_rules
 from datapath.ipsec.overlay_firewall_by_ipsec import MARK
-from datapath.kernel_errors import OPERATING, is_passing
+from datapath.kernel_errors import OPERATING_ERRORS, is_transient
 
 FAMILY, TABLE = "inet", "weave-notrack"
 PRIORITY = -250
@@ -63,7 +63,7 @@ class UntrackedVxlan:
                 # This kernel cannot exempt packets. `weave doctor` warns before its conntrack table is full.
                 self._next_check_at_s = started_s + RENEW_S
                 return ""
-            if not is_passing(error):
+            if not is_transient(error):
                 self._alarm = f"cannot write the nftables table {TABLE}: {error.strerror}"
         self._next_check_at_s = started_s + min((time.monotonic() - started_s) / DUTY_CYCLE, RENEW_S)
         return self._alarm
@@ -72,7 +72,7 @@ class UntrackedVxlan:
         pairs = tuple(filter(None, map(self._tracked_pair, neighbours)))
         try:
             return () if not pairs or stateful_rules.needs_tracking(self._port) else pairs
-        except (*OPERATING, TypeError):
+        except (*OPERATING_ERRORS, TypeError):
             # The rules cannot be read, or have a form that is not known here. Tracking is always safe.
             return ()
 

@@ -1,8 +1,8 @@
 """ESP: encrypts VXLAN between this host and its neighbours, by IPsec policies and security associations of the kernel.
 
-The driver calls `ensure_association` with the keys of one direction, and `ensure_seal` to demand ESP from then on.
-`ensure_seal` installs the policies of a neighbour and adds its exception to the overlay firewall. `observe_…` reads
-both kinds of objects back, and `remove_…` deletes them.
+The driver calls `ensure_association` with the keys of one direction, and `ensure_esp_policy` to demand ESP from then
+on. `ensure_esp_policy` installs the policies of a neighbour and adds its exception to the overlay firewall. `observe_…`
+reads both kinds of objects back, and `remove_…` deletes them.
 
 Nothing ever leaves unencrypted, because of the order: the policies exist before the overlay firewall gets the
 exception, and they are removed after it. While there is no association, no packet leaves at all.
@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TypeVar
 
-from core.kernel.objects import Association, Seal
+from core.kernel.objects import EspAssociation, EspPolicy
 from core.protocol import key_derivation
 from datapath.devices import interfaces
 from datapath.devices.host_devices import ObjectConflict
@@ -36,23 +36,25 @@ SALT = b"weave esp salt"
 NO_SESSION, NO_EPOCH = "", -1
 
 Item = TypeVar("Item", SecurityAssociation, Policy)
-SecretOf = Callable[[str], bytes | None]
+SecretLookup = Callable[[str], bytes | None]
 """The link secret of a session, 32 bytes; None when it is not known."""
 
 
 class Esp:
     """ESP for one overlay port, in the network namespace of the thread that uses it."""
 
-    def __init__(self, port: int, secret_of: SecretOf, local_address_of: Callable[[str], str] = lambda _: "") -> None:
+    def __init__(
+        self, port: int, secret_of: SecretLookup, local_address_of: Callable[[str], str] = lambda _: ""
+    ) -> None:
         """`local_address_of` returns this host's IP address in a session; empty when it is not known."""
         self._port = port
         self._reqid = overlay_firewall.reqid_of(port)
         self._secret_of = secret_of
         self._local_address_of = local_address_of
-        self._installed: dict[tuple[str, ...], Association] = {}
+        self._installed: dict[tuple[str, ...], EspAssociation] = {}
         self._used_keys: dict[tuple[str, int, bool], bool] = {}
 
-    def observe_associations(self) -> Iterator[Association]:
+    def observe_associations(self) -> Iterator[EspAssociation]:
         """Yield our associations. Raises: OSError."""
         for association in self._associations():
             found = self._association(association)
@@ -63,8 +65,8 @@ class Esp:
             is_lost = known.is_inbound and self._own_address(known) not in (association.destination, None)
             yield replace(found if is_lost else known, size_bytes=association.size_bytes)
 
-    def observe_seals(self, exceptions: tuple[str, ...]) -> Iterator[Seal]:
-        """Yield a `Seal` for each neighbour that has a policy or an exception, complete or not.
+    def observe_esp_policies(self, exceptions: tuple[str, ...]) -> Iterator[EspPolicy]:
+        """Yield a `EspPolicy` for each neighbour that has a policy or an exception, complete or not.
 
         `exceptions` are the addresses in the set `sealed` of the overlay firewall. Raises: OSError.
         """
@@ -74,9 +76,9 @@ class Esp:
         for address, found in sorted(policies.items()):
             out = found.get(OUT)
             is_whole = address in exceptions and IN in found and out is not None and found[IN].spi == 0
-            yield Seal(address, self._port, 0 if out is None else out.spi, is_whole)
+            yield EspPolicy(address, self._port, 0 if out is None else out.spi, is_whole)
 
-    def ensure_association(self, item: Association) -> None:
+    def ensure_association(self, item: EspAssociation) -> None:
         """Install an association with its key.
 
         Raises: ObjectConflict, OSError (EAGAIN: the secret is not known yet, EKEYREVOKED: the key was used before).
@@ -98,7 +100,7 @@ class Esp:
         self._used_keys[(item.session, item.epoch, item.from_dialler)] = True
         self._installed[item.key] = item
 
-    def remove_association(self, item: Association) -> bool:
+    def remove_association(self, item: EspAssociation) -> bool:
         """Remove an association with its key; say whether it was there. Raises: OSError."""
         self._installed.pop(item.key, None)
         removed = [
@@ -108,7 +110,7 @@ class Esp:
         ]
         return any(removed)
 
-    def ensure_seal(self, item: Seal) -> None:
+    def ensure_esp_policy(self, item: EspPolicy) -> None:
         """Demand ESP in both directions, then let it pass the overlay firewall. A new SPI replaces the old atomically.
 
         Raises: ObjectConflict, OSError.
@@ -129,7 +131,7 @@ class Esp:
                 xfrm.replace_policy(wanted)
         overlay_firewall.allow(overlay_firewall.SEALED, item.address)
 
-    def remove_seal(self, item: Seal) -> bool:
+    def remove_esp_policy(self, item: EspPolicy) -> bool:
         """Remove a neighbour's exception from the overlay firewall, then its policies; say whether any of it was there.
 
         Raises: OSError.
@@ -148,12 +150,12 @@ class Esp:
             xfrm.remove_association(association)
         self._installed.clear()
 
-    def _own_address(self, item: Association) -> str | None:
+    def _own_address(self, item: EspAssociation) -> str | None:
         """Return the address to which a neighbour sends: the one of the session, or else the one that this host would
         send from; None without a route."""
         return self._local_address_of(item.session) or _local_address_towards(item.address)
 
-    def _key(self, item: Association) -> bytes:
+    def _key(self, item: EspAssociation) -> bytes:
         secret = self._secret_of(item.session)
         if secret is None:
             raise BlockingIOError(errno.EAGAIN, f"the secret of session {item.session} is not known")
@@ -185,11 +187,13 @@ class Esp:
     def _covers(self, selector: Selector) -> bool:
         return selector.port == self._port and (selector.source is None) != (selector.destination is None)
 
-    def _association(self, association: SecurityAssociation) -> Association:
+    def _association(self, association: SecurityAssociation) -> EspAssociation:
         """Return an association of ours of which only the kernel's part is known: no session, no epoch."""
         is_inbound = association.selector.source is not None
         address = _neighbour(association.selector)
-        return Association(address, is_inbound, association.spi, self._port, NO_SESSION, NO_EPOCH, from_dialler=False)
+        return EspAssociation(
+            address, is_inbound, association.spi, self._port, NO_SESSION, NO_EPOCH, from_dialler=False
+        )
 
 
 def _dump(read: Callable[[], tuple[Item, ...]]) -> tuple[Item, ...]:
@@ -214,6 +218,6 @@ def _neighbour(selector: Selector) -> str:
 def _local_address_towards(address: str) -> str | None:
     """Return the local address from which the kernel sends to an address; None without a route."""
     try:
-        return interfaces.way_to(address)[1] or None
+        return interfaces.route_to(address)[1] or None
     except OSError:
         return None

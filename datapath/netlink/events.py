@@ -26,9 +26,9 @@ import struct
 from functools import reduce
 from operator import or_
 
-from core.defaults import NAME_SERVER_DEVICE
+from core.defaults import DNS_SERVER_DEVICE
 from core.kernel.desired import HOST_IFNAME_PREFIX
-from core.kernel.part import EVERYTHING, NOTHING, THE_HOST, Part
+from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from datapath.devices import interfaces, tap
 from datapath.devices.interfaces import DEL_LINK, IFF_UP, NEW_LINK, Interface
 from datapath.firewall import agent_ports, policy_gate
@@ -82,7 +82,7 @@ class Monitor:
 
     def __init__(self, bridge: str = "weave", port: int = 6784) -> None:
         """Subscribe. `port` is the UDP port of the overlay. Raises: OSError."""
-        self._names = (bridge, f"vxlan-{port}", tap.NAME, NAME_SERVER_DEVICE)
+        self._names = (bridge, f"vxlan-{port}", tap.NAME, DNS_SERVER_DEVICE)
         self._sockets = [subscribe(socket.NETLINK_ROUTE, GROUPS)]
         for family, groups in ((NETLINK_NETFILTER, NFT_GROUPS), (NETLINK_XFRM, XFRM_GROUPS)):
             try:
@@ -145,7 +145,7 @@ class Monitor:
                 DISABLED,
             )
             is_ours = kind == NEW_SETTINGS and is_off
-        return THE_HOST if is_ours else NOTHING
+        return HOST_SCOPE if is_ours else NOTHING
 
     def _read_all(self) -> None:
         """Read the state of all our devices, complete or not. Without it, only the next full observation would find
@@ -160,11 +160,11 @@ class Monitor:
         name = text_of(body[interfaces.LINK.size :], interfaces.NAME)
         if name in self._names:
             # All interfaces depend on the bridge. Nothing depends on the other devices.
-            part = EVERYTHING if name == self._names[0] else THE_HOST
+            part = EVERYTHING if name == self._names[0] else HOST_SCOPE
         elif name.startswith(OUR_PREFIX):
             part = Part((name,))
         elif agent_ports.RUNTIME_BRIDGE.fullmatch(name):
-            part = THE_HOST
+            part = HOST_SCOPE
         else:
             return NOTHING
         _, _, index, flags, _ = interfaces.LINK.unpack_from(body)

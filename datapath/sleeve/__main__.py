@@ -18,7 +18,7 @@ from pathlib import Path
 
 from datapath.sleeve.aead import is_aegis_fast
 from datapath.sleeve.control import Failed, Place, encode
-from datapath.sleeve.privileges import give_up_root, hide_memory
+from datapath.sleeve.privileges import disable_core_dumps, drop_privileges
 from datapath.sleeve.worker import Worker
 
 NICENESS = -11
@@ -32,7 +32,7 @@ AUTOGROUP = Path("/proc/self/autogroup")
 def main() -> int:
     """Return the exit status."""
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    hide_memory()
+    disable_core_dumps()
     # Ignore interrupts from the terminal: the agent handles them, and closes the socket.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     _raise_priority()
@@ -48,7 +48,7 @@ def _serve(control: socket.socket, config: Place, directory: str) -> int:
         is_aegis_fast()
         worker = Worker(control, config, directory)
         what = "the agent needs the capabilities SETUID and SETGID, so that the sleeve can give up root's rights"
-        give_up_root(config.port)
+        drop_privileges(config.port)
         what = config.tap
         worker.run()
     except OSError as error:

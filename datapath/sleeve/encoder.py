@@ -5,7 +5,7 @@ The worker reads a frame from the TAP into `Encoder.frame`, and calls the method
 - Small frames to one neighbour are collected in one datagram (`bundle`, `close`).
 - A super-frame, which the kernel would cut into segments, is cut into one datagram for each slice of its payload
   (`seal_super_frame`).
-- Any other frame that is too large is sent in pieces (`seal_pieces`).
+- Any other frame that is too large is sent in pieces (`seal_fragments`).
 
 The result is always a series of datagrams of one size, one behind the other in memory (the last one may be shorter).
 The kernel cuts it into single datagrams (UDP_SEGMENT).
@@ -154,7 +154,7 @@ class Encoder:
             return self._prepare_gather(sending, size, template, slice_size)
         return self._seal_run(sending, SEG, size, template, slice_size)
 
-    def seal_pieces(self, sending: SendState, size: int) -> tuple[int, int]:
+    def seal_fragments(self, sending: SendState, size: int) -> tuple[int, int]:
         """Encrypt the frame in `frame` in pieces; return the total size and the spacing of the datagrams, in bytes."""
         return self._seal_run(sending, FRAG, size, 0, sending.room & ~7)
 

@@ -60,7 +60,7 @@ class FrameSender:
         self._single_frames = 0
         self.ordinary_to: int | None = None
         """Short id of the neighbour to which the last ordinary frame was sent."""
-        self._too_big_answers = icmp.TooBigAnswers()
+        self._too_big_answers = icmp.PacketTooBigReplies()
 
     def send(self, size: int) -> None:
         """Send the frame in the encoder's buffer."""
@@ -138,7 +138,7 @@ class FrameSender:
         if not is_tcp and icmp.must_not_fragment(view, neighbour.mtu):
             self._answer_too_big(neighbour, view)
             return
-        self._send(neighbour, *self._encoder.seal_pieces(neighbour.sending, len(view)))
+        self._send(neighbour, *self._encoder.seal_fragments(neighbour.sending, len(view)))
         self._count("frames sent in pieces")
 
     def _answer_too_big(self, neighbour: Neighbour, view: memoryview) -> None:

@@ -46,7 +46,7 @@ from datapath.sleeve.control import (
 )
 from datapath.sleeve.keys import SECRET_SIZE
 from datapath.sleeve.neighbour import Neighbour, WorkerActions
-from datapath.sleeve.stall_detection import wait_while_held_up
+from datapath.sleeve.stall_detection import wait_while_blocked
 
 NAME = "sleeve.sock"
 ANSWER_S = 4.0
@@ -143,7 +143,7 @@ def take_over(directory: str) -> WorkerState | None:
             watch = os.pidfd_open(_peer(connection)[0])
         try:
             connection.send(encode(Succeed(FORMAT)))
-            wait_while_held_up(connection, _peer(connection)[0])
+            wait_while_blocked(connection, _peer(connection)[0])
             return _receive_state(connection)
         except (OSError, ControlError):
             if watch is not None:

@@ -61,7 +61,7 @@ def answer(view: memoryview, mtu: int, via: int) -> bytes | None:
     return frame.NO_OFFLOAD + addresses + tagged + bytes(view[frame.L3_AT - 2 : frame.L3_AT]) + body
 
 
-class TooBigAnswers:
+class PacketTooBigReplies:
     """Produces answers, and limits their number."""
 
     def __init__(self) -> None:

@@ -87,10 +87,10 @@ class WorkerActions(Protocol):
     def send_by_stream(self, neighbour: Neighbour, body: bytes) -> None:
         """Send a message through the neighbour's TCP stream."""
 
-    def ask_for_stream(self, neighbour: Neighbour, now_ms: int) -> None:
+    def request_stream(self, neighbour: Neighbour, now_ms: int) -> None:
         """Open a TCP stream to the neighbour. It is used once an authentic message has come through it."""
 
-    def end_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
+    def close_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
         """End the neighbour's streams."""
 
     def write_frame(self, data: bytes) -> None:
@@ -337,7 +337,7 @@ class Neighbour:
         was_heard = liveness.hears
         liveness.tick(now_ms)
         if not liveness.hears and (was_heard or now_ms - self._stream_ms >= STREAM_SILENT_MS):
-            worker.end_stream(self, "silent", now_ms)
+            worker.close_stream(self, "silent", now_ms)
         elif liveness.is_due(now_ms):
             worker.send_by_stream(self, self.stream_probe())
             liveness.sent(now_ms)
@@ -352,12 +352,12 @@ class Neighbour:
                 and self.wanted.stream_port
                 and now_ms - self._stream_needed_ms >= STREAM_LINGER_MS
             ):
-                worker.end_stream(self, "not needed any more", now_ms)
+                worker.close_stream(self, "not needed any more", now_ms)
             return
         self._stream_needed_ms = now_ms
         if self.stream is None and self.wanted.stream_port and now_ms >= self._next_stream_ms:
             self._next_stream_ms = now_ms + STREAM_AGAIN_MS
-            worker.ask_for_stream(self, now_ms)
+            worker.request_stream(self, now_ms)
 
     def _update_capacity(self) -> None:
         """Set the size of datagrams to what the transport in use can carry."""

@@ -1,7 +1,7 @@
 """Lends tunnels to compiled code that carries ordinary frames (`ordinary_frames.c`).
 
 For packets of the MTU, Python's bookkeeping would take as long as everything else, and for small ones much longer. So
-the worker leaves ordinary frames to C. `OrdinaryFrames.carry` waits for frames and datagrams, and returns when one
+the worker leaves ordinary frames to C. `NativeForwarder.carry` waits for frames and datagrams, and returns when one
 comes that needs Python.
 
 A tunnel is lent for one call only: its key and its counter are copied into a lane before, and the counter is copied
@@ -46,7 +46,7 @@ _OUT_AT = _STATE.size
 _IN_AT = _OUT_AT + LANES_MAX * _LANE.size
 
 
-class OrdinaryFrames:
+class NativeForwarder:
     """Carries ordinary frames of the tunnels that have had some lately."""
 
     def __init__(

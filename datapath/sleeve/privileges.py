@@ -5,7 +5,7 @@ from __future__ import annotations
 import ctypes
 import os
 
-from datapath.bpf.syscall import is_before
+from datapath.bpf.syscall import is_release_before
 
 USER = 65_530
 """User and group, from a range that Debian and systemd give to no account. Other programs run as `nobody`, and could
@@ -19,15 +19,15 @@ _CAPABILITY_VERSION_3 = 0x2008_0522
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def hide_memory() -> None:
+def disable_core_dumps() -> None:
     """Keep this process's memory out of core files and debuggers. Raises: OSError."""
     _check(_libc.prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0))
 
 
-def give_up_root(port: int) -> None:
+def drop_privileges(port: int) -> None:
     """Become `USER` for good, with no capability but what the UDP port and this kernel need. Raises: OSError."""
     needed = _NET_BIND_SERVICE if port < PORTS_OF_ROOT else 0
-    if is_before(os.uname().release, MAPS_FOR_ALL_SINCE):
+    if is_release_before(os.uname().release, MAPS_FOR_ALL_SINCE):
         needed |= _BPF
     _check(_libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
     _check(_libc.prctl(_PR_SET_KEEPCAPS, 1, 0, 0, 0))
@@ -40,7 +40,7 @@ def give_up_root(port: int) -> None:
     low, high = sets[1] & needed, sets[4] & needed >> 32
     _check(_libc.capset(header, (ctypes.c_uint32 * 6)(low, low, 0, high, high, 0)))
     # A change of user resets this.
-    hide_memory()
+    disable_core_dumps()
 
 
 def _check(result: int) -> None:

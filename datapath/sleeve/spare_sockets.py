@@ -14,7 +14,7 @@ from collections.abc import Callable
 from datapath.sleeve.control import Spare
 from datapath.sleeve.sockets import family_of, unbound_socket
 
-STOCK = 16
+POOL_SIZE = 16
 """Sockets for each IP version. If more are needed at once, the others wait for the agent's answer."""
 
 
@@ -27,7 +27,7 @@ class SpareSockets:
         self._stock: dict[int, list[socket.socket]] = {}
         for family in (socket.AF_INET, socket.AF_INET6):
             try:
-                self._stock[family] = [unbound_socket(family) for _ in range(STOCK)]
+                self._stock[family] = [unbound_socket(family) for _ in range(POOL_SIZE)]
             except OSError as error:
                 if error.errno != errno.EAFNOSUPPORT:
                     raise
@@ -37,17 +37,17 @@ class SpareSockets:
         stock = self._stock.get(family_of(host))
         return stock.pop() if stock else None
 
-    def ask_for_more(self) -> None:
+    def replenish(self) -> None:
         """Ask for one socket of each kind that is short. Call this after each answer, and from time to time."""
         for family, stock in self._stock.items():
-            if len(stock) < STOCK:
+            if len(stock) < POOL_SIZE:
                 self._ask(Spare(is_ipv6=family == socket.AF_INET6))
 
     def add(self, fd: int) -> None:
         """Keep a socket that the agent has sent, if it is still needed."""
         unbound = socket.socket(fileno=fd)
         unbound.setblocking(False)
-        if len(self._stock[unbound.family]) < STOCK:
+        if len(self._stock[unbound.family]) < POOL_SIZE:
             self._stock[unbound.family].append(unbound)
         else:
             unbound.close()

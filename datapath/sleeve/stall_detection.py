@@ -31,7 +31,7 @@ class Silence:
         return state in (b"D", b"R") and used_s - self._used_s < SPINNING_S
 
 
-def wait_while_held_up(connection: socket.socket, pid: int) -> None:
+def wait_while_blocked(connection: socket.socket, pid: int) -> None:
     """Wait until a process has sent something, or is not held up any more."""
     silence, readable = Silence(pid), select.poll()
     readable.register(connection, select.POLLIN)

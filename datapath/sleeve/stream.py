@@ -22,7 +22,7 @@ import struct
 from collections import deque
 from collections.abc import Iterator
 
-from core.protocol.key_derivation import ASKS_FOR_STREAM
+from core.protocol.key_derivation import STREAM_PREAMBLE
 from datapath.sleeve.buffer import Buffer
 from datapath.sleeve.datagram import SIZE_MIN
 from datapath.sleeve.decoder import IN_SIZE
@@ -49,7 +49,7 @@ MTU by itself where ICMP is filtered, and the connection would stall."""
 _PADDING = bytes(8)
 
 
-class StreamFault(Exception):
+class StreamProtocolError(Exception):
     """The other end does not follow the protocol of streams; the text says how."""
 
 
@@ -114,18 +114,18 @@ class Stream:
     def receive(self, inbox: Buffer) -> Iterator[tuple[int, int, int]]:
         """Receive once; yield offset in the inbox, total size and spacing of each record's datagrams, in bytes.
 
-        Raises: BlockingIOError when there is nothing, OSError, StreamFault.
+        Raises: BlockingIOError when there is nothing, OSError, StreamProtocolError.
         """
         kept = len(self._in)
         inbox.view[:kept] = self._in
         size = self.connection.recv_into(inbox.view[kept:])
         if size == 0:
-            raise StreamFault("closed by the other end")
+            raise StreamProtocolError("closed by the other end")
         at, end = 0, kept + size
         while end - at >= HEAD.size:
             total, spacing = HEAD.unpack_from(inbox.data, at)
             if not SIZE_MIN <= spacing <= RECORD_MAX or not 0 < total <= (RECORD_MAX if self.is_proved else FIRST_MAX):
-                raise StreamFault(f"a record of {total} bytes, cut every {spacing}")
+                raise StreamProtocolError(f"a record of {total} bytes, cut every {spacing}")
             there = at + HEAD.size + total + -total % 8
             if there > end:
                 break
@@ -155,7 +155,7 @@ assert HEAD.size + RECORD_MAX + 8 <= IN_SIZE, "a record fits into the inbox"
 def greeting(tag: bytes) -> bytes:
     """Return the greeting that asks for a stream of a tunnel; `tag` is that of our direction."""
     assert len(tag) == TAG_SIZE, "a whole tag"
-    return ASKS_FOR_STREAM + tag
+    return STREAM_PREAMBLE + tag
 
 
 def prepare(connection: socket.socket) -> None:

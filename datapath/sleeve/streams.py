@@ -19,7 +19,7 @@ from datapath.probes import probe
 from datapath.sleeve.decoder import Decoder
 from datapath.sleeve.encoder import Encoder
 from datapath.sleeve.neighbour import Neighbour
-from datapath.sleeve.stream import Stream, StreamFault, connect, greeting, prepare
+from datapath.sleeve.stream import Stream, StreamProtocolError, connect, greeting, prepare
 
 UNPROVED_MAX = 64
 """Limit on the streams that have not proved themselves; the oldest one is ended for a new one."""
@@ -100,7 +100,7 @@ class Streams:
             pass
         except OSError as error:
             self._end(stream, neighbour, _text(error), now_ms)
-        except StreamFault as fault:
+        except StreamProtocolError as fault:
             self._end(stream, neighbour, str(fault), now_ms)
 
     def send(self, stream: Stream, encoder: Encoder, total: int, spacing: int, *, is_message: bool = False) -> None:
@@ -132,12 +132,12 @@ class Streams:
             for record in stream.receive(self._decoder.inbox):
                 heard = self._decoder.open(*record)
                 if not stream.is_proved:
-                    raise StreamFault("it is not the neighbour that it says")
+                    raise StreamProtocolError("it is not the neighbour that it says")
                 if heard is neighbour.receiving:
                     neighbour.note_traffic(now_ms, by_stream=True)
                     neighbour.newest = max(neighbour.newest, heard.replay.top)
                 elif heard is not None:
-                    raise StreamFault("it carries somebody else's datagrams")
+                    raise StreamProtocolError("it carries somebody else's datagrams")
         finally:
             self._read_from = None
 

@@ -32,7 +32,7 @@ def open_tap(name: str) -> int:
         fcntl.ioctl(fd, _TUNSETIFF, struct.pack("16sH22x", name.encode(), flags))
         fcntl.ioctl(fd, _TUNSETVNETHDRSZ, struct.pack("i", VNET_SIZE))
         fcntl.ioctl(fd, _TUNSETVNETLE, struct.pack("i", 1))
-        give_to_root(fd)
+        restrict_to_root(fd)
         _offload(fd)
     except OSError:
         os.close(fd)
@@ -40,7 +40,7 @@ def open_tap(name: str) -> int:
     return fd
 
 
-def give_to_root(fd: int) -> None:
+def restrict_to_root(fd: int) -> None:
     """Let nobody but root attach to a device, also while no process holds it. Raises: OSError.
 
     Many kernels let every user attach to a device without owner and group. A group is not set: some kernels then let in

@@ -59,7 +59,7 @@ class Tunnels:
         session = neighbour.wanted.session
         return (session, SLEEVE) in self._working or (session, STREAM) in self._working
 
-    def former_in_use(self, session: str) -> Neighbour | None:
+    def previous_in_use(self, session: str) -> Neighbour | None:
         """Return the former tunnel, if it still carries the frames because this session is not proved yet."""
         for peer, new in self._newest.items():
             if new.wanted.session == session:

@@ -48,12 +48,12 @@ from datapath.sleeve.frame_receiver import FrameReceiver
 from datapath.sleeve.frame_sender import FrameSender
 from datapath.sleeve.keys import SECRET_SIZE
 from datapath.sleeve.neighbour import FASTDP, SLEEVE, STREAM, Neighbour
-from datapath.sleeve.ordinary_frames import OrdinaryFrames, load
+from datapath.sleeve.ordinary_frames import NativeForwarder, load
 from datapath.sleeve.sockets import Address, count_overruns, open_unconnected, text_of
 from datapath.sleeve.spare_sockets import SpareSockets
 from datapath.sleeve.stream import Stream
 from datapath.sleeve.streams import Streams
-from datapath.sleeve.tap import give_to_root, open_tap
+from datapath.sleeve.tap import open_tap, restrict_to_root
 from datapath.sleeve.tunnels import Tunnels
 
 TICK_MS = 25
@@ -89,7 +89,7 @@ class Worker:
         self._tap = open_tap(config.tap) if previous is None else previous.tap
         if previous is not None:
             # Earlier versions left it to everybody.
-            give_to_root(self._tap)
+            restrict_to_root(self._tap)
         self._unconnected = open_unconnected(config.host, config.port) if previous is None else previous.unconnected
         self._listener = handover.open_listener(directory) if previous is None else previous.listener
         self._orphan_ms: int | None = None
@@ -110,9 +110,9 @@ class Worker:
         self._streams = Streams(config.host, self._poll, self._decoder, count)
         self._sender = FrameSender(self._tap, self._encoder, self._tunnels, self._streams, self, count)
         library = load()
-        self._ordinary_frames: OrdinaryFrames | None = None
+        self._ordinary_frames: NativeForwarder | None = None
         if library is not None:
-            self._ordinary_frames = OrdinaryFrames(
+            self._ordinary_frames = NativeForwarder(
                 library, (self._poll.fileno(), self._tap), self._encoder, self._decoder, self._tunnels, count
             )
         for fd in (self._tap, *(each.fileno() for each in (control, *self._unconnected, self._listener))):
@@ -145,7 +145,7 @@ class Worker:
                 self._tick(now_ms)
 
     def _wait(self) -> Iterable[tuple[int, int, int, int]]:
-        """Wait until something is ready or due; return the same as `OrdinaryFrames.carry`, which carries frames
+        """Wait until something is ready or due; return the same as `NativeForwarder.carry`, which carries frames
         meanwhile if this machine can use it."""
         now_ms = self.now_ms()
         until_ms = min(max(now_ms, self._next_ms), now_ms + IDLE_MS)
@@ -166,10 +166,10 @@ class Worker:
         if neighbour.stream is not None:
             self._send_by_stream(neighbour.stream, neighbour, body)
 
-    def ask_for_stream(self, neighbour: Neighbour, now_ms: int) -> None:
+    def request_stream(self, neighbour: Neighbour, now_ms: int) -> None:
         self._streams.ask(neighbour, now_ms)
 
-    def end_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
+    def close_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
         self._streams.end(neighbour, why, now_ms)
 
     def write_frame(self, data: bytes) -> None:
@@ -178,7 +178,7 @@ class Worker:
     def report(self, message: Message) -> bool:
         if isinstance(message, Path):
             self._tunnels.note_path(message)
-            if not message.is_up and message.transport != FASTDP and self._tunnels.former_in_use(message.session):
+            if not message.is_up and message.transport != FASTDP and self._tunnels.previous_in_use(message.session):
                 # The former tunnel still carries frames, so the agent need not know yet. The next tick tries again.
                 return False
         return self._send_to_agent(message)
@@ -226,7 +226,7 @@ class Worker:
             # Whole multiples: `Usage` looks at its counters at the same moments.
             self._beat_ms = now_ms - now_ms % every_ms + every_ms
             self._send_to_agent(Beat())
-            self._spares.ask_for_more()
+            self._spares.replenish()
         next_ms = min(self._beat_ms, self._usage.look(self._tunnels.by_number, now_ms))
         for neighbour in self._tunnels:
             next_ms = min(next_ms, neighbour.tick(now_ms, self))
@@ -323,7 +323,7 @@ class Worker:
             self._drop_tunnel(gone)
         assert len(self._tunnels) <= 2 * TUNNELS_MAX, "more tunnels than numbers"
         self._decoder.tunnels[made.receiving.receiver] = made.receiving
-        old = self._tunnels.former_in_use(wanted.session)
+        old = self._tunnels.previous_in_use(wanted.session)
         if old is None or old.endpoint.socket is None:
             self.connect(made, (wanted.address, wanted.port))
         else:

@@ -33,7 +33,7 @@ AGAIN = (Mark.ADOPTED, Mark.FOUND)
 """What was given earlier has one of these."""
 
 
-class StrangerChecks:
+class ForeignAddressChecks:
     """Looks at what hosts decide to give."""
 
     def __init__(self) -> None:

@@ -98,7 +98,7 @@ class AllowedDuplicates:
             elif isinstance(body, RingClaim) and self._may_accept(PeerName(body.owner), host):
                 self._allow(body.lo, body.hi)
 
-    def note_lone_founder(self, host: Host) -> None:
+    def note_isolated_founder(self, host: Host) -> None:
         """Take note of what a reinstalled host has assigned before it has heard from the others."""
         assert host.replica is not None, "it has just decided"
         for _, given in host.replica.facts.of(host.config.peer, AddressRecord):

@@ -51,7 +51,7 @@ from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.checks import reinstalls
 from sim.checks import services as serving
-from sim.checks.addresses import StrangerChecks, leaked_addresses, misplaced_addresses, users_in_conflict
+from sim.checks.addresses import ForeignAddressChecks, leaked_addresses, misplaced_addresses, users_in_conflict
 from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.cluster import ClusterChecks
 from sim.checks.dns import NameChecks
@@ -90,7 +90,7 @@ class Checks:
         self._reachability = ReachabilityChecks(simulation, self._store, self._facts)
         self._differs: dict[int, tuple[dict[tuple[str, ...], KernelObject], int]] = {}
         self._relayed = RelayedFacts()
-        self._strangers = StrangerChecks()
+        self._strangers = ForeignAddressChecks()
         self._mobility = MobilityChecks(simulation)
         self._links = LinkChecks(simulation, self._facts)
         self._names = NameChecks(simulation)
@@ -148,7 +148,7 @@ class Checks:
             for found in other.kernel.using(ip):
                 if (other.index, _user(found)) == (host.index, user):
                     continue
-                if self._rings.are_apart(host, other, _user(found), ip):
+                if self._rings.are_in_different_rings(host, other, _user(found), ip):
                     continue
                 places = f"{user} at {host.name} and {_user(found)} at {other.name}"
                 raise Violation(f"I2: {item.cidr} is on {places}")
@@ -169,8 +169,8 @@ class Checks:
         self._rings.applied(host)
         self._policies.applied(host)
         self._duplicates.note_decisions(host, effects)
-        if reinstalls.is_alone_by_mistake(self._simulation, host):
-            self._duplicates.note_lone_founder(host)
+        if reinstalls.is_isolated_after_reinstall(self._simulation, host):
+            self._duplicates.note_isolated_founder(host)
 
     def stepped(self, host: Host) -> None:
         """Remember whom it reaches; `snapshot` looks at whole stores."""
@@ -239,7 +239,7 @@ class Checks:
             ]
             if ghosts:
                 problems.append(f"{host.name} has routes to {', '.join(ghosts)}, long without power")
-            problems.extend(self._rings.unclaimed_gifts(host))
+            problems.extend(self._rings.unacknowledged_donations(host))
             problems.extend(leaked_addresses(self._simulation, host, replica))
         problems.extend(self._links.unfinished(replicas))
         problems.extend(self._names.unfinished(replicas))
@@ -257,7 +257,7 @@ class Checks:
         Raises: Violation.
         """
         self._check_relayed()
-        reinstalls.check_given_way(self._simulation)
+        reinstalls.check_ring_yielded(self._simulation)
         for index in self._simulation.scenario.members():
             host = self._world.hosts[index]
             replica = host.replica

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.kernel.objects import Again, EndpointAddress, EndpointUp, Op, OpResult, Refused, Verb
+from core.kernel.objects import EndpointAddress, EndpointUp, Op, OpResult, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
     ANYBODY,
     NO_SET,
@@ -56,7 +56,7 @@ class PolicyChecks:
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
         """Check that an interface has its policies when it comes up."""
         item = op.object
-        if not isinstance(item, EndpointUp) or op.verb is Verb.REMOVE or isinstance(result, Again | Refused):
+        if not isinstance(item, EndpointUp) or op.verb is Verb.REMOVE or isinstance(result, RetryLater | Refused):
             return
         replica, (_, since_us) = host.replica, self._revisions.get(host.index, (0, self._world.now_us))
         if not isinstance(replica, Replica) or self._world.now_us - since_us < SETTLED_US:

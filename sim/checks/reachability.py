@@ -17,16 +17,16 @@ from core.config import Recovered
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, parse
-from core.kernel.nat_objects import Edge
+from core.kernel.nat_objects import NatRules
 from core.kernel.objects import (
-    Association,
-    Guard,
+    BroadcastTree,
+    EspAssociation,
+    EspPolicy,
     KernelObject,
     Op,
     OpResult,
-    Seal,
-    Tree,
-    Trust,
+    OverlayFirewall,
+    PlaintextPeer,
     Verb,
     VxlanPort,
 )
@@ -37,7 +37,7 @@ from sim.expected.state import Violation
 from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.ipsec_model import CLEAR
-from sim.world.packets import Drop, EndpointId, Journey, Plug
+from sim.world.packets import Drop, EndpointId, PacketTrace, Plug
 
 PAIRS_MAX = 200
 """At the end, so many pairs are tried; with more endpoints, each with one on every host."""
@@ -77,9 +77,9 @@ class ReachabilityChecks:
         place = attachment_of(item)
         if place is not None:
             self._check_closed(host, place)
-        elif isinstance(item, Guard | Trust | Seal | Association | VxlanPort):
+        elif isinstance(item, OverlayFirewall | PlaintextPeer | EspPolicy | EspAssociation | VxlanPort):
             self._check_sealed(host)
-        elif isinstance(item, Tree):
+        elif isinstance(item, BroadcastTree):
             for other in self._hosts:
                 if other.kernel.tables().number == item.source:
                     self._check_broadcast(other, None)
@@ -133,7 +133,7 @@ class ReachabilityChecks:
     def _check_broadcast(self, host: Host, plug: Plug | None) -> None:
         self._check(host, plug, self._traffic.broadcast(host, plug))
 
-    def _check(self, host: Host, plug: Plug | None, journey: Journey) -> Journey:
+    def _check(self, host: Host, plug: Plug | None, journey: PacketTrace) -> PacketTrace:
         """Check that nothing of a journey came twice or went in circles, and who it came to."""
         sender = f"{_name(plug)} on {host.name}" if plug is not None else host.name
         storms = [drop for drop in journey.drops if drop.why == "storm"]
@@ -178,7 +178,7 @@ class ReachabilityChecks:
         addresses = host.kernel.exposed()
         if not addresses or EXPOSED in host.kernel.meddled or "amnesia" in self._simulation.scenario.allow:
             return
-        if not any(isinstance(item, Edge) for item in host.kernel.observe()):
+        if not any(isinstance(item, NatRules) for item in host.kernel.observe()):
             raise Violation(f"I5: {host.name} is exposed by {addresses[0].cidr} without rules")
         granted = self._granted(host, EXPOSED)
         for item in addresses:
@@ -259,14 +259,14 @@ class ReachabilityChecks:
         elif len(journey.hops) != len(journey.arrivals):
             yield f"I9: what {sender} sends to everybody is sent where nobody takes it: {self._ends(journey)}"
 
-    def _ends(self, journey: Journey) -> str:
+    def _ends(self, journey: PacketTrace) -> str:
         drops = "; ".join(self._drop_text(drop) for drop in journey.drops[:3]) or "nobody took it"
         return f"{drops} (way: {self._way(journey)})"
 
     def _drop_text(self, drop: Drop) -> str:
         return f"dropped at {self._hosts[drop.host].name}, {drop.why}: {drop.about}"
 
-    def _way(self, journey: Journey) -> str:
+    def _way(self, journey: PacketTrace) -> str:
         hops = [f"{self._hosts[one].name}>{self._hosts[other].name}" for one, other in journey.hops[:12]]
         return " ".join(hops) or "no other host"
 

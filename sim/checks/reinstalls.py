@@ -34,7 +34,7 @@ def note_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ..
             simulation.expected.renumber(host.index, user, (old, new), "" if ring is None else ring.ring_id)
 
 
-def is_alone_by_mistake(simulation: Simulation, host: Host) -> bool:
+def is_isolated_after_reinstall(simulation: Simulation, host: Host) -> bool:
     """Say whether a host was reinstalled and has not heard from the others yet, so it may reuse their addresses."""
     replica = host.replica
     return host.index in simulation.reinstalled and isinstance(replica, Replica) and _may_still_give_way(replica)
@@ -51,7 +51,7 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
                 yield f"I20: {user} on {host.name} keeps {text}, which another container has"
 
 
-def check_given_way(simulation: Simulation) -> None:
+def check_ring_yielded(simulation: Simulation) -> None:
     """Check that no host stays in a ring of its own though it may give way to a shared one. Raises: Violation."""
     rings = [ring for ring in map(ring_of, simulation.up()) if ring is not None]
     for host in simulation.up():

@@ -55,7 +55,7 @@ class RingChecks:
             if self._are_several:
                 self._check_apart(ring)
 
-    def are_apart(self, host: Host, other: Host, user: str, address: str) -> bool:
+    def are_in_different_rings(self, host: Host, other: Host, user: str, address: str) -> bool:
         """Say whether a user of the other host has an address from another ring than this host gives from now."""
         mine, theirs = ring_of(host), ring_of(other)
         here = "" if mine is None else mine.ring_id
@@ -84,7 +84,7 @@ class RingChecks:
                 return f"{other.name} lives in ring {theirs.ring_id}, {host.name} in {mine.ring_id}"
         return ""
 
-    def unclaimed_gifts(self, host: Host) -> Iterator[str]:
+    def unacknowledged_donations(self, host: Host) -> Iterator[str]:
         """Yield what others have given to a host and it has not said to own; at rest everybody speaks for himself.
 
         Of a giver that does not come back, nobody else may have heard that it gave anything. Of one that is being

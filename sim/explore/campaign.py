@@ -24,7 +24,7 @@ from sim.run import PROFILES as PROFILES
 from sim.run import run_seed as run_seed
 from sim.scenario_file import dump, load
 
-FAILURES_TOLD_MAX = 20
+FAILURES_SHOWN_MAX = 20
 """Whose scenarios are written and whose commands are printed; the file of the campaign has them all."""
 
 
@@ -112,10 +112,10 @@ class Campaign:
         yield from tally.lines()
         for lost in self.lost:
             yield f"LOST: seed {lost.seed}: its worker died: {lost.why}"
-        for failure in self.failures[:FAILURES_TOLD_MAX]:
+        for failure in self.failures[:FAILURES_SHOWN_MAX]:
             yield from failure_lines(failure)
-        if len(self.failures) > FAILURES_TOLD_MAX:
-            yield f"and {len(self.failures) - FAILURES_TOLD_MAX} more seeds failed"
+        if len(self.failures) > FAILURES_SHOWN_MAX:
+            yield f"and {len(self.failures) - FAILURES_SHOWN_MAX} more seeds failed"
 
 
 def explore(
@@ -194,11 +194,11 @@ def _keep(campaign: Campaign, found: Finding, folder: Path | None, watcher: Watc
     """Write and tell what failed."""
     result = found.result
     path = None
-    if folder is not None and found.scenario and len(campaign.failures) < FAILURES_TOLD_MAX:
+    if folder is not None and found.scenario and len(campaign.failures) < FAILURES_SHOWN_MAX:
         path = folder / file_name(result)
         title = f"Seed {result.seed}: {result.headline}"
         path.write_text(dump(replace(load(found.scenario), title=title)), "utf-8", errors="backslashreplace")
     failure = Failure(result, path)
     campaign.failures.append(failure)
-    if watcher is not None and found.scenario and len(campaign.failures) <= FAILURES_TOLD_MAX:
+    if watcher is not None and found.scenario and len(campaign.failures) <= FAILURES_SHOWN_MAX:
         watcher.say("\n".join(failure_lines(failure)))

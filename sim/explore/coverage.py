@@ -14,7 +14,7 @@ from sim.explore.results import Result
 
 SCRIPTED = ("clone", "lie-about-sync", "relaunch", "set-password")
 """Go beyond the promises by themselves, so that only stories have them, never seeds."""
-UNHEARD_OF = ("gossip.corrupt-replaced", "gossip.equivocation", "gossip.gap", "ipam.note-denies")
+FORBIDDEN_MARKS = ("gossip.corrupt-replaced", "gossip.equivocation", "gossip.gap", "ipam.note-denies")
 """Marks that no honest cluster passes: a violation if one ever does, never missed if none does."""
 COLUMNS = 3
 COLUMN_WIDTH = 38
@@ -55,7 +55,7 @@ class Tally:
     @property
     def unmarked(self) -> tuple[str, ...]:
         """Return the marks that no seed passed and some should have."""
-        return tuple(sorted(name for name in MARKS if not self.marks[name] and name not in UNHEARD_OF))
+        return tuple(sorted(name for name in MARKS if not self.marks[name] and name not in FORBIDDEN_MARKS))
 
     @property
     def undone(self) -> tuple[str, ...]:
@@ -64,7 +64,7 @@ class Tally:
 
     def lines(self) -> Iterator[str]:
         """Say it for people."""
-        count = len(MARKS) - len(UNHEARD_OF)
+        count = len(MARKS) - len(FORBIDDEN_MARKS)
         yield f"Marks: {count - len(self.unmarked)} of {count} passed"
         if self.unmarked:
             yield "  NEVER PASSED: " + ", ".join(self.unmarked)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from core.events import Allocate, Claim, Free
 from core.types import Address, address_of, address_text
-from sim.action import Action, HostAction, HostIndex, Tone, listed
+from sim.action import Action, ActionCategory, HostAction, HostIndex, listed
 from sim.faults.containers import has_room, new_name
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
@@ -27,7 +27,7 @@ class Take(HostAction):
 
     idents: tuple[str, ...]
     """Who shall hold them."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("an address is taken", "{} addresses are taken")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -46,7 +46,7 @@ class ClaimAgain(HostAction):
     """A name claims the address that it has, as a restarted container does."""
 
     ident: str
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("an address is claimed again", "addresses are claimed again {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -68,7 +68,7 @@ class ClaimAddress(HostAction):
     ident: str
     address: str
     """Which, in the range of the host."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a certain address is claimed", "{} certain addresses are claimed")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -92,7 +92,7 @@ class GiveBack(HostAction):
     """Names give back what they hold."""
 
     idents: tuple[str, ...]
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("one is given back", "{} are given back")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -113,7 +113,7 @@ def taken(context: GeneratorContext, host: Host) -> Iterator[Action]:
         yield Take(HostIndex(host.index), (new_name(context),))
 
 
-def rushes(context: GeneratorContext) -> Iterator[Action]:
+def concurrent_allocations(context: GeneratorContext) -> Iterator[Action]:
     """Let all hosts be asked at once, as when a cluster comes up: several propose how to divide the range."""
     for host in context.simulation.up():
         yield from taken(context, host)
@@ -126,7 +126,7 @@ def given_back(context: GeneratorContext, host: Host) -> Iterator[Action]:
         yield GiveBack(HostIndex(host.index), (name,))
 
 
-def claimed_again(context: GeneratorContext, host: Host) -> Iterator[Action]:
+def repeated_claims(context: GeneratorContext, host: Host) -> Iterator[Action]:
     """Claim an address for the name that has it."""
     name = context.user(host, is_attached=False)
     if name:
@@ -156,7 +156,7 @@ def bursts(context: GeneratorContext, host: Host) -> Iterator[Action]:
     yield Take(index, names)
 
 
-def give_back_idle(simulation: Simulation) -> None:
+def release_idle_addresses(simulation: Simulation) -> None:
     """Let those who hold addresses for nothing give them back: others may still wait for them."""
     for host in simulation.world.hosts:
         free = [name for name, user in simulation.expected.users[host.index].items() if not user.is_attached]

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.containers import Attach, EndContainer, has_room, new_name, pod
 from sim.faults.generator import Choice, GeneratorContext
 from sim.faults.links import Heal, Split
@@ -21,7 +21,7 @@ DEATHS_MS = (40_000, 160_000)
 """Between two deaths of machines."""
 PODS_MS = (2_000, 20_000)
 """Between two changes of pods."""
-TROUBLES_MS = (5_000, 90_000)
+API_FAULTS_MS = (5_000, 90_000)
 """Between two troubles with the API server."""
 DELETION_MS = (0, 60_000)
 """How long after a death its node is deleted."""
@@ -46,7 +46,7 @@ REMOVED = 0.4
 class DeleteNode(HostAction):
     """The cloud, or `kubectl delete node`, says that a machine is gone for good."""
 
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a node is deleted", "{} nodes are deleted")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -75,7 +75,7 @@ class StopApiServer(Action):
 class StartApiServer(Action):
     """The API server is back, and quick."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("the API server comes back", "the API server comes back {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -121,7 +121,7 @@ class LabelPod(HostAction):
 
     container: str
     label: str
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a pod is labelled", "{} pods are labelled")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -145,7 +145,7 @@ class KubectlApply(HostAction):
     """Its name."""
     spec: int
     """Number of an entry of `sim.faults.policies.SPECS`."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a cluster gets a policy", "clusters get {} policies")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -158,7 +158,7 @@ class KubectlDelete(HostAction):
     """`kubectl delete`: a policy is removed from the cluster of a host."""
 
     policy: int
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a policy is removed from a cluster", "{} policies are removed from clusters")
 
     def apply(self, simulation: Simulation) -> bool:

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from core.dns.registry import port_of
-from core.events import AttachAsked, ContainerGone, DetachAsked, NameAdd, NameRemove, WorkloadIs
+from core.events import AttachRequested, ContainerGone, DetachRequested, NameAdd, NameRemove, SetWorkload
 from core.kernel.objects import EndpointAddress
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
 from sim.world.host import Host, is_managed
@@ -39,7 +39,7 @@ class Attach(HostAction):
     """CIDR outside the range that hosts share; empty for any in the default subnets."""
     label: str = ""
     """The container is a pod with this label."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a container is attached", "{} containers are attached")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -56,7 +56,7 @@ class Attach(HostAction):
             simulation.expected.pods.ask(host.index, name)
         names = name_of(name), TOGETHER
         request = simulation.new_request(host, name, "attach-given" if addresses else "attach", label=self.label)
-        asked = AttachAsked(request, name, "ethwe", netns_of(name), addresses, True, names, workload=workload)
+        asked = AttachRequested(request, name, "ethwe", netns_of(name), addresses, True, names, workload=workload)
         simulation.world.apply(host, asked)
         return True
 
@@ -69,7 +69,7 @@ class Detach(HostAction):
     """A container's interface is taken away."""
 
     container: str
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("one is detached", "{} are detached")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -78,7 +78,7 @@ class Detach(HostAction):
             return False
         request = simulation.new_request(host, name, "detach")
         simulation.expected.release_all(host.index, name)
-        simulation.world.apply(host, DetachAsked(request, name, "ethwe", ()))
+        simulation.world.apply(host, DetachRequested(request, name, "ethwe", ()))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -92,7 +92,7 @@ class Move(HostAction):
     container: str
     address: str
     """CIDR outside the range that hosts share."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("an address moves", "addresses move {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -111,9 +111,9 @@ class Move(HostAction):
         for other, item in holders:
             assert isinstance(item, EndpointAddress), "looked at above"
             request = simulation.new_request(other, item.container, "move-out")
-            simulation.world.apply(other, DetachAsked(request, item.container, item.ifname, (self.address,)))
+            simulation.world.apply(other, DetachRequested(request, item.container, item.ifname, (self.address,)))
         request = simulation.new_request(host, name, "move-in")
-        simulation.world.apply(host, AttachAsked(request, name, "ethwe", netns_of(name), (self.address,), True))
+        simulation.world.apply(host, AttachRequested(request, name, "ethwe", netns_of(name), (self.address,), True))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -125,7 +125,7 @@ class EndContainer(HostAction):
     """A container ends, and its namespace with it."""
 
     container: str
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a container ends", "{} containers end")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -162,7 +162,7 @@ class AddName(HostAction):
     """A service is announced, too."""
     has_text: bool = False
     """A text is, too."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a name is added", "{} names are added")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -189,7 +189,7 @@ class RemoveName(HostAction):
     """`weave dns-remove`: a name that was added is taken back."""
 
     name: str
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a name is removed", "{} names are removed")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -250,10 +250,10 @@ def removed_names(context: GeneratorContext, host: Host) -> Iterator[Action]:
         yield RemoveName(HostIndex(host.index), context.entropy.choice(names))
 
 
-def pod(container: str, label: str) -> WorkloadIs:
+def pod(container: str, label: str) -> SetWorkload:
     """Return what runs in the container of a pod."""
     name = f"{container}-pod"
-    return WorkloadIs(container, "default", name, name, (label,))
+    return SetWorkload(container, "default", name, name, (label,))
 
 
 def has_room(context: GeneratorContext, host: Host) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.addresses import Take
 from sim.faults.generator import DOWN_MS, PAUSE_MS, REPAIR_MS, Choice, GeneratorContext
 from sim.faults.machines import CutPower, Start, starting
@@ -38,7 +38,7 @@ class FillDisk(HostAction):
 class EmptyDisk(HostAction):
     """The disk has space again."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("it has space again", "disks have space again {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -85,7 +85,7 @@ class MountReadOnly(HostAction):
 class MountWritable(HostAction):
     """The disk can be written again."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("it can be written again", "disks can be written again {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -121,7 +121,7 @@ class LieAboutSync(HostAction):
 class BackUp(HostAction):
     """Somebody copies a disk."""
 
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a disk is copied", "disks are copied {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -224,7 +224,7 @@ def rollbacks(context: GeneratorContext) -> Iterator[Action]:
 def _forget(context: GeneratorContext, kind: Callable[[HostIndex], Action]) -> Iterator[Action]:
     """Take what is on a disk, if others remember it or nobody needs it."""
     host = context.entropy.choice(context.simulation.world.hosts)
-    if context.simulation.may_forget(host):
+    if context.simulation.may_lose_state(host):
         yield kind(HostIndex(host.index))
         context.later(DOWN_MS, _start_and_take(context, host))
 
@@ -254,4 +254,4 @@ def regular_backups(context: GeneratorContext) -> Iterator[Action]:
 
 
 def _may_forget(simulation: Simulation, host: Host) -> bool:
-    return "amnesia" in simulation.scenario.allow or simulation.may_forget(host)
+    return "amnesia" in simulation.scenario.allow or simulation.may_lose_state(host)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from core.events import HandBack
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.addresses import taken
 from sim.faults.generator import GeneratorContext
 from sim.faults.links import Heal, Split
@@ -35,7 +35,7 @@ FIRST_ADDRESS_MS = (100, 2_000)
 class ShutDown(HostAction):
     """The machine shuts down. If the host is ephemeral, its agent first hands its free addresses back."""
 
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a machine shuts down", "machines shut down {} times")
 
     def apply(self, simulation: Simulation) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.faults.links import LinkAction
 from sim.simulation import Simulation
@@ -42,7 +42,7 @@ class Unblock(LinkAction):
 
     transport: str
     """`fastdp`, `sleeve` or `stream`."""
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("it passes again", "they pass again {} times")
 
     def apply(self, simulation: Simulation) -> bool:

@@ -81,7 +81,7 @@ class GeneratorContext:
 
     def user(self, host: Host, *, is_attached: bool) -> str:
         """Draw a user of a host that waits for nothing: a container, or a name with an address; empty if none is."""
-        users = self.simulation.old_users(host, is_attached=is_attached)
+        users = self.simulation.idle_users(host, is_attached=is_attached)
         return self.entropy.choice(users).name if users else ""
 
     def later(self, span_ms: tuple[int, int], choice: Choice) -> None:

@@ -59,8 +59,8 @@ GENERATORS: dict[str, Generator] = {
     "wipes": disks.wipes,
     "rollbacks": disks.rollbacks,
     "kernel": kernels.deleted_objects,
-    "sleeves": kernels.ended_sleeves,
-    "mute": kernels.silent_kernels,
+    "sleeves": kernels.sleeve_exits,
+    "mute": kernels.lost_kernel_events,
     "squatters": kernels.foreign_devices,
     "leftovers": kernels.leftovers,
     "strangers": kernels.strangers,
@@ -68,7 +68,7 @@ GENERATORS: dict[str, Generator] = {
     "leavers": operators.resets,
 }
 """Every kind of fault, asked again and again."""
-AT_BEGIN: dict[str, Generator] = {
+INITIAL_GENERATORS: dict[str, Generator] = {
     "distances": links.initial_latencies,
     "drift": machines.initial_drifts,
     "rollbacks": disks.regular_backups,
@@ -140,7 +140,7 @@ class FaultInjector:
         if profile == "cluster":
             schedule.every(0, clusters.DEATHS_MS, entropy, partial(clusters.deaths, context))
             schedule.every(0, clusters.PODS_MS, entropy, partial(clusters.pods, context))
-            schedule.every(0, clusters.TROUBLES_MS, entropy, partial(clusters.api_server_faults, context))
+            schedule.every(0, clusters.API_FAULTS_MS, entropy, partial(clusters.api_server_faults, context))
             users = GeneratorContext(simulation, schedule, random.Random(f"{seed}/kubectl"))
             schedule.every(0, clusters.POLICIES_MS, users.entropy, partial(clusters.policies, users))
         if profile == "agreement":
@@ -152,8 +152,8 @@ class FaultInjector:
         if entropy.random() < LOSSY and not forgets:
             schedule.plan(0, partial(links.packet_loss, context))
         for name in self.kinds:
-            if name in AT_BEGIN:
-                schedule.plan(0, partial(AT_BEGIN[name], context))
+            if name in INITIAL_GENERATORS:
+                schedule.plan(0, partial(INITIAL_GENERATORS[name], context))
         if "lying-fsync" in simulation.scenario.allow:
             schedule.every(0, PAUSE_MS, entropy, partial(disks.lying_disks, context))
         for name in self.kinds:
@@ -174,4 +174,4 @@ def end_faults(simulation: Simulation) -> None:
 
 def free_idle_addresses(simulation: Simulation) -> None:
     """Let those who hold addresses for nothing give them back: others may still wait for them."""
-    addresses.give_back_idle(simulation)
+    addresses.release_idle_addresses(simulation)

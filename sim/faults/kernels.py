@@ -8,18 +8,18 @@ from dataclasses import dataclass
 from core.kernel.desired import host_ifname
 from core.kernel.objects import (
     Bridge,
+    BroadcastTree,
     Endpoint,
     EndpointAddress,
     EndpointUp,
-    Guard,
-    Hop,
     KernelObject,
-    Tree,
+    NextHop,
+    OverlayFirewall,
     Tunnel,
     VxlanPort,
 )
 from core.types import SHORT_ID_MAX, Address, ShortId, address_of, address_text
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import DOWN_MS, REPAIR_MS, GeneratorContext
 from sim.faults.machines import Kill, starting
 from sim.simulation import Simulation
@@ -78,7 +78,7 @@ class MuteKernel(HostAction):
 class UnmuteKernel(HostAction):
     """News arrives again; what was missed stays missed."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("it arrives again", "kernels' news arrives again {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -157,7 +157,7 @@ class Squat(HostAction):
 class ClearAway(HostAction):
     """What was made in the place of ours goes."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("the name is free again", "names are free again {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -192,8 +192,8 @@ class LeaveBehind(HostAction):
         host.kernel.leave_behind(
             (
                 Bridge(host.config.bridge, "02:77:00:00:00:02", 1500),
-                Hop(number, number, NOWHERE, host.config.port + 1),
-                Tree(number, NOWHERE, ((number, NOWHERE),)),
+                NextHop(number, number, NOWHERE, host.config.port + 1),
+                BroadcastTree(number, NOWHERE, ((number, NOWHERE),)),
                 pair,
                 EndpointAddress(name, "ethwe", netns, LEFT_ADDRESS),
                 EndpointUp(name, "ethwe", netns),
@@ -234,7 +234,7 @@ class Intrude(HostAction):
 class Expel(HostAction):
     """All such machines of a host are taken away."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("the stranger goes", "strangers go {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -284,14 +284,14 @@ def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
         yield LoseObject(index, " ".join(item.key))
 
 
-def ended_sleeves(context: GeneratorContext) -> Iterator[Action]:
+def sleeve_exits(context: GeneratorContext) -> Iterator[Action]:
     """Let the process of a sleeve end."""
     host = context.host()
     if host is not None:
         yield EndSleeve(HostIndex(host.index))
 
 
-def silent_kernels(context: GeneratorContext) -> Iterator[Action]:
+def lost_kernel_events(context: GeneratorContext) -> Iterator[Action]:
     """Let a kernel's news get lost for a while, and something happen of which there is none."""
     host = context.host()
     if host is None:
@@ -306,7 +306,7 @@ def silent_kernels(context: GeneratorContext) -> Iterator[Action]:
 
 def _deletable(host: Host) -> tuple[KernelObject, ...]:
     """Return what somebody might delete: tunnels are in a process' memory, and who deletes the guard wants it so."""
-    return tuple(item for item in host.kernel.observe() if not isinstance(item, Tunnel | Guard))
+    return tuple(item for item in host.kernel.observe() if not isinstance(item, Tunnel | OverlayFirewall))
 
 
 def foreign_devices(context: GeneratorContext) -> Iterator[Action]:

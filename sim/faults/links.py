@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from sim.action import NAMES_SHOWN, Action, HostAction, HostIndex, Tone
+from sim.action import NAMES_SHOWN, Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import REPAIR_MS, GeneratorContext
 from sim.simulation import Simulation
 from sim.world.links import TAIL_MAX_US
@@ -38,7 +38,9 @@ class LinkAction(Action):
 
     def has_path(self, simulation: Simulation) -> bool:
         """Say whether there ever is a path in that direction."""
-        return self.source != self.target and not simulation.world.network.has_wall(self.source, self.target)
+        return self.source != self.target and not simulation.world.network.is_permanently_blocked(
+            self.source, self.target
+        )
 
     def direction(self, names: tuple[str, ...]) -> str:
         """Write the direction: `h1 → h2`."""
@@ -88,7 +90,7 @@ class Split(Action):
 class Heal(Action):
     """All cuts end."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("it heals", "it heals {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -251,7 +253,7 @@ class Clog(LinkAction):
             return False
         until_us = simulation.world.now_us + min(self.for_ms, CLOG_MAX_MS) * 1000
         simulation.world.network.clog(self.source, self.target, until_us)
-        simulation.world.tunnels.look_after(until_us - simulation.world.now_us)
+        simulation.world.tunnels.recheck_after(until_us - simulation.world.now_us)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:

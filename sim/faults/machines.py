@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 
-from core.events import NamesAsked
-from sim.action import Action, HostAction, HostIndex, Tone
+from core.events import DnsServerStarted
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import DOWN_MS, Choice, GeneratorContext
 from sim.simulation import Simulation
 from sim.world.host import CrashPlan, Host
@@ -82,7 +82,7 @@ class Doom(HostAction):
 class Start(HostAction):
     """An agent starts on what the disk holds."""
 
-    tone = Tone.REPAIR
+    tone = ActionCategory.REPAIR
     phrases = ("an agent starts", "agents start {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -102,7 +102,7 @@ class Upgrade(HostAction):
 
     release: str
     """Which version, of `releases`; empty for today's, which may be a step back."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host gets another version of the software", "hosts get another version of the software {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -150,7 +150,7 @@ class RestartNames(HostAction):
             return False
         host.served.clear()
         host.is_serving = False
-        simulation.world.later(host, min(self.for_ms, PAUSE_MAX_MS) * 1000, NamesAsked())
+        simulation.world.later(host, min(self.for_ms, PAUSE_MAX_MS) * 1000, DnsServerStarted())
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:

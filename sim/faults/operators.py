@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from core.attach.exposure import HOST_NETNS
-from core.events import AttachAsked, Connect, DetachAsked, Forget, Leave
+from core.events import AttachRequested, Connect, DetachRequested, Forget, Leave
 from core.kernel.plan import EXPOSED
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import DOWN_MS, REPAIR_MS, GeneratorContext
 from sim.faults.machines import starting
 from sim.faults.removals import remove_dead
@@ -33,7 +33,7 @@ class Expose(HostAction):
     """CIDR; empty for any in the default subnets."""
     masquerade: bool = True
     """What passes its edge gets its address as sender."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host is exposed", "hosts are exposed {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -44,7 +44,7 @@ class Expose(HostAction):
             return False
         wanted = (self.address,) if self.address else ()
         request = simulation.new_request(host, name, "expose")
-        asked = AttachAsked(request, *EXPOSED, HOST_NETNS, wanted, False, masquerade=self.masquerade)
+        asked = AttachRequested(request, *EXPOSED, HOST_NETNS, wanted, False, masquerade=self.masquerade)
         simulation.world.apply(host, asked)
         return True
 
@@ -56,7 +56,7 @@ class Expose(HostAction):
 class Hide(HostAction):
     """`weave hide`: the addresses of a host are taken away again."""
 
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host is hidden", "hosts are hidden {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -66,7 +66,7 @@ class Hide(HostAction):
         addresses = tuple(item.cidr for item in host.kernel.exposed())
         request = simulation.new_request(host, name, "hide")
         simulation.expected.release_all(host.index, name)
-        simulation.world.apply(host, DetachAsked(request, *EXPOSED, addresses))
+        simulation.world.apply(host, DetachRequested(request, *EXPOSED, addresses))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -78,7 +78,7 @@ class ConnectTo(HostAction):
     """`weave connect`."""
 
     target: HostIndex
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host is told to connect", "hosts are told to connect {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -95,7 +95,7 @@ class ForgetTarget(HostAction):
 
     target: HostIndex
     """Whom not to dial any more."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host is told to forget another", "hosts are told to forget {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -109,7 +109,7 @@ class ForgetTarget(HostAction):
 class ResetHost(HostAction):
     """`weave reset`: hand over all addresses, stop, forget everything. `Start` makes a new host of the same name."""
 
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host is reset", "hosts are reset {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -140,7 +140,7 @@ class Relaunch(HostAction):
     """`--ipalloc-init`: `consensus`, `seed` or `observer`."""
     among: tuple[HostIndex, ...] = ()
     """Whom `seed` names, or how many `consensus` expects; empty for all hosts."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host is launched with other settings", "hosts are launched with other settings {} times")
 
     def apply(self, simulation: Simulation) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from core.mesh.passwords import with_passwords
-from sim.action import HostAction, Tone
+from sim.action import ActionCategory, HostAction
 from sim.simulation import Simulation
 
 
@@ -17,7 +17,7 @@ class SetPassword(HostAction):
     """Any word, or `none`. In a scenario with a password all hosts begin with `first`."""
     old_password: str = ""
     """One that is accepted, too; empty if there is no second one."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a host gets another password", "hosts get another password {} times")
 
     def apply(self, simulation: Simulation) -> bool:

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from core.events import PolicyRemove, PolicySet, WorkloadIs
+from core.events import PolicyRemove, PolicySet, SetWorkload
 from core.policy.parse import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
 from sim.world.host import Host
@@ -61,7 +61,7 @@ class ApplyPolicy(HostAction):
     """Its name."""
     spec: int
     """Number of an entry of `SPECS`."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a policy is applied", "{} policies are applied")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -74,7 +74,7 @@ class RemovePolicy(HostAction):
     """`weave policy rm`."""
 
     policy: int
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a policy is removed", "{} policies are removed")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -87,7 +87,7 @@ class LabelContainer(HostAction):
 
     container: str
     label: str
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a container is labelled", "{} containers are labelled")
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -98,7 +98,7 @@ class LabelContainer(HostAction):
         user = simulation.expected.users[host.index].get(name)
         if user is None or not user.is_attached:
             return False
-        return simulation.operate(host, WorkloadIs(name, "default", name, name, (self.label,)))
+        return simulation.operate(host, SetWorkload(name, "default", name, name, (self.label,)))
 
 
 def applied(context: GeneratorContext, host: Host) -> Iterator[Action]:

@@ -16,7 +16,7 @@ from core.facts.types import NOBODY, PeerRecord, TakeoverRecord
 from core.ipam.ring import rank_of
 from core.replica import Replica
 from core.types import Address
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import DOWN_MS, Choice, GeneratorContext
 from sim.faults.links import Heal, Split
 from sim.faults.machines import CutPower, Kill, Start, starting
@@ -60,7 +60,7 @@ class RemovePeers(HostAction):
     peers: tuple[HostIndex, ...]
     force: bool
     """Go on without those that do not answer."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("an operator removes a peer", "an operator removes peers {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -94,7 +94,7 @@ def _remove_giver(context: GeneratorContext, looks: int) -> Iterator[Action]:
     up = context.simulation.up()
     if len(up) <= 2:
         return
-    found = find_giver(context) if looks else None
+    found = find_donor(context) if looks else None
     if found is not None:
         giver, witness = found
         yield from _part(context, witness)
@@ -143,7 +143,7 @@ def _has_lost(host: Host, other: Host) -> bool:
     return isinstance(host.replica, Replica) and not host.replica.mesh.reachable(other.config.peer)
 
 
-def find_giver(context: GeneratorContext) -> tuple[Host, Host] | None:
+def find_donor(context: GeneratorContext) -> tuple[Host, Host] | None:
     """Return a host that has just given space to another, which has not said so yet, and that other."""
     by_name: dict[str, Host] = {host.config.peer: host for host in context.simulation.up()}
     for host in by_name.values():

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from core.events import ServiceBind, ServiceRemove, ServiceSet
-from sim.action import Action, HostAction, HostIndex, Tone
+from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.expected.services import name_of
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
@@ -30,7 +30,7 @@ class Export(HostAction):
     """To whom; empty for everybody."""
     is_everywhere: bool = False
     """All hosts have the port, and not only this one."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a service is made", "{} services are made or changed")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -55,7 +55,7 @@ class BindService(HostAction):
     service: int
     container: str = ""
     """As in `Export`."""
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a service is bound anew", "services are bound anew {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -79,7 +79,7 @@ class RemoveService(HostAction):
     """`weave service rm`."""
 
     service: int
-    tone = Tone.USE
+    tone = ActionCategory.USE
     phrases = ("a service is removed", "{} services are removed")
 
     def apply(self, simulation: Simulation) -> bool:

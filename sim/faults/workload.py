@@ -43,7 +43,7 @@ class Workload:
             (2, containers.ended),
             (2 if has_kernels else 0, containers.added_names),
             (1 if has_kernels else 0, containers.removed_names),
-            (1, addresses.claimed_again),
+            (1, addresses.repeated_claims),
             (0 if simulation.scenario.plenty else 1, addresses.claimed),
             (0 if profile in SLOW_PROFILES else 1, addresses.bursts),
         )
@@ -55,7 +55,7 @@ class Workload:
             kinds += ((6, policies.applied), (2, policies.removed), (6, policies.labelled))
         self._kinds = [kind for weight, kind in kinds for _ in range(weight * entropy.randint(0, 3))]
         if profile == "agreement":
-            schedule.every(0, RUSH_MS, entropy, partial(addresses.rushes, context))
+            schedule.every(0, RUSH_MS, entropy, partial(addresses.concurrent_allocations, context))
         schedule.every(0, TAKEOVER_PAUSE_MS if profile in SLOW_PROFILES else PAUSE_MS, entropy, self._choose)
         if has_kernels:
             # With randomness of its own: all else that a seed chooses stays as it is.

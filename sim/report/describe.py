@@ -46,7 +46,7 @@ from core.facts.types import (
     UnmaskedRecord,
     parse,
 )
-from core.kernel.objects import Again, AlreadySo, Done, Op, OpResult, Verb
+from core.kernel.objects import Done, Op, OpResult, RetryLater, Unchanged, Verb
 from core.mesh.named_targets import targets_in
 from core.protocol.messages import Deltas, Message, Routed, SpaceAsk
 from core.types import Address, address_text
@@ -104,11 +104,11 @@ class Describer:
             return (f"{self.peer(message.source)} has nothing of {span} to give: {self.plain(body.why)}",)
         return ()
 
-    def question(self, question: events.Commanded | events.AttachAsked | events.DetachAsked) -> str:
+    def question(self, question: events.CommandReceived | events.AttachRequested | events.DetachRequested) -> str:
         """Say what was asked."""
-        if isinstance(question, events.AttachAsked):
+        if isinstance(question, events.AttachRequested):
             return f"attach {question.container}"
-        if isinstance(question, events.DetachAsked):
+        if isinstance(question, events.DetachRequested):
             return f"detach {question.container}"
         match question.command:
             case events.Allocate(ident, _):
@@ -127,11 +127,11 @@ class Describer:
                 return f"dns-add {container} {name}"
             case events.NameRemove(container, name, _):
                 return f"dns-remove {container} {name}"
-            case events.NamesAre(container, names):
+            case events.SetNames(container, names):
                 return f"{container} is named {' '.join(names) or 'nothing'}"
-            case events.KeptLookup(container, _):
+            case events.LookupSavedSettings(container, _):
                 return f"what {container} had by hand"
-            case events.NamesBack(container, _):
+            case events.RestoreNames(container, _):
                 return f"{container} has its names back"
             case events.FreeIdle(ident):
                 return f"free what {ident} holds and no interface has"
@@ -158,9 +158,9 @@ class Describer:
 
     def op_result(self, result: OpResult) -> str:
         """Say what came of a kernel operation; nothing if it worked."""
-        if isinstance(result, Done | AlreadySo):
+        if isinstance(result, Done | Unchanged):
             return ""
-        return f"{'not now' if isinstance(result, Again) else 'refused'}: {self.plain(result.why)}"
+        return f"{'not now' if isinstance(result, RetryLater) else 'refused'}: {self.plain(result.why)}"
 
     def _deletion(self, who: str, key: str) -> str:
         prefix, _, rest = key.partition("/")

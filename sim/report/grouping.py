@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from core.kernel.objects import AlreadySo, Done, Verb
+from core.kernel.objects import Done, Unchanged, Verb
 from core.protocol.messages import Deltas, Message, Routed
-from sim.report.run_log import Fate, Operated, Sent
+from sim.report.run_log import DeliveryStatus, Operated, Sent
 
 FEW = 5
 """So many messages between two hosts are shown one by one."""
@@ -25,7 +25,7 @@ BATCH_US = 10_000
 
 
 @dataclass(frozen=True, slots=True)
-class Flight:
+class MessageGroup:
     """Messages from one host to another that are shown as one: a single one, or a burst."""
 
     source: int
@@ -46,7 +46,7 @@ class Flight:
     @property
     def is_lost(self) -> bool:
         """Say whether they never arrived."""
-        return self.first.fate is Fate.LOST
+        return self.first.fate is DeliveryStatus.LOST
 
     @property
     def has_waited(self) -> bool:
@@ -74,12 +74,12 @@ class Batch:
     @property
     def failed(self) -> tuple[Operated, ...]:
         """Return those that did not work."""
-        return tuple(item for item in self.operations if not isinstance(item.result, Done | AlreadySo))
+        return tuple(item for item in self.operations if not isinstance(item.result, Done | Unchanged))
 
     @property
     def tally(self) -> str:
         """Return how much was created, changed and removed: `+4 ~1`."""
-        worked = [item.op.verb for item in self.operations if isinstance(item.result, Done | AlreadySo)]
+        worked = [item.op.verb for item in self.operations if isinstance(item.result, Done | Unchanged)]
         counts = ((sign, worked.count(verb)) for verb, sign in TALLY.items())
         return " ".join(f"{sign}{count}" for sign, count in counts if count)
 
@@ -92,11 +92,11 @@ def has_news(message: Message) -> bool:
     return isinstance(message, Routed) or (isinstance(message, Deltas) and any(delta.facts for delta in message.deltas))
 
 
-def flights(sent: Iterable[Sent], *, burst_us: int = BURST_US, chatter: bool = False) -> list[Flight]:
+def flights(sent: Iterable[Sent], *, burst_us: int = BURST_US, chatter: bool = False) -> list[MessageGroup]:
     """Fold messages; what says nothing new and found its path is left out unless `chatter` is wanted."""
-    groups: dict[tuple[int, int, Fate, bool], list[Sent]] = {}
+    groups: dict[tuple[int, int, DeliveryStatus, bool], list[Sent]] = {}
     for item in sent:
-        is_last = item.fate is Fate.UNDER_WAY and item.at_us == item.done_us
+        is_last = item.fate is DeliveryStatus.UNDER_WAY and item.at_us == item.done_us
         if chatter or is_last or has_news(item.message) or item.was_cut:
             groups.setdefault((item.source, item.target, item.fate, item.was_cut), []).append(item)
     found = [flight for group in groups.values() for burst in _bursts(group, burst_us) for flight in _fold(burst)]
@@ -127,7 +127,7 @@ def _bursts(group: list[Sent], burst_us: int) -> Iterator[list[Sent]]:
         yield burst
 
 
-def _fold(burst: list[Sent]) -> list[Flight]:
+def _fold(burst: list[Sent]) -> list[MessageGroup]:
     if len(burst) > FEW:
-        return [Flight(burst[0].source, burst[0].target, tuple(burst))]
-    return [Flight(item.source, item.target, (item,)) for item in burst]
+        return [MessageGroup(burst[0].source, burst[0].target, tuple(burst))]
+    return [MessageGroup(item.source, item.target, (item,)) for item in burst]

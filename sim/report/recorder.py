@@ -14,10 +14,10 @@ from operator import attrgetter
 from core.config import Recovered
 from core.effects import Answer, Effect, Hangup, Note, Ok, Persist, Refusal, Send
 from core.events import (
-    AttachAsked,
-    Commanded,
+    AttachRequested,
+    CommandReceived,
     ContainerGone,
-    DetachAsked,
+    DetachRequested,
     Event,
     LinkDown,
     Persisted,
@@ -34,8 +34,8 @@ from sim.report.run_log import (
     Asked,
     Began,
     ContainerEnded,
+    DeliveryStatus,
     Ended,
-    Fate,
     LogEntry,
     Noted,
     Operated,
@@ -75,7 +75,9 @@ class RunRecorder:
         self._often_count = 0
         self._cuts: tuple[tuple[int, int], ...] = ()
         self._writes: dict[tuple[int, Ticket], tuple[int, tuple[Delta, ...]]] = {}
-        self._questions: dict[tuple[int, RequestId], tuple[int, Commanded | AttachAsked | DetachAsked]] = {}
+        self._questions: dict[
+            tuple[int, RequestId], tuple[int, CommandReceived | AttachRequested | DetachRequested]
+        ] = {}
         # By the end that is to receive: what is under way to it, since when, from whom, and whether into a cut.
         self._under_way: dict[tuple[int, LinkId], list[tuple[int, int, Message, bool]]] = {}
         run.world.watcher = self
@@ -86,9 +88,9 @@ class RunRecorder:
         now_us = self._world.now_us
         for host, link in tuple(self._under_way):
             is_up = link in self._world.hosts[host].links
-            self._lose_messages(host, link, Fate.UNDER_WAY if is_up else Fate.LOST)
+            self._lose_messages(host, link, DeliveryStatus.UNDER_WAY if is_up else DeliveryStatus.LOST)
         for host, ticket in tuple(self._writes):
-            self._end_write(host, ticket, Fate.UNDER_WAY)
+            self._end_write(host, ticket, DeliveryStatus.UNDER_WAY)
         for host, request in tuple(self._questions):
             self._end_question(host, request, None)
         faults_end_us = min(self._calm_us, now_us)
@@ -117,10 +119,10 @@ class RunRecorder:
         self._lasting.append(Ended(self._now_us, host.index, host.is_powered_off))
         for index, link in tuple(self._under_way):
             if index == host.index:
-                self._lose_messages(index, link, Fate.LOST)
+                self._lose_messages(index, link, DeliveryStatus.LOST)
         for index, ticket in tuple(self._writes):
             if index == host.index:
-                self._end_write(index, ticket, Fate.LOST)
+                self._end_write(index, ticket, DeliveryStatus.LOST)
         for index, request in tuple(self._questions):
             if index == host.index:
                 self._end_question(index, request, None)
@@ -132,14 +134,14 @@ class RunRecorder:
             case Received(link, message):
                 self._arrive(host, link, message)
             case LinkDown(link, _):
-                self._lose_messages(host.index, link, Fate.LOST)
+                self._lose_messages(host.index, link, DeliveryStatus.LOST)
             case Persisted(ticket):
                 for index, earlier in tuple(self._writes):
                     if index == host.index and earlier <= ticket:
-                        self._end_write(index, earlier, Fate.ARRIVED)
+                        self._end_write(index, earlier, DeliveryStatus.ARRIVED)
             case PersistFailed(ticket, _):
-                self._end_write(host.index, ticket, Fate.FAILED)
-            case Commanded(request) | AttachAsked(request) | DetachAsked(request):
+                self._end_write(host.index, ticket, DeliveryStatus.FAILED)
+            case CommandReceived(request) | AttachRequested(request) | DetachRequested(request):
                 self._questions[host.index, request] = (self._now_us, event)
             case ContainerGone():
                 self._remember(ContainerEnded(self._now_us, host.index, event))
@@ -181,7 +183,7 @@ class RunRecorder:
                 case Send(link, message):
                     self._send(host, link, message)
                 case Hangup(link, _):
-                    self._lose_messages(host.index, link, Fate.LOST)
+                    self._lose_messages(host.index, link, DeliveryStatus.LOST)
                 case Persist(ticket, deltas):
                     own = tuple(delta for delta in deltas if delta.origin.peer == host.config.peer and delta.facts)
                     if own:
@@ -207,19 +209,19 @@ class RunRecorder:
         queue = self._under_way.get((host.index, link), [])
         for place, (_, _, sent, _) in enumerate(queue):
             if sent is message or sent == message:
-                self._end_messages(host.index, queue[:place], Fate.LOST)
-                self._end_messages(host.index, queue[place : place + 1], Fate.ARRIVED)
+                self._end_messages(host.index, queue[:place], DeliveryStatus.LOST)
+                self._end_messages(host.index, queue[place : place + 1], DeliveryStatus.ARRIVED)
                 del queue[: place + 1]
                 return
 
-    def _lose_messages(self, host: int, link: LinkId, fate: Fate) -> None:
+    def _lose_messages(self, host: int, link: LinkId, fate: DeliveryStatus) -> None:
         self._end_messages(host, self._under_way.pop((host, link), []), fate)
 
-    def _end_messages(self, target: int, ended: list[tuple[int, int, Message, bool]], fate: Fate) -> None:
+    def _end_messages(self, target: int, ended: list[tuple[int, int, Message, bool]], fate: DeliveryStatus) -> None:
         for at_us, source, message, was_cut in ended:
             self._remember(Sent(at_us, source, target, message, self._now_us, fate, was_cut))
 
-    def _end_write(self, host: int, ticket: Ticket, fate: Fate) -> None:
+    def _end_write(self, host: int, ticket: Ticket, fate: DeliveryStatus) -> None:
         found = self._writes.pop((host, ticket), None)
         if found is not None:
             at_us, deltas = found

@@ -48,11 +48,15 @@ def result_text_of(log: RunLog) -> ResultText:
     if not re.fullmatch(r"I\d+", number):
         return ResultText(False, "broken", f"A promise was broken {at}", _shortened(text), "")
     return ResultText(
-        False, f"{number} broken", f"Promise {number} was broken {at}", _shortened(sentence), promise_of(number)
+        False,
+        f"{number} broken",
+        f"Promise {number} was broken {at}",
+        _shortened(sentence),
+        invariant_description(number),
     )
 
 
-def promise_of(number: str) -> str:
+def invariant_description(number: str) -> str:
     """Return what an invariant promises, as `sim.checks.invariants` words it; empty if it is not listed."""
     found = re.search(rf"^{number}  (.*(?:\n {{4}}.*)*)", checks.__doc__ or "", re.MULTILINE)
     return " ".join(found[1].split()).removesuffix(".") if found else ""

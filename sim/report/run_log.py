@@ -11,7 +11,7 @@ from enum import Enum
 from typing import TypeVar
 
 from core.effects import Ok, Refusal
-from core.events import AttachAsked, Commanded, ContainerGone, DetachAsked
+from core.events import AttachRequested, CommandReceived, ContainerGone, DetachRequested
 from core.kernel.objects import Op, OpResult
 from core.log_level import LogLevel
 from core.protocol.messages import Message
@@ -20,7 +20,7 @@ from sim.action import Action
 from sim.run import Report
 
 
-class Fate(Enum):
+class DeliveryStatus(Enum):
     """What became of something that was on its way."""
 
     ARRIVED = "arrived"
@@ -74,7 +74,7 @@ class Wrote:
     facts: tuple[Fact, ...]
     done_us: int
     """When they were on disk, or when that became impossible, or when the run ended."""
-    fate: Fate
+    fate: DeliveryStatus
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ class Sent:
     message: Message
     done_us: int
     """When it arrived, or when that became impossible, or when the run ended."""
-    fate: Fate
+    fate: DeliveryStatus
     was_cut: bool
     """There was no path when it was sent."""
 
@@ -100,7 +100,7 @@ class Asked:
     at_us: int
     """Virtual microseconds from the beginning."""
     host: int
-    question: Commanded | AttachAsked | DetachAsked
+    question: CommandReceived | AttachRequested | DetachRequested
     done_us: int
     """When it was answered, or when that became impossible, or when the run ended."""
     reply: Ok | Refusal | None

@@ -40,16 +40,16 @@ class Picture:
 
     @property
     def html(self) -> str:
-        """Return a page that needs no other file. Raises: TooManyHosts."""
+        """Return a page that needs no other file. Raises: TooManyHostsError."""
         return html_page(self.story, from_us=self._from_us, until_us=self._until_us)
 
     @property
     def svg(self) -> str:
-        """Return the drawing alone. Raises: TooManyHosts."""
+        """Return the drawing alone. Raises: TooManyHostsError."""
         return svg_file(self.story, from_us=self._from_us, until_us=self._until_us)
 
     def save(self, path: Path) -> None:
-        """Write text, page or drawing, as the end of the name says. Raises: OSError, TooManyHosts, ValueError."""
+        """Write text, page or drawing, as the end of the name says. Raises: OSError, TooManyHostsError, ValueError."""
         kinds = {".html": "html", ".svg": "svg", ".txt": "text"}
         if path.suffix not in kinds:
             raise ValueError(f"{path}: a picture is written to a file that ends in {', '.join(kinds)}")

@@ -9,19 +9,19 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from core.effects import Ok
-from core.events import AttachAsked
+from core.events import AttachRequested
 from core.log_level import LogLevel
-from sim.action import Tone
+from sim.action import ActionCategory
 from sim.faults.containers import EndContainer
 from sim.report.describe import Describer
-from sim.report.grouping import Batch, Flight, batches, flights
+from sim.report.grouping import Batch, MessageGroup, batches, flights
 from sim.report.result_text import result_text_of, summary
 from sim.report.run_log import (
     Asked,
     Began,
     ContainerEnded,
+    DeliveryStatus,
     Ended,
-    Fate,
     LogEntry,
     Noted,
     Operated,
@@ -136,10 +136,10 @@ class _TranscriptWriter:
                 elif at_us not in self._cut_at:
                     yield Line(at_us, self._rule(caption), "", 0)
             case Began(at_us, host):
-                if (at_us, host, Tone.REPAIR) not in self._done_to:
+                if (at_us, host, ActionCategory.REPAIR) not in self._done_to:
                     yield self._at(at_us, host, "starts", f"{self._names[host]} starts")
             case Ended(at_us, host, power):
-                if (at_us, host, Tone.FAULT) not in self._done_to:
+                if (at_us, host, ActionCategory.FAULT) not in self._done_to:
                     what = "loses power" if power else "crashes; its kernel goes on"
                     yield replace(self._at(at_us, host, "down", f"{self._names[host]} {what}"), rank=3)
             case Wrote():
@@ -160,14 +160,14 @@ class _TranscriptWriter:
         yield self._at(item.at_us, item.host, "write", facts)
         took = f"{(item.done_us - item.at_us) / 1000:.1f} ms"
         match item.fate:
-            case Fate.ARRIVED:
+            case DeliveryStatus.ARRIVED:
                 yield self._at(item.done_us, item.host, "fsync", f"on disk after {took}")
-            case Fate.FAILED:
+            case DeliveryStatus.FAILED:
                 yield self._at(item.done_us, item.host, "no space", "the disk did not take it")
-            case Fate.LOST:
+            case DeliveryStatus.LOST:
                 line = self._at(item.done_us, item.host, "no fsync", f"was not on disk after {took}: {facts}")
                 yield replace(line, rank=4)
-            case Fate.UNDER_WAY:
+            case DeliveryStatus.UNDER_WAY:
                 pass
 
     def _answer(self, item: Asked) -> Iterator[Line]:
@@ -182,11 +182,11 @@ class _TranscriptWriter:
             token = "refuses"
         took = f" after {(item.done_us - item.at_us) / 1000:.0f} ms" if item.done_us > item.at_us else ""
         # Operators' commands that are answered at once say nothing beyond the action itself.
-        if token != "answers" or took or isinstance(item.question, AttachAsked):
+        if token != "answers" or took or isinstance(item.question, AttachRequested):
             line = self._at(item.done_us, item.host, token, self._describer.answer(item) + took)
             yield line if item.reply is not None else replace(line, rank=4)
 
-    def _flight(self, flight: Flight) -> Line:
+    def _flight(self, flight: MessageGroup) -> Line:
         first, last = flight.first, flight.last
         facts = tuple(fact for item in flight.messages for fact in self._describer.facts_of(item.message))
         pair = f"{self._names[flight.source]} → {self._names[flight.target]}"
@@ -197,7 +197,7 @@ class _TranscriptWriter:
             what = f"{pair}: {self._some(facts) or type(first.message).__name__}"
         if flight.is_lost:
             return Line(first.at_us, self._arrow(flight), f"{what} (lost)")
-        if first.fate is Fate.UNDER_WAY:
+        if first.fate is DeliveryStatus.UNDER_WAY:
             return Line(first.at_us, self._arrow(flight), f"{what} (under way)")
         took = f"{'waited ' if flight.has_waited else ''}{(last.done_us - first.at_us) / 1000:.1f} ms"
         return Line(first.done_us, self._arrow(flight), f"{what} ({took})", 1)
@@ -214,7 +214,7 @@ class _TranscriptWriter:
     def _rule(self, text: str) -> str:
         return f" {text} ".center(max(self.size - 2, len(text) + 6), "─")
 
-    def _arrow(self, flight: Flight) -> str:
+    def _arrow(self, flight: MessageGroup) -> str:
         """Draw a line from one column to another: a dot at the sender, a head at the receiver, a cross if lost."""
         begin, end = sorted((flight.source, flight.target))
         head, back = ("×", "×") if flight.is_lost else (">", "<")

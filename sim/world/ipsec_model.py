@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from core.kernel.objects import Association, Guard, KernelObject, Seal, Trust
+from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer
 
 CLEAR = "clear"
 """How a packet travels that nothing encrypts."""
-Form = str | Association
+Form = str | EspAssociation
 """`CLEAR`, or by which association it was encrypted."""
 
 
@@ -28,7 +28,7 @@ class VxlanRules:
     """Addresses with which VXLAN may pass in the clear."""
     seals: Mapping[str, int]
     """By address, the SPI to send by; 0 for none."""
-    keys: Mapping[tuple[bool, str, int], Association]
+    keys: Mapping[tuple[bool, str, int], EspAssociation]
     """Associations by direction (inbound?), address and SPI."""
 
     def out(self, address: str) -> Form | None:
@@ -39,14 +39,14 @@ class VxlanRules:
 
     def lets_in(self, address: str, form: Form) -> bool:
         """Say whether a packet from an address is taken."""
-        if isinstance(form, Association):
+        if isinstance(form, EspAssociation):
             key = self.keys.get((True, address, form.spi))
             is_admitted = address in self.seals or not self.has_guard
             return is_admitted and key is not None and _secret(key) == _secret(form)
         return address not in self.seals and (not self.has_guard or address in self.trusted)
 
 
-def _secret(key: Association) -> tuple[str, int, bool]:
+def _secret(key: EspAssociation) -> tuple[str, int, bool]:
     """Return what an association's key is made from."""
     return key.session, key.epoch, key.from_dialler
 
@@ -56,15 +56,15 @@ def vxlan_rules_of(objects: Iterable[KernelObject]) -> VxlanRules:
     has_guard = False
     trusted: dict[str, None] = {}
     seals: dict[str, int] = {}
-    keys: dict[tuple[bool, str, int], Association] = {}
+    keys: dict[tuple[bool, str, int], EspAssociation] = {}
     for item in objects:
         match item:
-            case Guard():
+            case OverlayFirewall():
                 has_guard = True
-            case Trust(address):
+            case PlaintextPeer(address):
                 trusted[address] = None
-            case Seal(address, _, spi):
+            case EspPolicy(address, _, spi):
                 seals[address] = spi
-            case Association(address, is_inbound, spi):
+            case EspAssociation(address, is_inbound, spi):
                 keys[is_inbound, address, spi] = item
     return VxlanRules(has_guard, trusted, seals, keys)

@@ -13,41 +13,41 @@ from core.kernel.desired import host_ifname
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
     SLEEVE,
-    Again,
-    AlreadySo,
-    Association,
     Bridge,
+    BroadcastTree,
     DirectedArp,
+    DnsPort,
     Done,
     Endpoint,
     EndpointAddress,
     EndpointRoute,
     EndpointUp,
-    Guard,
-    HandedPair,
-    Hop,
+    EspAssociation,
     Identity,
     KernelObject,
-    NameServerPort,
+    LibnetworkVeth,
+    NextHop,
     Op,
     OpResult,
+    OverlayFirewall,
+    PlaintextPeer,
     Refused,
+    RetryLater,
     Tap,
-    Tree,
-    Trust,
     Tunnel,
+    Unchanged,
     Verb,
     VxlanPort,
 )
 from core.kernel.part import EVERYTHING, Part
-from core.kernel.plan import attachment_of, changes_policy, creation_order, vanish_with
+from core.kernel.plan import attachment_of, changes_policy, creation_order, removed_together_with
 from core.kernel.policy_objects import Key as EntryKey
 from core.kernel.policy_objects import PolicyChange, PolicyEntry, PolicyPort, PolicyTables
 from core.kernel.reconciler import KnownObjects
-from core.kernel.subnets import FREE, Territory
+from core.kernel.subnets import FREE, IsolatedSubnet
 from core.types import Address, PeerName
 from sim.world.ipsec_model import VxlanRules, vxlan_rules_of
-from sim.world.packets import Branch, EndpointId, Exit, Journey, Place, Plug, Tables
+from sim.world.packets import Branch, EndpointId, Exit, PacketTrace, Place, Plug, Tables
 
 RETRY_MS = 100
 LOAD_BYTES = 1 << 20
@@ -91,7 +91,7 @@ class FakeKernel:
         """Return everything of ours, in creation order."""
         return tuple(sorted(self._objects.values(), key=creation_order))
 
-    def observe_part(self, part: Part) -> tuple[KernelObject, ...]:
+    def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         """Return what is there of a part, in creation order."""
         if part.has_policy:
             return (PolicyTables(tuple(self.policy.values())),)
@@ -118,9 +118,9 @@ class FakeKernel:
         seen = (place for place in self.meddled if part.is_everything or host_ifname(*place) in names)
         self.meddled |= dict.fromkeys(seen, True)
         for key, item in self._objects.items():
-            if isinstance(item, Association):
+            if isinstance(item, EspAssociation):
                 self._objects[key] = replace(item, size_bytes=item.size_bytes + LOAD_BYTES)
-        return self.observe_part(part)
+        return self.observe_scope(part)
 
     def addresses_of(self, endpoint: EndpointId) -> tuple[str, ...]:
         """Return the addresses on an interface, as CIDRs."""
@@ -169,7 +169,7 @@ class FakeKernel:
             self._locks = None
         return self._tables
 
-    def learn(self, host: int, journey: Journey) -> None:
+    def learn(self, host: int, journey: PacketTrace) -> None:
         """Keep what the programs have learnt from a frame; `host` is this one's index in the journey."""
         self.macs.update((mac, place) for where, mac, place in journey.learnt if where == host)
         for (where, ip), holder in journey.holders.items():
@@ -195,7 +195,7 @@ class FakeKernel:
             self.holders.clear()
             self.policy.clear()
             for other in tuple(self._objects.values()):
-                if isinstance(other, Identity | Hop | Tree | DirectedArp | Territory | PolicyPort):
+                if isinstance(other, Identity | NextHop | BroadcastTree | DirectedArp | IsolatedSubnet | PolicyPort):
                     self._drop(other.key)
                 elif isinstance(other, Endpoint):
                     # Its programs work on maps that nobody can find any more.
@@ -231,7 +231,7 @@ class FakeKernel:
         self.lose(item)
         self.foreign = (*self.foreign, item)
 
-    def half_make(self, item: Endpoint) -> None:
+    def create_partially(self, item: Endpoint) -> None:
         """Leave a pair that is there, and neither in the bridge nor known to our programs."""
         if item.key not in self._objects and not self._missing(item) and not self.is_foreign(item):
             self._ensure(item)
@@ -252,10 +252,10 @@ class FakeKernel:
     def _ensure(self, item: KernelObject) -> OpResult:
         present = self._objects.get(item.key)
         if present == item:
-            return AlreadySo()
+            return Unchanged()
         missing = self._missing(item)
         if missing:
-            return Again(RETRY_MS, f"{' '.join(item.key)}: no {missing}")
+            return RetryLater(RETRY_MS, f"{' '.join(item.key)}: no {missing}")
         if isinstance(present, VxlanPort) and isinstance(item, VxlanPort) and present.port != item.port:
             return Refused(f"{item.name} exists and is not our overlay device", "remove or rename it")
         if isinstance(item, Endpoint):
@@ -263,8 +263,8 @@ class FakeKernel:
         if isinstance(item, Tunnel) and isinstance(present, Tunnel) and item.session != present.session:
             is_proved = present.session in self.answered
             self._former[item.peer] = present if is_proved else self._former.get(item.peer, present)
-        if isinstance(item, Guard):
-            self._objects.update((trust.key, trust) for trust in map(Trust, item.first_trusted))
+        if isinstance(item, OverlayFirewall):
+            self._objects.update((trust.key, trust) for trust in map(PlaintextPeer, item.first_trusted))
         self._objects[item.key] = item
         return Done()
 
@@ -284,7 +284,7 @@ class FakeKernel:
             gone = self._interfaces.get(item.key, 0)
             for mac in [mac for mac, place in self.macs.items() if not place.peer and place.ifindex == gone]:
                 del self.macs[mac]
-        return Done() if self._drop(item.key) else AlreadySo()
+        return Done() if self._drop(item.key) else Unchanged()
 
     def _drop(self, key: Key) -> bool:
         """Delete an object, and what the kernel deletes or takes apart with it."""
@@ -296,7 +296,7 @@ class FakeKernel:
         self._interfaces.pop(key, None)
         self._bare.pop(key, None)
         self._loose.pop(key, None)
-        for other in vanish_with(present, tuple(self._objects.values())):
+        for other in removed_together_with(present, tuple(self._objects.values())):
             del self._objects[other.key]
         if isinstance(present, Tap):
             # Without its device the sleeve ends, and with it all it knows.
@@ -310,7 +310,7 @@ class FakeKernel:
             for other in tuple(self._objects.values()):
                 if isinstance(other, VxlanPort):
                     self._objects[other.key] = replace(other, bridge="")
-                elif isinstance(other, NameServerPort):
+                elif isinstance(other, DnsPort):
                     del self._objects[other.key]
                 elif isinstance(other, Endpoint):
                     self._take_apart(other, self._loose)
@@ -336,11 +336,11 @@ class FakeKernel:
 
     def _missing(self, item: KernelObject) -> str:
         """Name what has to exist first and does not; empty when nothing is missing."""
-        if isinstance(item, VxlanPort | NameServerPort | BridgeAddress):
+        if isinstance(item, VxlanPort | DnsPort | BridgeAddress):
             return "" if ("bridge", item.bridge) in self._objects else f"bridge {item.bridge}"
         if isinstance(item, Tunnel):
             return "" if any(isinstance(other, Tap) for other in self._objects.values()) else "way to the sleeve"
-        if isinstance(item, Endpoint | HandedPair):
+        if isinstance(item, Endpoint | LibnetworkVeth):
             return "" if any(isinstance(other, Bridge) for other in self._objects.values()) else "bridge"
         if isinstance(item, PolicyPort):
             places = [(kind, item.container, item.ifname) for kind in ("endpoint", "pair")]
@@ -366,9 +366,9 @@ class FakeKernel:
                     has_port, is_joined = True, bool(item.bridge)
                 case Tap():
                     has_tap = True
-                case Hop():
+                case NextHop():
                     hops[item.destination] = Exit(item.address, item.via, item.by == SLEEVE)
-                case Tree():
+                case BroadcastTree():
                     exits = tuple(Exit(place, child, child in item.sleeved) for child, place in item.children)
                     trees[item.source] = Branch(item.parent, exits, item.parent_number or 0)
                 case Endpoint():

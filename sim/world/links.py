@@ -117,7 +117,7 @@ class Link:
         return min(delay_us, TAIL_MAX_US)
 
 
-def any_path(entropy: random.Random) -> Path:
+def random_path(entropy: random.Random) -> Path:
     """Draw a path through a rack, a town or a continent, with or without busy queues."""
     return Path(entropy.choice((100, 1_000, 20_000)), entropy.choice((50, 5_000)))
 

@@ -11,9 +11,8 @@ import random
 from collections.abc import Iterable
 
 from core.kernel.desired import host_ifname
-from core.kernel.nat_objects import BridgeAddress, Edge, Services
+from core.kernel.nat_objects import BridgeAddress, NatRules, Services
 from core.kernel.objects import (
-    Again,
     Bridge,
     Endpoint,
     EndpointUp,
@@ -21,12 +20,13 @@ from core.kernel.objects import (
     Op,
     OpResult,
     Refused,
+    RetryLater,
     Tap,
     Tunnel,
     Verb,
     VxlanPort,
 )
-from core.kernel.part import EVERYTHING, NOTHING, THE_HOST, Part
+from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import owner_of
 from sim.world.kernel import FakeKernel
@@ -75,15 +75,15 @@ class Netlink:
             return kernel.execute(op)
         name = " ".join(op.object.key)
         if self._strikes("busy"):
-            return Again(RETRY_MS, f"{name}: device or resource busy")
+            return RetryLater(RETRY_MS, f"{name}: device or resource busy")
         if self._strikes("refused"):
             return Refused(f"{name}: operation not permitted", "run the agent as root")
         if self._strikes("half") and isinstance(op.object, Endpoint) and op.verb is Verb.CREATE:
-            kernel.half_make(op.object)
-            return Again(RETRY_MS, f"{name}: cannot allocate memory")
+            kernel.create_partially(op.object)
+            return RetryLater(RETRY_MS, f"{name}: cannot allocate memory")
         result = kernel.execute(op)
-        if self._strikes("answer") and not isinstance(result, Again | Refused):
-            return Again(RETRY_MS, f"{name}: no buffer space available")
+        if self._strikes("answer") and not isinstance(result, RetryLater | Refused):
+            return RetryLater(RETRY_MS, f"{name}: no buffer space available")
         return result
 
     def _strikes(self, kind: str) -> bool:
@@ -91,18 +91,20 @@ class Netlink:
         return percent is not None and self._entropy.random() * 100 < percent
 
 
-def news_of(items: Iterable[KernelObject]) -> Part:
+def notified_part(items: Iterable[KernelObject]) -> Part:
     """Return where something has changed, as far as anybody tells."""
     found = NOTHING
-    for item in filter(is_news, items):
+    for item in filter(triggers_notification, items):
         if isinstance(item, Bridge):
             return EVERYTHING
         owner = owner_of(item)
-        found |= THE_HOST if owner == EXPOSED else Part((host_ifname(*owner),))
+        found |= HOST_SCOPE if owner == EXPOSED else Part((host_ifname(*owner),))
     return found
 
 
-def is_news(item: KernelObject) -> bool:
+def triggers_notification(item: KernelObject) -> bool:
     """Say whether anybody tells when this changes: the kernel of links and of the outer end whose inner one goes up or
     down, and the end of the sleeve's process is heard."""
-    return isinstance(item, Bridge | BridgeAddress | Edge | Services | VxlanPort | Tap | Tunnel | Endpoint | EndpointUp)
+    return isinstance(
+        item, Bridge | BridgeAddress | NatRules | Services | VxlanPort | Tap | Tunnel | Endpoint | EndpointUp
+    )

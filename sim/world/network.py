@@ -22,7 +22,7 @@ from typing import Any, Protocol
 
 from core.protocol.messages import Message
 from core.types import LinkId
-from sim.world.links import STALL_US, Link, Path, any_path, message_size
+from sim.world.links import STALL_US, Link, Path, message_size, random_path
 
 TCP_TIMEOUT_US = 30_000_000
 """A segment unacknowledged for this long ends the connection for its sender."""
@@ -147,7 +147,7 @@ class Network:
         self._bars: dict[tuple[int, int, str], None] = {}
         self._nats: dict[int, Nat] = {}
         self._connections: dict[tuple[int, LinkId], Connection] = {}
-        self.draw_path: Callable[[random.Random], Path] = any_path
+        self.draw_path: Callable[[random.Random], Path] = random_path
         """Decides how a path behaves when something goes there for the first time."""
 
     # How it is.
@@ -179,7 +179,7 @@ class Network:
         road = self._roads.get((source, target))
         return 0 if road is None else road.path.size_max
 
-    def has_wall(self, source: int, target: int) -> bool:
+    def is_permanently_blocked(self, source: int, target: int) -> bool:
         """Say whether there never is a path from one host to another."""
         return (source, target) in self._walls
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 TTL = 64
 SLEEVE_TTL = 63
 """As much as fits in the tags of a frame in the sleeve."""
-JOURNEY_MAX = 4096
+TRACE_HOPS_MAX = 4096
 """Times that a frame may pass between hosts, all copies together: more is a storm."""
 EVERYBODY = "ff:ff:ff:ff:ff:ff"
 LINK_LOCAL = "01:80:c2:"
@@ -142,7 +142,7 @@ class Drop:
 
 
 @dataclass(frozen=True, slots=True)
-class Journey:
+class PacketTrace:
     """What became of a frame."""
 
     copies: dict[tuple[int, EndpointId], int]
@@ -165,7 +165,7 @@ def nowhere(_host: int, _number: int) -> None:
 
 def send(
     tables: Sequence[Tables], host: int, ifindex: int, frame: Frame, wires: Wires, sleeves: Sleeves = nowhere
-) -> Journey:
+) -> PacketTrace:
     """Let an endpoint send a frame, or with an `ifindex` of 0 a host itself through its bridge."""
     walk = _Walk(tables, frame, wires, sleeves)
     if ifindex:
@@ -173,7 +173,9 @@ def send(
     else:
         walk.bridge(host, None)
     walk.finish()
-    return Journey(walk.copies, walk.arrivals, tuple(walk.hops), tuple(walk.drops), tuple(walk.learnt), walk.holders)
+    return PacketTrace(
+        walk.copies, walk.arrivals, tuple(walk.hops), tuple(walk.drops), tuple(walk.learnt), walk.holders
+    )
 
 
 class _Crossing(NamedTuple):
@@ -408,8 +410,8 @@ class _Walk:
 
     def _passes_to(self, host: int, other: int) -> bool:
         """Count a passage; say whether there may be one more."""
-        if len(self.hops) >= JOURNEY_MAX:
-            self._drop(host, "storm", f"after {JOURNEY_MAX} passages")
+        if len(self.hops) >= TRACE_HOPS_MAX:
+            self._drop(host, "storm", f"after {TRACE_HOPS_MAX} passages")
             return False
         self.hops.append((host, other))
         return True

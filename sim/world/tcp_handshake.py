@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from core.events import DialFailed, Event, LinkUp
 from core.health.problems import Problem
-from core.mesh.passwords import Keys, answering_key, attempts
+from core.mesh.passwords import Keys, acceptor_key, attempts
 from core.types import HostPort, LinkId
 from sim.world.host import Host
 from sim.world.names import address_of, nat_address_of
@@ -146,7 +146,7 @@ def _common_keys(dialler: Keys, acceptor: Keys) -> Keys:
     return tuple(
         tried.key
         for tried in attempts(dialler, peer_has_two=len(acceptor) > 1)
-        if tried.key == answering_key(acceptor, has_password=tried.key is not None, wants_new=tried.wants_new)
+        if tried.key == acceptor_key(acceptor, has_password=tried.key is not None, wants_new=tried.wants_new)
     )
 
 

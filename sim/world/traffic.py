@@ -28,7 +28,7 @@ from sim.world.host import Host
 from sim.world.kernel import FakeKernel
 from sim.world.names import address_of
 from sim.world.network import Network
-from sim.world.packets import EVERYBODY, Arp, Frame, Journey, Plug, send
+from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Plug, send
 from sim.world.tunnels import Tunnels
 
 STRANGER = "02:5a:00:00:00:01"
@@ -56,7 +56,7 @@ class Traffic:
         """Return the interfaces of a host's containers that can carry frames."""
         return tuple(plug for plug in host.kernel.tables().plugs.values() if plug.is_up)
 
-    def broadcast(self, host: Host, plug: Plug | None) -> Journey:
+    def broadcast(self, host: Host, plug: Plug | None) -> PacketTrace:
         """Let an endpoint, or with None a host itself, send a frame to everybody."""
         return self.send(host, plug, EVERYBODY)
 
@@ -79,7 +79,7 @@ class Traffic:
             found += [(address, plug.mac) for address in addresses if address in carried and plug is not None]
         return tuple(found)
 
-    def send(self, host: Host, plug: Plug | None, target: str, arp: Arp | None = None) -> Journey:
+    def send(self, host: Host, plug: Plug | None, target: str, arp: Arp | None = None) -> PacketTrace:
         """Send one frame to a MAC address."""
         tables = [other.kernel.tables() for other in self._hosts]
         source, ifindex = (host.config.peer, 0) if plug is None else (plug.mac, plug.ifindex)
@@ -124,7 +124,7 @@ class Entry:
     """When it was first used since it is stale; -1 if it was not."""
 
 
-Send = Callable[[Host, Plug, str, Arp | None], Journey]
+Send = Callable[[Host, Plug, str, Arp | None], PacketTrace]
 """Lets a container send a frame to a MAC address."""
 
 
@@ -168,7 +168,7 @@ class NeighbourCaches:
         # The first request may be directed to a host that the address has left. Linux repeats it, and holds the packet.
         return self._answer(host, plug, EVERYBODY, ip) or self._answer(host, plug, EVERYBODY, ip)
 
-    def announced(self, journey: Journey, mac: str, ip: str) -> None:
+    def announced(self, journey: PacketTrace, mac: str, ip: str) -> None:
         """Let all whom an announcement has come to correct what they believe."""
         for index, endpoint in journey.copies:
             plug = self._hosts[index].kernel.tables().plug_of(endpoint)

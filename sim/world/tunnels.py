@@ -138,7 +138,7 @@ class Tunnels:
                         seen[watch] = self._state(watch, is_open=gets_through)
         self._states = seen
 
-    def look_after(self, delay_us: int) -> None:
+    def recheck_after(self, delay_us: int) -> None:
         """Look again when something ends by itself."""
         self._schedule(delay_us, self.look)
 

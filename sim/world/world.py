@@ -35,16 +35,16 @@ from core.effects import (
 from core.events import (
     AddressesProbed,
     ContainerGone,
+    DnsServerStarted,
     Event,
     KernelChanged,
     KernelDumped,
     LinkDown,
-    Misbehaved,
-    NamesAsked,
     OpsDone,
-    PeersTalked,
+    PeerTrafficSeen,
     Persisted,
     PersistFailed,
+    ProtocolViolated,
     Received,
     Started,
     TimerFired,
@@ -53,25 +53,25 @@ from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
-    Association,
     Done,
     Endpoint,
     EndpointAddress,
     EndpointUp,
-    Guard,
+    EspAssociation,
+    EspPolicy,
     KernelObject,
     Op,
     OpResult,
+    OverlayFirewall,
+    PlaintextPeer,
     Refused,
-    Seal,
     Tap,
-    Trust,
     Tunnel,
     Verb,
     VxlanPort,
 )
 from core.kernel.part import EVERYTHING, Part
-from core.kernel.plan import EXPOSED, held_back
+from core.kernel.plan import EXPOSED, blocked_by_failure
 from core.protocol.messages import Message
 from core.types import LinkId
 from sim.world.clocks import Clock
@@ -80,7 +80,7 @@ from sim.world.endpoint_checks import EndpointChecks
 from sim.world.host import Codec, Host, MakeReplicaLike, Watcher
 from sim.world.kernel import FakeKernel
 from sim.world.names import netns_of
-from sim.world.netlink import Netlink, news_of
+from sim.world.netlink import Netlink, notified_part
 from sim.world.network import Connection, End, Network
 from sim.world.tcp_handshake import TcpHandshakes
 from sim.world.trace import Trace, effects_text, event_text
@@ -106,7 +106,7 @@ NOTIFY_US = 2_000
 """The kernel tells of a change after this long."""
 CODEC_EVERY = 8
 """One message in so many passes through the codec; the others travel by reference."""
-DECIDE_TRANSPORTS = (VxlanPort, Tap, Tunnel, Guard, Trust, Seal, Association)
+DECIDE_TRANSPORTS = (VxlanPort, Tap, Tunnel, OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
 """Kernel objects without which a transport does not get through."""
 GARBAGE = "frame is no MessagePack within limits"
 """What a transport says of bytes that were a message once."""
@@ -174,7 +174,7 @@ class World:
         entropy = random.Random(f"{self.seed}/life/{host.name}/{host.life}")
         host.replica = (host.make or self._make_replica)(host.config, recovered, entropy)
         self.apply(host, Started())
-        self.later(host, SERVER_US, NamesAsked())
+        self.later(host, SERVER_US, DnsServerStarted())
         self._look_for_containers(host, host.life)
         if host.config.datapath and len(self.hosts) > host.config.full_mesh_max:
             self._report_traffic(host, host.life)
@@ -269,7 +269,7 @@ class World:
 
     def tell(self, host: Host, *items: KernelObject) -> None:
         """Let an agent hear of changes in its kernel, if that is news and arrives."""
-        part = news_of(items)
+        part = notified_part(items)
         if part and not host.netlink.is_mute:
             self.later(host, NOTIFY_US, KernelChanged(None if part.is_everything else part))
 
@@ -293,7 +293,7 @@ class World:
         if host.is_paused:
             host.backlog.append(lambda: self.garbled(end))
         elif end.link in host.links:
-            self.apply(host, Misbehaved(end.link, GARBAGE))
+            self.apply(host, ProtocolViolated(end.link, GARBAGE))
 
     def went_down(self, end: End, reason: str) -> None:
         """Let an agent know that a connection has ended."""
@@ -324,7 +324,7 @@ class World:
         if host.life != life:
             return
         if short_ids := self.traffic.talked.pop(host.index, None):
-            self.apply(host, PeersTalked(tuple(sorted(short_ids))))
+            self.apply(host, PeerTrafficSeen(tuple(sorted(short_ids))))
         self.schedule(TRAFFIC_US, lambda: self._report_traffic(host, life))
 
     def _carry_out(self, host: Host, effect: Effect) -> None:
@@ -464,7 +464,7 @@ class World:
                 self.tell(host, *(op.object for op, result in done if isinstance(result, Done)))
                 self.apply(host, OpsDone(done))
                 return
-            result: OpResult | None = held_back(ops[0], done)
+            result: OpResult | None = blocked_by_failure(ops[0], done)
             if result is None:
                 result = host.netlink.execute(host.kernel, ops[0])
                 if isinstance(ops[0].object, DECIDE_TRANSPORTS):

@@ -17,7 +17,7 @@ from typing import Protocol
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from adapters.shared.agent_client import NotThere, ask
+from adapters.shared.agent_client import RouteNotFound, ask
 from core.kernel.desired import host_ifname
 
 WITHIN_S = 60.0
@@ -92,7 +92,7 @@ def orphans(host: WatchedHost) -> list[str]:
 def _names(host: WatchedHost) -> str:
     try:
         return _asked(host, "/name")
-    except NotThere:
+    except RouteNotFound:
         return "[]"  # launched with --no-dns
 
 

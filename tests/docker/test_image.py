@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.subcommands.docker_containers import SHIM_STAYS
+from adapters.agent.subcommands.docker_containers import SHIM_KEPT
 from adapters.command.lab.hosts import Lab
 from tests.docker.image_world import made_image
 from tests.support.docker_daemon import IMAGE, NAME, Docker
@@ -237,7 +237,7 @@ def test_reset_removes_the_container_and_all_else(host: Host, lab: Lab) -> None:
         assert "later" in done.stderr
         time.sleep(0.2)
     assert (done.returncode, done.stderr) == (0, "")
-    assert SHIM_STAYS.format(host.home / "data" / "shim") in done.stdout
+    assert SHIM_KEPT.format(host.home / "data" / "shim") in done.stdout
     assert not host("ps", "-aq")
     assert "weave" not in lab.run("A", "ip", "-br", "link").stdout
     assert sorted(path.name for path in (host.home / "data").iterdir()) == ["journal.db.lock", "shim"]

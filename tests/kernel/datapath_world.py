@@ -12,19 +12,19 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 from core.kernel.objects import (
-    Again,
     Bridge,
+    BroadcastTree,
     Done,
     Endpoint,
     EndpointAddress,
     EndpointRoute,
     EndpointUp,
-    Hop,
     Identity,
     KernelObject,
+    NextHop,
     Op,
     OpResult,
-    Tree,
+    RetryLater,
     Verb,
     VxlanPort,
 )
@@ -95,7 +95,7 @@ class Host(Namespace):
         for item in items:
             result = self.execute(Verb.CREATE, item)
             for _ in range(AGAIN_MAX):
-                if not isinstance(result, Again):
+                if not isinstance(result, RetryLater):
                     break
                 time.sleep(result.after_ms / 1000)
                 result = self.execute(Verb.CREATE, item)
@@ -172,8 +172,10 @@ def pair() -> tuple[Host, Host, tuple[str, str]]:
 def join(a: Host, b: Host, addresses: tuple[str, str]) -> None:
     """Let two hosts send to each other by VXLAN, at these addresses."""
     for host, other, address in ((a, b, addresses[1]), (b, a, addresses[0])):
-        host.create(Hop(other.number, other.number, address, PORT))
-        host.create(Tree(host.number, None, ((other.number, address),)), Tree(other.number, address, ()))
+        host.create(NextHop(other.number, other.number, address, PORT))
+        host.create(
+            BroadcastTree(host.number, None, ((other.number, address),)), BroadcastTree(other.number, address, ())
+        )
 
 
 @contextmanager
@@ -196,14 +198,16 @@ def line_of_three(*, is_mixed: bool = True) -> tuple[Host, Host, Host]:
     for host in (a, b, c):
         host.create(*devices(host.number))
     one, two, three = ShortId(1), ShortId(2), ShortId(3)
-    a.create(Hop(two, two, b_a, PORT), Hop(three, two, b_a, PORT))
-    b.create(Hop(one, one, a_b, PORT), Hop(three, three, c_b, PORT))
-    c.create(Hop(two, two, b_c, PORT), Hop(one, two, b_c, PORT))
-    a.create(Tree(one, None, ((two, b_a),)), Tree(two, b_a, ()), Tree(three, b_a, ()))
+    a.create(NextHop(two, two, b_a, PORT), NextHop(three, two, b_a, PORT))
+    b.create(NextHop(one, one, a_b, PORT), NextHop(three, three, c_b, PORT))
+    c.create(NextHop(two, two, b_c, PORT), NextHop(one, two, b_c, PORT))
+    a.create(BroadcastTree(one, None, ((two, b_a),)), BroadcastTree(two, b_a, ()), BroadcastTree(three, b_a, ()))
     b.create(
-        Tree(two, None, ((one, a_b), (three, c_b))), Tree(one, a_b, ((three, c_b),)), Tree(three, c_b, ((one, a_b),))
+        BroadcastTree(two, None, ((one, a_b), (three, c_b))),
+        BroadcastTree(one, a_b, ((three, c_b),)),
+        BroadcastTree(three, c_b, ((one, a_b),)),
     )
-    c.create(Tree(three, None, ((two, b_c),)), Tree(one, b_c, ()), Tree(two, b_c, ()))
+    c.create(BroadcastTree(three, None, ((two, b_c),)), BroadcastTree(one, b_c, ()), BroadcastTree(two, b_c, ()))
     for host in (a, b, c):
         container = Namespace()
         host.containers.append(container)

@@ -15,17 +15,17 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from core.kernel.nat_objects import BridgeAddress
-from core.kernel.objects import AlreadySo, Done, KernelObject, Verb
+from core.kernel.objects import Done, KernelObject, Unchanged, Verb
 from core.kernel.policy_objects import (
     ANY_PROTOCOL,
     NO_SET,
     AddressClass,
     ClassId,
-    OutsideRule,
-    OutsideRules,
+    EgressFirewall,
+    EgressRule,
+    EgressRules,
     PolicyChange,
     PolicyEntry,
-    PolicyGate,
     PolicyPort,
     PolicyRule,
     SetId,
@@ -82,7 +82,7 @@ class PolicyWorld(World):
         super().__init__()
         self.a.execute(Verb.REMOVE, self.edge)
         self.tables: dict[Host, dict[object, PolicyEntry]] = {self.a: {}, self.b: {}}
-        self.gates: dict[Host, PolicyGate] = {}
+        self.gates: dict[Host, EgressFirewall] = {}
         for address, place in self.containers.items():
             sh("ip", "-n", place.name, "route", "add", "default", "via", GATE)
             sh("ip", "-n", place.name, "-6", "route", "add", "default", "via", GATE_SIX)
@@ -121,7 +121,7 @@ class PolicyWorld(World):
         self,
         sets: Mapping[str, tuple[int, int]],
         *entries: PolicyEntry,
-        outside: Mapping[int, tuple[OutsideRule, ...]] | None = None,
+        outside: Mapping[int, tuple[EgressRule, ...]] | None = None,
     ) -> None:
         """Put policies into force in place of those before: for each container the sets for what it receives and
         sends. Containers that are not named have none. `outside` has the rules of sets for addresses outside."""
@@ -140,12 +140,12 @@ class PolicyWorld(World):
             self._set_gate(host, sets, outside or {})
 
     def _set_gate(
-        self, host: Host, sets: Mapping[str, tuple[int, int]], outside: Mapping[int, tuple[OutsideRule, ...]]
+        self, host: Host, sets: Mapping[str, tuple[int, int]], outside: Mapping[int, tuple[EgressRule, ...]]
     ) -> None:
         senders = {form(each): SetId(out_of) for each, (_, out_of) in sets.items() if out_of for form in (str, six)}
         sources = tuple(sorted((own, each) for own, each in senders.items() if (own[-1] == "2") == (host is self.b)))
-        rules = tuple(OutsideRules(each, outside.get(each, ())) for each in sorted({each for _, each in sources}))
-        gate = self.gates[host] = PolicyGate((RANGE, RANGE_SIX), sources, rules)
+        rules = tuple(EgressRules(each, outside.get(each, ())) for each in sorted({each for _, each in sources}))
+        gate = self.gates[host] = EgressFirewall((RANGE, RANGE_SIX), sources, rules)
         if sources:
             self.do(host, gate)
         else:
@@ -171,7 +171,7 @@ class PolicyWorld(World):
 
     def do(self, host: Host, item: KernelObject) -> None:
         """Create or change an object."""
-        assert host.execute(Verb.CHANGE, item) in (Done(), AlreadySo()), item
+        assert host.execute(Verb.CHANGE, item) in (Done(), Unchanged()), item
 
     def answered(self, calls: Iterable[Call]) -> list[str]:
         """Make calls at the same time; return whom the called ones see, nobody where there is no answer."""

@@ -9,8 +9,8 @@ import struct
 import threading
 from collections.abc import Iterator
 
-from core.kernel.nat_objects import BridgeAddress, Edge, Listener, Services
-from core.kernel.objects import AlreadySo, Done, KernelObject, Verb
+from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
+from core.kernel.objects import Done, KernelObject, Unchanged, Verb
 from core.kernel.plan import plan
 from datapath.netns import run_in
 from tests.kernel.datapath_world import Host, Namespace, cable, endpoint, pair, sh
@@ -40,7 +40,7 @@ class World:
         for address, place in self.containers.items():
             six = f"fd00:32::{address[-1]}/64"
             sh("ip", "-n", place.name, "addr", "add", six, "dev", "ethwe", "nodad")
-        self.edge = Edge("weave", (), (), (), (RANGE, "fd00:32::/64"))
+        self.edge = NatRules("weave", (), (), (), (RANGE, "fd00:32::/64"))
         self.a.create(self.edge, BridgeAddress("weave", f"{GATE}/12"), BridgeAddress("weave", f"{GATE_SIX}/64"))
 
     def remove(self) -> None:
@@ -51,7 +51,7 @@ class World:
         """Let the first host's ports lead where they shall, and nowhere else."""
         order = sorted(listeners, key=lambda item: (item.protocol, item.address, item.port))
         self.services = Services(tuple(order))
-        assert self.a.execute(Verb.CHANGE, self.services) in (Done(), AlreadySo())
+        assert self.a.execute(Verb.CHANGE, self.services) in (Done(), Unchanged())
 
     def repair(self) -> None:
         """Do what an agent does that finds its rules changed."""

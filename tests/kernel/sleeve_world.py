@@ -12,7 +12,7 @@ import threading
 import time
 from dataclasses import dataclass, field
 
-from core.kernel.objects import SLEEVE, Hop, Tap, Tree
+from core.kernel.objects import SLEEVE, BroadcastTree, NextHop, Tap
 from core.types import ShortId
 from datapath.devices import tap
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, sh
@@ -228,16 +228,24 @@ class SleeveLine:
     def route(self) -> None:
         """Write all hops and trees."""
         one, two, three = ShortId(1), ShortId(2), ShortId(3)
-        self.a.create(Hop(two, two, self.b_a, PORT), Hop(three, two, self.b_a, PORT))
-        self.b.create(Hop(one, one, self.a_b, PORT), Hop(three, three, C_B, PORT, SLEEVE))
-        self.c.create(Hop(two, two, B_C, PORT, SLEEVE), Hop(one, two, B_C, PORT, SLEEVE))
-        self.a.create(Tree(one, None, ((two, self.b_a),)), Tree(two, self.b_a, (), two), Tree(three, self.b_a, (), two))
-        self.b.create(
-            Tree(two, None, ((one, self.a_b), (three, C_B)), None, (three,)),
-            Tree(one, self.a_b, ((three, C_B),), one, (three,)),
-            Tree(three, C_B, ((one, self.a_b),), three),
+        self.a.create(NextHop(two, two, self.b_a, PORT), NextHop(three, two, self.b_a, PORT))
+        self.b.create(NextHop(one, one, self.a_b, PORT), NextHop(three, three, C_B, PORT, SLEEVE))
+        self.c.create(NextHop(two, two, B_C, PORT, SLEEVE), NextHop(one, two, B_C, PORT, SLEEVE))
+        self.a.create(
+            BroadcastTree(one, None, ((two, self.b_a),)),
+            BroadcastTree(two, self.b_a, (), two),
+            BroadcastTree(three, self.b_a, (), two),
         )
-        self.c.create(Tree(three, None, ((two, B_C),), None, (two,)), Tree(one, B_C, (), two), Tree(two, B_C, (), two))
+        self.b.create(
+            BroadcastTree(two, None, ((one, self.a_b), (three, C_B)), None, (three,)),
+            BroadcastTree(one, self.a_b, ((three, C_B),), one, (three,)),
+            BroadcastTree(three, C_B, ((one, self.a_b),), three),
+        )
+        self.c.create(
+            BroadcastTree(three, None, ((two, B_C),), None, (two,)),
+            BroadcastTree(one, B_C, (), two),
+            BroadcastTree(two, B_C, (), two),
+        )
 
     @property
     def containers(self) -> tuple[Namespace, Namespace, Namespace]:

@@ -83,7 +83,7 @@ def test_only_the_namespace_of_what_has_changed_is_looked_into(host: Host, monke
     pair = next(item for item in host.observe() if isinstance(item, Endpoint))
     assert sorted(entered) == sorted(container.path for container in host.containers)
     entered.clear()
-    part = host.run(lambda: host.driver.observe_part(Part((pair.host_ifname,))))
+    part = host.run(lambda: host.driver.observe_scope(Part((pair.host_ifname,))))
     assert pair in part
     assert entered == [pair.netns]
 
@@ -134,7 +134,7 @@ def test_weave_doctor_says_what_it_finds_while_500_interfaces_come_and_go(host: 
     settings = parse((), {"WEAVE_RUNTIME_DIR": "/run/no-agent-here"})
     with coming_and_going(host, others=500):
         begin = time.thread_time()
-        findings, seconds = host.run(lambda: (tuple(agent.examine(settings)), time.thread_time()))
+        findings, seconds = host.run(lambda: (tuple(agent.diagnose_host(settings)), time.thread_time()))
     wrong = [item for item in findings if item.verdict == WRONG and item.what in ("devices", "MTU", "kernel features")]
     assert wrong == []
     assert any(item.what == "devices" for item in findings)

@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from core.kernel.objects import Again, Bridge, DirectedArp, Endpoint, EndpointUp, Op, Refused, Verb, VxlanPort
+from core.kernel.objects import Bridge, DirectedArp, Endpoint, EndpointUp, Op, Refused, RetryLater, Verb, VxlanPort
 from core.kernel.plan import creation_order
 from datapath.checks import kernel_features
 from datapath.devices import host_devices
@@ -68,9 +68,9 @@ def test_a_host_notes_where_its_own_frames_go_but_not_those_that_it_relays(line:
         # Otherwise containers confirm their entries now and then.
         host.containers[0].sh("ip", "neigh", "flush", "all")
     for host in line:
-        host.driver.take_talked()
+        host.driver.take_active_destinations()
     ping(line[0].containers[0], "10.32.0.3")
-    assert [host.driver.take_talked() for host in line] == [(3,), (), (1,)]
+    assert [host.driver.take_active_destinations() for host in line] == [(3,), (), (1,)]
 
 
 @pytest.mark.parametrize("from_host", [False, True], ids=["a container", "the host"])
@@ -86,9 +86,9 @@ def test_a_confirmation_of_a_neighbour_does_not_ask_for_a_direct_path(line: tupl
     talked = []
     with place.run(lambda: socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)) as sender:
         for content in (arp, solicitation, b"\x88\xb5" + bytes(46)):
-            line[0].driver.take_talked()
+            line[0].driver.take_active_destinations()
             sender.sendto(target + source + content, (device, int.from_bytes(content[:2])))
-            talked.append(line[0].driver.take_talked())
+            talked.append(line[0].driver.take_active_destinations())
     assert talked == [(), (), (3,)]
 
 
@@ -238,7 +238,7 @@ def test_another_kind_of_device_called_weave_is_left_alone(host: Host) -> None:
 
 
 def test_a_port_without_its_bridge_is_tried_again(host: Host) -> None:
-    assert isinstance(host.execute(Verb.CREATE, devices(9)[1]), Again)
+    assert isinstance(host.execute(Verb.CREATE, devices(9)[1]), RetryLater)
 
 
 def test_a_udp_port_in_use_is_named(host: Host) -> None:

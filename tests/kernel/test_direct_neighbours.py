@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from pyroute2.ethtool.ioctl import IoctlEthtool
 
-from core.kernel.objects import Guard, Tap, Verb
+from core.kernel.objects import OverlayFirewall, Tap, Verb
 from datapath.bpf import tc_filters
 from datapath.devices import bridge_ports
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
@@ -266,8 +266,8 @@ def test_the_receiving_program_goes_with_the_agent(line: tuple[Host, Host, Host]
 def test_nothing_passes_the_overlay_firewall(line: tuple[Host, Host, Host]) -> None:
     """Last, because a host with a password never goes back."""
     a, b, _ = line
-    b.create(Guard(PORT))
+    b.create(OverlayFirewall(PORT))
     assert not reaches(a.containers[0], "10.32.0.2")
-    b.execute(Verb.REMOVE, Guard(PORT))
+    b.execute(Verb.REMOVE, OverlayFirewall(PORT))
     with past_the_device(b, is_so=False):
         assert reaches(a.containers[0], "10.32.0.2")

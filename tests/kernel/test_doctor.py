@@ -17,7 +17,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared.options.settings import parse as parse_options
 from core.health.diagnostic import LOOK, OK, WRONG, Finding
-from core.kernel.nat_objects import Edge
+from core.kernel.nat_objects import NatRules
 from datapath.checks.foreign_marks import mark_findings
 from datapath.firewall import nat
 from datapath.netns import run_in
@@ -38,7 +38,7 @@ def lab() -> Iterator[Lab]:
 def examined(lab: Lab, *options: str) -> tuple[Finding, ...]:
     """Return what is found on A, as if that had been the options of the last run."""
     env = {"WEAVE_RUNTIME_DIR": str(lab_kernel.directory(NAME, "A") / "run")}
-    return run_in(str(lab.namespace("A").path), lambda: tuple(agent.examine(parse_options(options, env))))
+    return run_in(str(lab.namespace("A").path), lambda: tuple(agent.diagnose_host(parse_options(options, env))))
 
 
 def about(lab: Lab, what: str, verdict: str, *options: str) -> str:
@@ -55,7 +55,7 @@ def do(lab: Lab, *words: str) -> None:
 
 
 def expose(lab: Lab) -> None:
-    run_in(str(lab.namespace("A").path), lambda: nat.ensure(Edge("weave", (RANGE,), (RANGE,))))
+    run_in(str(lab.namespace("A").path), lambda: nat.ensure(NatRules("weave", (RANGE,), (RANGE,))))
 
 
 def test_a_healthy_host_counts_its_checks_and_lists_them_for_scripts(lab: Lab) -> None:
@@ -172,8 +172,8 @@ def test_a_chain_of_nftables_that_takes_no_rules_of_ours_is_for_its_owner_to_cha
         do(lab, "nft", "delete", "table", "inet", "theirs")
 
 
-@pytest.mark.parametrize("wanted", [Edge("weave", (RANGE,), (RANGE,)), Edge("weave", (), (), (), (RANGE,))])
-def test_a_host_with_an_edge_that_does_not_forward_is_found(lab: Lab, wanted: Edge) -> None:
+@pytest.mark.parametrize("wanted", [NatRules("weave", (RANGE,), (RANGE,)), NatRules("weave", (), (), (), (RANGE,))])
+def test_a_host_with_an_edge_that_does_not_forward_is_found(lab: Lab, wanted: NatRules) -> None:
     run_in(str(lab.namespace("A").path), lambda: nat.ensure(wanted))
     try:
         assert RANGE in about(lab, "forwarding", OK)

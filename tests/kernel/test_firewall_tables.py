@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from core.kernel.anti_spoofing import AgentPorts
-from core.kernel.nat_objects import Edge
+from core.kernel.anti_spoofing import AgentPortFirewall
+from core.kernel.nat_objects import NatRules
 from datapath.firewall import agent_ports, iptables_accept, nat, nftables
 from datapath.firewall.agent_ports import ContainerBridges
 from datapath.firewall.nftables_cache import NftablesCache
@@ -20,8 +20,8 @@ from tests.support.labs import lab_file, quiet_lab
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
-EDGE = Edge("weave", ("10.32.0.0/12",), ("10.32.0.0/12",))
-PORTS = AgentPorts(6783, ("192.0.2.7",))
+EDGE = NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",))
+PORTS = AgentPortFirewall(6783, ("192.0.2.7",))
 FAILING_NFT = """#!/bin/sh
 if [ -e "$0.fails" ]; then echo "Error: Could not process rule: Cannot allocate memory" >&2; exit 1; fi
 exec {nft} "$@"

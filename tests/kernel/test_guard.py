@@ -11,7 +11,19 @@ from pathlib import Path
 
 import pytest
 
-from core.kernel.objects import Again, AlreadySo, Association, Done, Guard, KernelObject, Op, Refused, Seal, Trust, Verb
+from core.kernel.objects import (
+    Done,
+    EspAssociation,
+    EspPolicy,
+    KernelObject,
+    Op,
+    OverlayFirewall,
+    PlaintextPeer,
+    Refused,
+    RetryLater,
+    Unchanged,
+    Verb,
+)
 from core.kernel.plan import plan
 from datapath.checks import kernel_features
 from datapath.firewall import overlay_firewall
@@ -20,7 +32,7 @@ from tests.kernel.datapath_world import PORT, Host, Namespace, joined_by_ipv6, p
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 SPI = 0x1234
-GUARDS = (Guard, Trust, Seal, Association)
+GUARDS = (OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
 World = tuple[Host, Host, tuple[str, str]]
 
 
@@ -61,7 +73,7 @@ def guards_of(host: Host) -> list[KernelObject]:
 
 
 def drops_of(host: Host) -> dict[str, int]:
-    return host.run(host.driver.guard_drops)
+    return host.run(host.driver.overlay_firewall_drops)
 
 
 def reconcile(host: Host, *desired: KernelObject) -> list[Op]:
@@ -80,7 +92,7 @@ def inject(source: Namespace, address: str) -> None:
 
 def test_nothing_leaves_towards_a_stranger(world: World) -> None:
     a, b, _ = world
-    a.create(Guard(PORT))
+    a.create(OverlayFirewall(PORT))
     assert not gets_through(world)
     assert drops_of(a)["output"] > 0
     assert drops_of(b) == {}
@@ -88,7 +100,7 @@ def test_nothing_leaves_towards_a_stranger(world: World) -> None:
 
 def test_nothing_comes_in_from_a_stranger(world: World) -> None:
     a, b, _ = world
-    b.create(Guard(PORT))
+    b.create(OverlayFirewall(PORT))
     assert not gets_through(world)
     # B's own answers would have to leave: none does, for no question has come in.
     assert drops_of(b)["input"] > 0
@@ -97,14 +109,14 @@ def test_nothing_comes_in_from_a_stranger(world: World) -> None:
 
 def test_the_trusted_pass_as_they_are(world: World) -> None:
     a, b, (of_a, of_b) = world
-    a.create(Guard(PORT), Trust(of_b))
-    b.create(Guard(PORT), Trust(of_a))
+    a.create(OverlayFirewall(PORT), PlaintextPeer(of_b))
+    b.create(OverlayFirewall(PORT), PlaintextPeer(of_a))
     # What the other end's kernel sent of itself before it was trusted was dropped, and rightly.
     before = drops_of(a), drops_of(b)
     assert gets_through(world)
     assert (drops_of(a), drops_of(b)) == before
-    assert b.execute(Verb.REMOVE, Trust(of_a)) == Done()
-    assert b.execute(Verb.REMOVE, Trust(of_a)) == AlreadySo()
+    assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Done()
+    assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Unchanged()
     assert not gets_through(world)
 
 
@@ -127,8 +139,8 @@ def got_by_vxlan(host: Host) -> int:
 
 def trusting(world: World) -> World:
     a, b, (of_a, of_b) = world
-    a.create(Guard(PORT), Trust(of_b))
-    b.create(Guard(PORT), Trust(of_a))
+    a.create(OverlayFirewall(PORT), PlaintextPeer(of_b))
+    b.create(OverlayFirewall(PORT), PlaintextPeer(of_a))
     assert gets_through(world)
     return world
 
@@ -151,24 +163,24 @@ def test_ipv6_is_guarded_in_the_same_way(world: World) -> None:
         assert gets_through(world)
         check_guard_by_ipv6(world, of_a, of_b)
         for host, other in ((a, of_b), (b, of_a)):
-            host.create(Seal(other, PORT, 0))
-            host.execute(Verb.REMOVE, Trust(other))
-            assert guards_of(host) == [Seal(other, PORT, 0), Guard(PORT)]
+            host.create(EspPolicy(other, PORT, 0))
+            host.execute(Verb.REMOVE, PlaintextPeer(other))
+            assert guards_of(host) == [EspPolicy(other, PORT, 0), OverlayFirewall(PORT)]
         assert not gets_through(world), "there is no ESP here"
 
 
 def check_guard_by_ipv6(world: World, of_a: str, of_b: str) -> None:
     """Check what passes between two hosts that are joined by IPv6 when there is a guard."""
     a, b, _ = world
-    b.create(Guard(PORT))
+    b.create(OverlayFirewall(PORT))
     assert not gets_through(world)
-    b.create(Trust(of_a))
+    b.create(PlaintextPeer(of_a))
     assert gets_through(world)
-    a.create(Guard(PORT))
+    a.create(OverlayFirewall(PORT))
     assert not gets_through(world)
-    a.create(Trust(of_b))
+    a.create(PlaintextPeer(of_b))
     assert gets_through(world)
-    assert guards_of(a) == [Guard(PORT), Trust(of_b)]
+    assert guards_of(a) == [OverlayFirewall(PORT), PlaintextPeer(of_b)]
     before = got_by_vxlan(b)
     sends_as(a, of_b, NOBODY)
     assert got_by_vxlan(b) == before
@@ -233,25 +245,25 @@ def test_the_bit_is_the_one_that_the_programs_set() -> None:
 
 def test_other_traffic_between_the_hosts_stays(world: World) -> None:
     a, b, (of_a, of_b) = world
-    a.create(Guard(PORT), Seal(of_b, PORT, 0))
-    b.create(Guard(PORT), Seal(of_a, PORT, 0))
+    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
+    b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, 0))
     assert "0% packet loss" in a.sh("ping", "-c2", "-i0.05", "-W1", "-q", of_b).stdout
 
 
 def test_the_sealed_do_not_pass_without_esp(world: World) -> None:
     a, b, (of_a, of_b) = world
-    a.create(Guard(PORT), Seal(of_b, PORT, 0))
+    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
     assert not gets_through(world)
-    a.execute(Verb.REMOVE, Seal(of_b, PORT, 0))
-    b.create(Guard(PORT), Seal(of_a, PORT, SPI))
-    assert a.execute(Verb.CREATE, Trust(of_b)) == Done()
+    a.execute(Verb.REMOVE, EspPolicy(of_b, PORT, 0))
+    b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, SPI))
+    assert a.execute(Verb.CREATE, PlaintextPeer(of_b)) == Done()
     assert not gets_through(world)
 
 
 def test_flushed_policies_open_nothing(world: World) -> None:
     a, b, (of_a, of_b) = world
-    a.create(Guard(PORT), Seal(of_b, PORT, 0))
-    b.create(Guard(PORT), Seal(of_a, PORT, 0))
+    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
+    b.create(OverlayFirewall(PORT), EspPolicy(of_a, PORT, 0))
     for host in (a, b):
         host.sh("ip", "xfrm", "policy", "flush")
     before = drops_of(b)["input"]
@@ -259,14 +271,14 @@ def test_flushed_policies_open_nothing(world: World) -> None:
     assert drops_of(a)["output"] > 0
     inject(a, of_b)
     assert drops_of(b)["input"] == before, "A has let it out"
-    a.execute(Verb.REMOVE, Guard(PORT))
+    a.execute(Verb.REMOVE, OverlayFirewall(PORT))
     inject(a, of_b)
     assert drops_of(b)["input"] > before
 
 
 def test_a_flushed_guard_opens_nothing_while_policies_stand(world: World) -> None:
     a, _, (_, of_b) = world
-    a.create(Guard(PORT), Seal(of_b, PORT, 0))
+    a.create(OverlayFirewall(PORT), EspPolicy(of_b, PORT, 0))
     a.sh("nft", "flush", "ruleset")
     assert overlay_firewall.TABLE not in a.sh("nft", "list", "tables").stdout
     assert not gets_through(world)
@@ -274,7 +286,7 @@ def test_a_flushed_guard_opens_nothing_while_policies_stand(world: World) -> Non
 
 def test_others_flush_their_own_tables_and_the_guard_stays(world: World) -> None:
     a, _, _ = world
-    a.create(Guard(PORT))
+    a.create(OverlayFirewall(PORT))
     a.sh("nft", "add", "table", "ip", "filter")
     a.sh("nft", "add", "chain", "ip", "filter", "OUTPUT", "{ type filter hook output priority 0; }")
     a.sh("nft", "add", "rule", "ip", "filter", "OUTPUT", "udp", "dport", str(PORT), "accept")
@@ -282,12 +294,12 @@ def test_others_flush_their_own_tables_and_the_guard_stays(world: World) -> None
     a.sh("nft", "flush", "table", "ip", "filter")
     assert not gets_through(world)
     a.sh("nft", "delete", "table", "ip", "filter")
-    assert guards_of(a) == [Guard(PORT)]
+    assert guards_of(a) == [OverlayFirewall(PORT)]
 
 
 def test_it_stands_without_an_agent_and_is_known_to_the_next(world: World) -> None:
     a, _, (_, of_b) = world
-    wanted = [Seal(of_b, PORT, SPI), Guard(PORT), Trust("198.18.7.7")]
+    wanted = [EspPolicy(of_b, PORT, SPI), OverlayFirewall(PORT), PlaintextPeer("198.18.7.7")]
     a.create(wanted[1], wanted[0], wanted[2])
     a.stop()
     assert not gets_through(world)
@@ -310,7 +322,11 @@ def test_it_stands_without_an_agent_and_is_known_to_the_next(world: World) -> No
     ],
 )
 def test_damage_is_told_of_seen_and_repaired(host: Host, damage: tuple[str, ...], repairs: tuple[str, ...]) -> None:
-    wanted: tuple[KernelObject, ...] = (Guard(PORT), Seal("198.18.7.8", PORT, SPI), Trust("198.18.7.7"))
+    wanted: tuple[KernelObject, ...] = (
+        OverlayFirewall(PORT),
+        EspPolicy("198.18.7.8", PORT, SPI),
+        PlaintextPeer("198.18.7.7"),
+    )
     reconcile(host, *wanted)
     monitor = host.run(Monitor)
     assert not select.select([monitor], [], [], 0)[0]
@@ -323,34 +339,34 @@ def test_damage_is_told_of_seen_and_repaired(host: Host, damage: tuple[str, ...]
 
 
 def test_a_new_spi_takes_over_in_place(host: Host) -> None:
-    seal = Seal("198.18.7.8", PORT, 0)
-    reconcile(host, Guard(PORT), seal)
-    ops = reconcile(host, Guard(PORT), replace(seal, spi=SPI))
+    seal = EspPolicy("198.18.7.8", PORT, 0)
+    reconcile(host, OverlayFirewall(PORT), seal)
+    ops = reconcile(host, OverlayFirewall(PORT), replace(seal, spi=SPI))
     assert [op.verb for op in ops] == [Verb.CHANGE]
     assert f"spi 0x{SPI:08x}" in host.sh("ip", "xfrm", "policy").stdout
 
 
 def test_a_seal_goes_whole_and_the_guard_stays(host: Host) -> None:
-    seal = Seal("198.18.7.8", PORT, SPI)
-    reconcile(host, Guard(PORT), seal)
-    reconcile(host, Guard(PORT))
-    assert guards_of(host) == [Guard(PORT)]
+    seal = EspPolicy("198.18.7.8", PORT, SPI)
+    reconcile(host, OverlayFirewall(PORT), seal)
+    reconcile(host, OverlayFirewall(PORT))
+    assert guards_of(host) == [OverlayFirewall(PORT)]
     assert "198.18.7.8" not in host.sh("nft", "list", "table", "inet", overlay_firewall.TABLE).stdout
-    assert host.execute(Verb.REMOVE, seal) == AlreadySo()
+    assert host.execute(Verb.REMOVE, seal) == Unchanged()
 
 
 def test_a_seal_needs_the_guard(host: Host) -> None:
-    result = host.execute(Verb.CREATE, Seal("198.18.7.8", PORT, 0))
-    assert isinstance(result, Again)
-    assert guards_of(host) == [Seal("198.18.7.8", PORT, 0, is_whole=False)]
+    result = host.execute(Verb.CREATE, EspPolicy("198.18.7.8", PORT, 0))
+    assert isinstance(result, RetryLater)
+    assert guards_of(host) == [EspPolicy("198.18.7.8", PORT, 0, is_whole=False)]
 
 
 def test_a_policy_of_somebody_else_is_left_alone(host: Host) -> None:
     words = f"dst 198.18.7.8/32 proto udp dport {PORT} dir out tmpl proto esp mode transport reqid 7".split()
     assert host.sh("ip", "xfrm", "policy", "add", *words).returncode == 0
-    host.create(Guard(PORT))
+    host.create(OverlayFirewall(PORT))
     before = host.sh("ip", "xfrm", "policy", "list", "dir", "out").stdout
-    result = host.execute(Verb.CREATE, Seal("198.18.7.8", PORT, 0))
+    result = host.execute(Verb.CREATE, EspPolicy("198.18.7.8", PORT, 0))
     assert isinstance(result, Refused)
     assert "somebody else's IPsec policy" in result.why
     host.run(host.driver.remove_all)
@@ -359,15 +375,15 @@ def test_a_policy_of_somebody_else_is_left_alone(host: Host) -> None:
 
 def test_everything_of_ours_goes_and_nothing_else(host: Host) -> None:
     host.sh("nft", "add", "table", "inet", "theirs")
-    host.create(Guard(PORT), Trust("198.18.7.7"), Seal("198.18.7.8", PORT, SPI))
+    host.create(OverlayFirewall(PORT), PlaintextPeer("198.18.7.7"), EspPolicy("198.18.7.8", PORT, SPI))
     host.run(host.driver.remove_all)
     assert host.sh("nft", "list", "tables").stdout == "table inet theirs\n"
     assert host.sh("ip", "xfrm", "policy").stdout == ""
 
 
 def test_without_its_secret_an_association_waits(host: Host) -> None:
-    result = host.execute(Verb.CREATE, Association("198.18.7.8", False, SPI, PORT, "f" * 16, 0, True))
-    assert isinstance(result, Again)
+    result = host.execute(Verb.CREATE, EspAssociation("198.18.7.8", False, SPI, PORT, "f" * 16, 0, True))
+    assert isinstance(result, RetryLater)
     assert "the secret of session ffffffffffffffff is not known" in result.why
 
 
@@ -378,7 +394,7 @@ def test_a_kernel_without_esp_is_known_by_trying(host: Host) -> None:
     assert why.startswith("this kernel has no ESP with AES-GCM (Requested "), why
     assert "esp4" in why
     host.secrets["f" * 16] = bytes(32)
-    result = host.execute(Verb.CREATE, Association("198.18.7.8", False, SPI, PORT, "f" * 16, 0, True))
+    result = host.execute(Verb.CREATE, EspAssociation("198.18.7.8", False, SPI, PORT, "f" * 16, 0, True))
     assert isinstance(result, Refused)
     assert "esp4" in result.hint
     assert guards_of(host) == []

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from core.kernel.objects import AlreadySo, Done, Guard, Trust, Verb
+from core.kernel.objects import Done, OverlayFirewall, PlaintextPeer, Unchanged, Verb
 from core.kernel.plan import plan
 from datapath.firewall import nftables, overlay_firewall
 from datapath.ipsec import overlay_firewall_by_ipsec
@@ -50,15 +50,15 @@ def world(made: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
     assert gets_through(made)
     yield made
     for host in made[:2]:
-        host.execute(Verb.REMOVE, Guard(PORT))
+        host.execute(Verb.REMOVE, OverlayFirewall(PORT))
         assert host.sh("ip", "xfrm", "policy").stdout == ""
     overlay_firewall.can_match_source.cache_clear()
 
 
 def trusting(world: World) -> World:
     a, b, (of_a, of_b) = world
-    a.create(Guard(PORT), Trust(of_b))
-    b.create(Guard(PORT), Trust(of_a))
+    a.create(OverlayFirewall(PORT), PlaintextPeer(of_b))
+    b.create(OverlayFirewall(PORT), PlaintextPeer(of_a))
     assert gets_through(world)
     return world
 
@@ -70,7 +70,7 @@ def received(host: Host, other: Host) -> int:
 
 def test_nothing_leaves_towards_a_stranger(world: World) -> None:
     a, b, _ = world
-    a.create(Guard(PORT))
+    a.create(OverlayFirewall(PORT))
     before = received(b, a)
     assert not gets_through(world)
     assert received(b, a) == before > 0
@@ -78,7 +78,7 @@ def test_nothing_leaves_towards_a_stranger(world: World) -> None:
 
 def test_nothing_comes_in_from_a_stranger(world: World) -> None:
     a, b, (_, of_b) = world
-    b.create(Guard(PORT))
+    b.create(OverlayFirewall(PORT))
     before = got_by_vxlan(b), received(b, a)
     inject(a, of_b)
     assert not gets_through(world)
@@ -87,8 +87,8 @@ def test_nothing_comes_in_from_a_stranger(world: World) -> None:
 
 def test_the_trusted_pass_until_they_are_not(world: World) -> None:
     _, b, (of_a, _) = trusting(world)
-    assert b.execute(Verb.REMOVE, Trust(of_a)) == Done()
-    assert b.execute(Verb.REMOVE, Trust(of_a)) == AlreadySo()
+    assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Done()
+    assert b.execute(Verb.REMOVE, PlaintextPeer(of_a)) == Unchanged()
     assert not gets_through(world)
 
 
@@ -107,7 +107,7 @@ def test_ipv6_is_guarded_in_the_same_way(world: World) -> None:
 
 def test_a_plan_leads_there_finds_it_done_and_repairs_it(world: World) -> None:
     a, _, (_, of_b) = world
-    desired = (Guard(PORT), Trust(of_b))
+    desired = (OverlayFirewall(PORT), PlaintextPeer(of_b))
     for damage in ("", "ip xfrm policy delete dir in proto udp dport 6784", "ip xfrm policy flush"):
         if damage:
             assert a.sh(*damage.split()).returncode == 0
@@ -123,18 +123,18 @@ def test_a_table_takes_the_place_of_the_policies_once_there_can_be_one(
     a, _, _ = trusting(world)
     monkeypatch.undo()
     overlay_firewall.can_match_source.cache_clear()
-    a.create(Guard(PORT))
+    a.create(OverlayFirewall(PORT))
     assert a.sh("ip", "xfrm", "policy").stdout == ""
-    assert [item for item in a.observe() if isinstance(item, GUARDS)] == [Guard(PORT)]
+    assert [item for item in a.observe() if isinstance(item, GUARDS)] == [OverlayFirewall(PORT)]
 
 
 def test_a_kernel_that_can_keep_nothing_out_is_known_by_trying(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     host = world[0]
-    assert host.run(overlay_firewall.why_unsupported) == ""
+    assert host.run(overlay_firewall.unsupported_reason) == ""
     assert host.sh("ip", "xfrm", "policy").stdout == ""
 
     def none(_: int) -> None:
         raise OSError(errno.EPROTONOSUPPORT, "Protocol not supported")
 
     monkeypatch.setattr(overlay_firewall_by_ipsec, "check_support", none)
-    assert "CONFIG_XFRM_USER" in host.run(overlay_firewall.why_unsupported)
+    assert "CONFIG_XFRM_USER" in host.run(overlay_firewall.unsupported_reason)

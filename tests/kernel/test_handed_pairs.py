@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
-from core.kernel.objects import Done, HandedPair, Verb
+from core.kernel.objects import Done, LibnetworkVeth, Verb
 from tests.kernel.datapath_world import MTU, Host, Namespace, devices, endpoint, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
-PAIR = HandedPair("e1", "ethwe", "vethwepl000000a", "vethwepg000000a", "02:57:0a:20:00:05", MTU, ("10.32.0.5/12",))
+PAIR = LibnetworkVeth("e1", "ethwe", "vethwepl000000a", "vethwepg000000a", "02:57:0a:20:00:05", MTU, ("10.32.0.5/12",))
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def test_a_pair_that_was_taken_is_recognised_carries_frames_and_goes_with_its_na
     for _ in range(1000):
         if PAIR not in host.observe():
             break
-    assert not any(isinstance(item, HandedPair) for item in host.observe())
+    assert not any(isinstance(item, LibnetworkVeth) for item in host.observe())
 
 
 def test_what_is_missing_is_put_right_without_another_pair(host: Host) -> None:
@@ -58,7 +58,7 @@ def test_what_is_missing_is_put_right_without_another_pair(host: Host) -> None:
     taker = container_of(host)
     take(host, taker)
     sh("ip", "-n", host.name, "link", "set", PAIR.host_ifname, "nomaster")
-    found = next(item for item in host.observe() if isinstance(item, HandedPair))
+    found = next(item for item in host.observe() if isinstance(item, LibnetworkVeth))
     assert not found.is_whole
     assert host.execute(Verb.CHANGE, PAIR) == Done()
     assert PAIR in host.observe()

@@ -9,28 +9,28 @@ from typing import Protocol
 
 import pytest
 
-from core.kernel.nat_objects import BridgeAddress, Edge, Listener, Services
+from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import (
-    Again,
-    AlreadySo,
     Bridge,
+    BroadcastTree,
     Done,
     Endpoint,
     EndpointAddress,
     EndpointRoute,
     EndpointUp,
-    Hop,
     Identity,
     KernelObject,
+    NextHop,
     Op,
     OpResult,
     Refused,
-    Tree,
+    RetryLater,
+    Unchanged,
     Verb,
     VxlanPort,
 )
 from core.kernel.plan import creation_order, plan
-from core.kernel.subnets import FREE, Membership, Territory
+from core.kernel.subnets import FREE, IsolatedSubnet, Membership
 from core.types import ShortId
 from sim.world.kernel import FakeKernel
 from tests.kernel.datapath_world import PORT, Host, Namespace, devices, endpoint
@@ -57,7 +57,7 @@ class Subject:
         """Bring about what is desired; nothing may fail."""
         for op in plan(desired, self.observe(), may_remove=True):
             result = self.execute(op)
-            assert not isinstance(result, Again | Refused), f"{op}: {result}"
+            assert not isinstance(result, RetryLater | Refused), f"{op}: {result}"
         assert self.observe() == tuple(sorted(desired, key=creation_order))
 
     def observe(self) -> tuple[KernelObject, ...]:
@@ -79,10 +79,10 @@ class Subject:
         """Return a host with everything."""
         one = ShortId(1)
         routes: tuple[KernelObject, ...] = (
-            Hop(one, one, "198.18.0.1", PORT),
-            Tree(ShortId(NUMBER), None, ((one, "198.18.0.1"),)),
-            Territory("10.32.0.0/12"),
-            Territory("fd00:7::/64"),
+            NextHop(one, one, "198.18.0.1", PORT),
+            BroadcastTree(ShortId(NUMBER), None, ((one, "198.18.0.1"),)),
+            IsolatedSubnet("10.32.0.0/12"),
+            IsolatedSubnet("fd00:7::/64"),
         )
         return tuple(sorted((*devices(NUMBER), *routes, *self.parts(0), *self.parts(1)), key=creation_order))
 
@@ -200,7 +200,7 @@ def test_what_is_created_in_order_is_observed_and_removed_in_reverse(subject: Su
         assert subject.create(item) == Done(), item
     assert subject.observe() == subject.whole()
     for item in reversed(subject.whole()):
-        assert subject.remove(item) in (Done(), AlreadySo()), item
+        assert subject.remove(item) in (Done(), Unchanged()), item
     assert subject.observe() == ()
 
 
@@ -208,24 +208,24 @@ def test_doing_it_again_changes_nothing(subject: Subject) -> None:
     for item in subject.whole():
         subject.create(item)
     for item in subject.whole():
-        assert subject.create(item) in (Done(), AlreadySo()), item
+        assert subject.create(item) in (Done(), Unchanged()), item
     assert subject.observe() == subject.whole()
 
 
 def test_removing_what_is_not_there_is_no_failure(subject: Subject) -> None:
     for item in devices(NUMBER)[:1]:
         subject.create(item)
-    for item in (*subject.parts(0), Hop(ShortId(9), ShortId(9), "198.18.0.9", PORT)):
-        assert subject.remove(item) == AlreadySo(), item
+    for item in (*subject.parts(0), NextHop(ShortId(9), ShortId(9), "198.18.0.9", PORT)):
+        assert subject.remove(item) == Unchanged(), item
 
 
 def test_what_needs_something_else_first_is_tried_again_later(subject: Subject) -> None:
     bridge, port, _ = devices(NUMBER)
-    assert isinstance(subject.create(port), Again)
-    assert isinstance(subject.create(subject.parts(0)[0]), Again)
+    assert isinstance(subject.create(port), RetryLater)
+    assert isinstance(subject.create(subject.parts(0)[0]), RetryLater)
     assert subject.create(bridge) == Done()
     for item in subject.parts(0)[1:]:
-        assert isinstance(subject.create(item), Again), item
+        assert isinstance(subject.create(item), RetryLater), item
 
 
 def test_with_a_pair_all_its_parts_go(subject: Subject) -> None:
@@ -239,8 +239,8 @@ def test_with_a_pair_all_its_parts_go(subject: Subject) -> None:
 def test_routes_and_trees_change_in_place(subject: Subject) -> None:
     for item in subject.whole():
         subject.create(item)
-    hop = Hop(ShortId(1), ShortId(2), "198.18.0.2", PORT)
-    tree = Tree(ShortId(NUMBER), None, ((ShortId(2), "198.18.0.2"), (ShortId(3), "198.18.0.3")))
+    hop = NextHop(ShortId(1), ShortId(2), "198.18.0.2", PORT)
+    tree = BroadcastTree(ShortId(NUMBER), None, ((ShortId(2), "198.18.0.2"), (ShortId(3), "198.18.0.3")))
     for item in (hop, tree):
         assert subject.execute(Op(Verb.CHANGE, item)) == Done()
         assert item in subject.observe()
@@ -249,7 +249,7 @@ def test_routes_and_trees_change_in_place(subject: Subject) -> None:
 def test_plans_lead_from_one_state_to_another(subject: Subject) -> None:
     for desired in (subject.whole(), devices(NUMBER), (*devices(NUMBER), *subject.parts(1)), ()):
         for op in plan(desired, subject.observe(), may_remove=True):
-            assert not isinstance(subject.execute(op), Again | Refused), op
+            assert not isinstance(subject.execute(op), RetryLater | Refused), op
         assert subject.observe() == tuple(sorted(desired, key=creation_order))
 
 
@@ -286,7 +286,7 @@ def test_with_the_bridge_all_that_was_in_it_is_taken_apart_and_made_whole_again_
         if not isinstance(item, Bridge)
     ]
     assert subject.observe() == tuple(expected)
-    assert isinstance(subject.create(subject.parts(0)[0]), Again)
+    assert isinstance(subject.create(subject.parts(0)[0]), RetryLater)
     verbs = [op.verb for op in plan(subject.whole(), subject.observe(), may_remove=True)]
     assert Verb.REMOVE not in verbs, "the containers keep their interfaces"
     subject.run(*subject.whole())
@@ -326,7 +326,7 @@ def test_the_maps_go_with_the_port_while_no_agent_runs_and_pairs_get_programs_on
     expected = [
         replace(item, is_whole=False, membership=FREE) if isinstance(item, Endpoint) else item
         for item in subject.whole()
-        if not isinstance(item, VxlanPort | Identity | Hop | Tree | Territory)
+        if not isinstance(item, VxlanPort | Identity | NextHop | BroadcastTree | IsolatedSubnet)
     ]
     assert subject.observe() == tuple(expected)
     verbs = [op.verb for op in plan(subject.whole(), subject.observe(), may_remove=True)]
@@ -345,7 +345,7 @@ def test_who_took_a_name_of_ours_is_refused_left_alone_and_made_up_for_once_gone
     for verb in (Verb.CREATE, Verb.CHANGE, Verb.REMOVE):
         assert isinstance(subject.execute(Op(verb, item)), Refused), verb
     for op in plan(wanted, subject.observe(), may_remove=True):
-        assert isinstance(subject.execute(op), AlreadySo | Done | Again | Refused)
+        assert isinstance(subject.execute(op), Unchanged | Done | RetryLater | Refused)
     assert subject.meddler.is_left_alone()
     subject.meddler.clear_away()
     subject.run(*wanted)
@@ -405,17 +405,19 @@ def test_only_the_last_address_of_ipv4_takes_the_route_along_and_ipv6_outlives_a
 
 
 def test_an_exposed_host_has_rules_and_addresses_which_go_with_the_bridge(subject: Subject) -> None:
-    rules = Edge("weave", ("10.32.0.0/12", "fd00:10:32::/64"), ("10.32.0.0/12",), ("10.32.0.0-10.33.255.255",))
+    rules = NatRules("weave", ("10.32.0.0/12", "fd00:10:32::/64"), ("10.32.0.0/12",), ("10.32.0.0-10.33.255.255",))
     addresses = tuple(BridgeAddress("weave", cidr) for cidr in ("10.32.0.9/12", "10.47.255.254/12", "fd00:10:32::9/64"))
-    assert isinstance(subject.create(addresses[0]), Again), "there is no bridge yet"
+    assert isinstance(subject.create(addresses[0]), RetryLater), "there is no bridge yet"
     whole = (*devices(NUMBER), rules, *addresses)
     subject.run(*whole)
     for item in (rules, *addresses):
-        assert subject.create(item) in (Done(), AlreadySo()), item
+        assert subject.create(item) in (Done(), Unchanged()), item
     changed = replace(rules, networks=rules.networks[1:], masqueraded=(), local=())
     subject.run(*devices(NUMBER), changed, *addresses[1:])
     subject.run(*devices(NUMBER), replace(changed, closed=("10.2.1.0/24", "10.32.0.0/12")), *addresses)
-    subject.run(*devices(NUMBER), Edge("weave", (), (), rules.local, ("10.32.0.0/12", "fd00:10:32::/64")), *addresses)
+    subject.run(
+        *devices(NUMBER), NatRules("weave", (), (), rules.local, ("10.32.0.0/12", "fd00:10:32::/64")), *addresses
+    )
     subject.run(*whole)
     subject.meddler.lose(devices(NUMBER)[0])
     assert not {item.key for item in addresses} & {item.key for item in subject.observe()}
@@ -423,7 +425,7 @@ def test_an_exposed_host_has_rules_and_addresses_which_go_with_the_bridge(subjec
     subject.run(*whole)
     subject.run(*devices(NUMBER))
     for item in (rules, *addresses):
-        assert subject.remove(item) == AlreadySo(), item
+        assert subject.remove(item) == Unchanged(), item
 
 
 def test_ports_that_lead_elsewhere_change_in_place_and_are_seen_as_they_were_desired(subject: Subject) -> None:
@@ -443,6 +445,6 @@ def test_ports_that_lead_elsewhere_change_in_place_and_are_seen_as_they_were_des
     ):
         services = Services(tuple(sorted(listeners, key=lambda item: (item.protocol, item.address, item.port))))
         subject.run(*devices(NUMBER), services)
-        assert subject.create(services) in (Done(), AlreadySo())
+        assert subject.create(services) in (Done(), Unchanged())
     subject.run(*devices(NUMBER))
-    assert subject.remove(services) == AlreadySo()
+    assert subject.remove(services) == Unchanged()

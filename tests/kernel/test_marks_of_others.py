@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from core.kernel.nat_objects import Edge, Listener
+from core.kernel.nat_objects import Listener, NatRules
 from tests.kernel.datapath_world import sh
 from tests.kernel.policy_world import NOBODY, ONE, PORTS, THREE, PolicyWorld
 from tests.kernel.services_world import GATE, RANGE
@@ -30,7 +30,7 @@ def world() -> Iterator[PolicyWorld]:
         # The routing rule as version 0.4.0 leaves it.
         sh("ip", "-n", made.a.name, "rule", "add", "pref", "50", "fwmark", "0x2000000/0x2000000", "blackhole")
         with made.foreign("nft", "-P FORWARD DROP", "-A FORWARD ! -i weave ! -o weave -j ACCEPT"):
-            made.a.create(Edge("weave", (RANGE,), (RANGE,)))
+            made.a.create(NatRules("weave", (RANGE,), (RANGE,)))
             made.lead(Listener("tcp", "", 80, ((THREE, PORTS[0]),)))
             made.enforce({ONE: (NOBODY, 9)})
             yield made

@@ -18,7 +18,7 @@ import pytest
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
-from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAMES_ONLY
+from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER, NAME_SERVER_IPV6
 from datapath.devices.dns_port import MAC
 from tests.kernel.names_world import (
     MANY,
@@ -212,10 +212,10 @@ def test_another_name_server_can_start_and_gets_the_queries_for_the_host(lab: La
             wait_for(lambda: str(dig(lab, "A", "web")), "192.0.2.99")
             assert weave(lab, "A", "dns-args").startswith(f"--dns={NAME_SERVER} ")
             assert dig(lab, "A.a1", "web") == ["10.46.1.1"]
-            own = {"server": NAMES_ONLY, "options": f"nameserver {SERVERS['A']}"}
+            own = {"server": DNS_NO_RECURSION_ADDRESS, "options": f"nameserver {SERVERS['A']}"}
             for name, address in (("web", "10.46.1.1"), ("example.org", "192.0.2.99"), ("printer", "192.0.2.99")):
                 assert resolvers.run("A.a1", "getent", "ahostsv4", name, **own).split()[0] == address
-            assert "REFUSED" in lab.run("A.a1", "dig", "+tcp", f"@{NAMES_ONLY}", "example.org").stdout
+            assert "REFUSED" in lab.run("A.a1", "dig", "+tcp", f"@{DNS_NO_RECURSION_ADDRESS}", "example.org").stdout
         finally:
             other.kill()
     wait_for(lambda: str(dig(lab, "A", "web")), "10.46.1.1")

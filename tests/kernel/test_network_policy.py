@@ -11,16 +11,16 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.objects import AlreadySo, Done, Hop, Refused, Tree, Verb
-from core.kernel.part import THE_HOST, THE_POLICY
+from core.kernel.objects import BroadcastTree, Done, NextHop, Refused, Unchanged, Verb
+from core.kernel.part import HOST_SCOPE, POLICY_SCOPE
 from core.kernel.plan import plan
 from core.kernel.policy_objects import (
     NO_SET,
     BlockClass,
     ClassId,
-    OutsideRule,
+    EgressFirewall,
+    EgressRule,
     PolicyChange,
-    PolicyGate,
     PolicyPort,
     PolicyTables,
 )
@@ -157,7 +157,7 @@ def test_a_container_of_another_host_is_taken_for_none_here(node: PolicyWorld) -
 
 
 def test_what_leaves_through_the_host_needs_leave(node: PolicyWorld) -> None:
-    allowed = OutsideRule(True, "198.18.3.0/24", TCP, 8000, 8000)
+    allowed = EgressRule(True, "198.18.3.0/24", TCP, 8000, 8000)
     node.enforce({ONE: (0, 9)}, rule(9, 2), outside={9: (allowed,)})
     one = node.containers[ONE]
     cases: dict[Call, str] = {
@@ -182,7 +182,7 @@ def test_what_leaves_through_the_host_needs_leave(node: PolicyWorld) -> None:
         ONE,
     ]
     assert node.a.execute(Verb.CREATE, node.gates[node.a]) == Done()
-    assert [item for item in node.a.observe() if isinstance(item, PolicyGate)] == [node.gates[node.a]]
+    assert [item for item in node.a.observe() if isinstance(item, EgressFirewall)] == [node.gates[node.a]]
     assert node.answered(calls[:2]) == [ONE, ONE]
 
 
@@ -195,7 +195,7 @@ def test_a_deleted_routing_rule_is_told_of_and_repaired(node: PolicyWorld) -> No
     assert not monitor.read(), "a rule of somebody else"
     assert node.a.sh("ip", "rule", "del", "pref", str(policy_gate.PREFERENCE)).returncode == 0
     assert select.select([monitor], [], [], 1)[0]
-    assert monitor.read() == THE_HOST
+    assert monitor.read() == HOST_SCOPE
     monitor.close()
     assert node.a.execute(Verb.CREATE, node.gates[node.a]) == Done()
     assert node.a.run(policy_gate.has_routing_rule)
@@ -313,7 +313,7 @@ def test_upgrades_lose_nothing_and_let_nothing_through(world: PolicyWorld, monke
 
 def test_policies_stay_when_the_overlay_port_is_lost_without_an_agent(world: PolicyWorld) -> None:
     world.enforce({THREE: (7, 0)})
-    routes = [item for item in world.a.observe() if isinstance(item, Hop | Tree)]
+    routes = [item for item in world.a.observe() if isinstance(item, NextHop | BroadcastTree)]
     flow = Pings(world.containers[ONE].path, THREE)
     flow.begin()
     sh("ip", "-n", world.a.name, "link", "del", f"vxlan-{PORT}")
@@ -335,7 +335,7 @@ def test_a_new_container_receives_nothing_before_its_policies(world: PolicyWorld
     pair = endpoint(container, 4, f"{FOUR}/12")
     port = PolicyPort(container.name, "ethwe", "vethwepl0000004", NOBODY, NO_SET, (FOUR,))
     for op in plan((*pair, port), (), may_remove=False):
-        assert world.a.execute(op.verb, op.object) in (Done(), AlreadySo()), op
+        assert world.a.execute(op.verb, op.object) in (Done(), Unchanged()), op
     time.sleep(0.2)
     flow.end(DENIED_S)
     assert flow.lost == flow.sent > 0
@@ -388,8 +388,8 @@ def test_the_next_agent_finds_what_the_last_one_wrote(world: PolicyWorld) -> Non
     world.a.restart()
     observed = [item for item in world.a.observe() if isinstance(item, PolicyPort)]
     assert sorted(observed, key=lambda item: item.host_ifname) == [world.port(ONE, 8, 9), world.port(THREE)]
-    (tables,) = world.a.run(lambda: world.a.driver.observe_part(THE_POLICY))
+    (tables,) = world.a.run(lambda: world.a.driver.observe_scope(POLICY_SCOPE))
     assert isinstance(tables, PolicyTables)
     assert {item.key: item for item in tables.entries} == world.tables[world.a]
     assert world.a.execute(Verb.REMOVE, world.port(ONE, 8, 9)) == Done()
-    assert world.a.execute(Verb.REMOVE, world.port(ONE, 8, 9)) == AlreadySo()
+    assert world.a.execute(Verb.REMOVE, world.port(ONE, 8, 9)) == Unchanged()

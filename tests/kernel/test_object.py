@@ -25,5 +25,5 @@ def test_damage_is_told_apart_from_programs(tmp_path: Path) -> None:
     for size in (0, 5, 64, len(whole) // 2, len(whole) - 1):
         broken = tmp_path / "broken.o"
         broken.write_bytes(whole[:size])
-        with pytest.raises(elf.BrokenObject):
+        with pytest.raises(elf.InvalidObjectFile):
             elf.read(broken)

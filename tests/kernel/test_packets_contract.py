@@ -12,13 +12,13 @@ import pytest
 from core.kernel.objects import (
     FASTDP,
     SLEEVE,
+    BroadcastTree,
     DirectedArp,
     Endpoint,
     EndpointUp,
-    Hop,
     Identity,
+    NextHop,
     Op,
-    Tree,
     Verb,
     VxlanPort,
 )
@@ -105,7 +105,7 @@ def test_a_directed_arp_request_reaches_the_holder_only_and_everybody_when_it_is
 def test_a_missing_hop_or_tree_stops_one_direction_only(twins: Twins) -> None:
     pairs = twins.pairs()
     for item in twins.fakes[0].observe():
-        if isinstance(item, Hop | Tree):
+        if isinstance(item, NextHop | BroadcastTree):
             twins.execute(0, Op(Verb.REMOVE, item))
     host, pair = pairs[0]
     assert {where for where, _ in twins.send(host, pair, EVERYBODY).copies} == {0}
@@ -135,8 +135,8 @@ def test_what_comes_back_to_its_source_ends_there(twins: Twins) -> None:
     host, pair = twins.pairs()[0]
     there, back = twins.addresses[0, 1], twins.addresses[1, 0]
     one, two = ShortId(1), ShortId(2)
-    twins.execute(0, Op(Verb.CHANGE, Tree(one, there, ((two, there),))))
-    twins.execute(1, Op(Verb.CHANGE, Tree(one, back, ((one, back),))))
+    twins.execute(0, Op(Verb.CHANGE, BroadcastTree(one, there, ((two, there),))))
+    twins.execute(1, Op(Verb.CHANGE, BroadcastTree(one, back, ((one, back),))))
     assert [drop.why for drop in twins.send(host, pair, EVERYBODY).drops] == ["loop"]
 
 
@@ -163,15 +163,17 @@ def disturb(twins: Twins, entropy: random.Random) -> None:
     pairs = [pair for where, pair in twins.pairs() if where == host]
     draw = entropy.randrange(10)
     if draw < 2:
-        twins.execute(host, Op(Verb.CHANGE, Hop(number, via, address, 6784, entropy.choice((FASTDP, SLEEVE)))))
+        twins.execute(host, Op(Verb.CHANGE, NextHop(number, via, address, 6784, entropy.choice((FASTDP, SLEEVE)))))
     elif draw < 5:
         children = entropy.sample(sorted(neighbours.items()), entropy.randint(0, len(neighbours)))
         branches = tuple((ShortId(other + 1), child) for other, child in sorted(children))
         parent = entropy.choice((None, address, address))
         sleeved = tuple(child for child, _ in branches if entropy.random() < 0.5)
-        twins.execute(host, Op(Verb.CHANGE, Tree(number, parent, branches, entropy.choice((None, via)), sleeved)))
+        twins.execute(
+            host, Op(Verb.CHANGE, BroadcastTree(number, parent, branches, entropy.choice((None, via)), sleeved))
+        )
     elif draw < 6:
-        known = [item for item in twins.fakes[host].observe() if isinstance(item, Hop | Tree)]
+        known = [item for item in twins.fakes[host].observe() if isinstance(item, NextHop | BroadcastTree)]
         twins.execute(host, Op(Verb.REMOVE, entropy.choice(known or [Identity(number)])))
     elif draw < 7:
         twins.execute(host, Op(entropy.choice((Verb.CHANGE, Verb.REMOVE)), Identity(number)))

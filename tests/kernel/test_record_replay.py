@@ -14,7 +14,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from core.effects import Execute
-from core.events import AttachAsked, Commanded, KernelDumped, OpsDone, Persisted, Received
+from core.events import AttachRequested, CommandReceived, KernelDumped, OpsDone, Persisted, Received
 from sim.recording import Replay, Step, replay_recording
 from tests.support.labs import quiet_lab
 from tests.support.timeouts import TIMEOUT_S
@@ -85,7 +85,7 @@ def test_a_life_is_recorded_and_replays_to_the_same_decisions(lab: Lab, director
     assert replay.outcome.ended == "the agent was stopped"
     assert replay.begun.config.nickname == "A"
     kinds = {type(step.event) for step in steps}
-    assert {AttachAsked, Commanded, KernelDumped, OpsDone, Persisted, Received} <= kinds
+    assert {AttachRequested, CommandReceived, KernelDumped, OpsDone, Persisted, Received} <= kinds
     assert any(isinstance(effect, Execute) for step in steps for effect in step.effects)
     out = io.StringIO()
     assert replay_recording(directory / "A", None, out) == 0

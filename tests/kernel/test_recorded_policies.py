@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from core.kernel.objects import AlreadySo, Done, Endpoint, EndpointUp, Hop, KernelObject, Tree, Verb
+from core.kernel.objects import BroadcastTree, Done, Endpoint, EndpointUp, KernelObject, NextHop, Unchanged, Verb
 from core.kernel.policy_objects import PolicyPort
 from core.policy.model import PROTOCOLS
 from core.policy.tables import Tables
@@ -86,8 +86,11 @@ def hosts() -> Iterator[tuple[Host, Host]]:
     try:
         addresses = cable(one, other, 1)
         for host, neighbour, address in ((one, other, addresses[1]), (other, one, addresses[0])):
-            host.create(*devices(host.number), Hop(neighbour.number, neighbour.number, address, PORT))
-            host.create(Tree(host.number, None, ((neighbour.number, address),)), Tree(neighbour.number, address, ()))
+            host.create(*devices(host.number), NextHop(neighbour.number, neighbour.number, address, PORT))
+            host.create(
+                BroadcastTree(host.number, None, ((neighbour.number, address),)),
+                BroadcastTree(neighbour.number, address, ()),
+            )
         yield one, other
     finally:
         for host in (one, other):
@@ -95,7 +98,7 @@ def hosts() -> Iterator[tuple[Host, Host]]:
 
 
 def change(host: Host, item: KernelObject) -> None:
-    assert host.execute(Verb.CHANGE, item) in (Done(), AlreadySo()), item
+    assert host.execute(Verb.CHANGE, item) in (Done(), Unchanged()), item
 
 
 def test_frames_reach_whom_they_should(hosts: tuple[Host, Host]) -> None:

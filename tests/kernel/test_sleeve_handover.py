@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.children.handover import end_processes
+from adapters.agent.children.handover import stop_processes
 from adapters.shared.agent_process import is_alive
 from datapath.sleeve import handover
 from datapath.sleeve.neighbour import RECONNECT_MS
@@ -144,9 +144,9 @@ def test_a_worker_that_has_lost_its_agent_can_be_ended(sealed: tuple[SleeveHost,
     first = one.sleeve.pid
     assert first is not None
     one.run(one.sleeve.close)
-    end_processes(one.directory)
+    stop_processes(one.directory)
     assert not is_alive(first)
-    end_processes(one.directory)
+    stop_processes(one.directory)
     one.replace_agent_after_close()
 
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import pytest
 
-from core.kernel.objects import FASTDP, SLEEVE, Hop, Tree, Verb
+from core.kernel.objects import FASTDP, SLEEVE, BroadcastTree, NextHop, Verb
 from core.types import ShortId
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace
 from tests.kernel.sleeve_world import (
@@ -199,7 +199,7 @@ def test_each_child_in_the_sleeve_gets_one_copy_with_its_own_tags(line: SleeveLi
     near, far = line.b, line.taps[2]
     one, three, four, five = (ShortId(number) for number in (1, 3, 4, 5))
     children = ((one, line.a_b), (four, "198.18.9.4"), (five, "198.18.9.5"))
-    near.create(Tree(three, C_B, children, three, (four, five)))
+    near.create(BroadcastTree(three, C_B, children, three, (four, five)))
     tcp = tcp_super_frame()
     offload = VNET_HEADER.pack(NEEDS_CHECKSUM, GSO_TCPV4, 66, 1000, 26 + 20, 16)
     listener = ear(line.containers[0], "ethwe", 0x0800)
@@ -240,7 +240,7 @@ def test_a_tree_may_have_as_many_children_as_it_says(line: SleeveLine, count: in
     children.insert(count * 2 // 3, (ShortId(1), line.a_b))
     source = ShortId(2 if is_own else 3)
     parent = (None, None) if is_own else (C_B, ShortId(3))
-    near.create(Tree(source, parent[0], tuple(children), parent[1], tuple(others)))
+    near.create(BroadcastTree(source, parent[0], tuple(children), parent[1], tuple(others)))
     raw = frame(EVERYBODY, MACS[source], random.Random(count).randbytes(500))
     listeners = [ear(container, "ethwe", ETHERTYPE) for container in line.containers[:2]]
     line.pump.stop()
@@ -262,16 +262,16 @@ def test_a_tree_may_have_as_many_children_as_it_says(line: SleeveLine, count: in
 
 def test_links_change_between_transports_while_frames_pass(line: SleeveLine) -> None:
     one, two, three = ShortId(1), ShortId(2), ShortId(3)
-    line.b.create(Hop(one, one, line.a_b, PORT, SLEEVE))
+    line.b.create(NextHop(one, one, line.a_b, PORT, SLEEVE))
     line.pump.strays.clear()
     line.containers[1].sh("ping", "-c1", "-W0.2", "10.32.0.1")
     tagged = [found for stray in line.pump.strays if (found := parse(stray[VNET_HEADER.size :])) and found.via == one]
     assert tagged, "the ping has not come to the TAP"
     assert {(found.source, found.target, found.ttl) for found in tagged} == {(2, 1, 63)}
-    line.b.create(Hop(one, one, line.a_b, PORT, FASTDP))
+    line.b.create(NextHop(one, one, line.a_b, PORT, FASTDP))
     assert "3 received" in ping(line.containers[1], "10.32.0.1")
     # What still comes by the other transport is welcome, from whichever neighbour is the parent.
-    line.a.create(Tree(two, line.b_a, (), two))
+    line.a.create(BroadcastTree(two, line.b_a, (), two))
     listener = ear(line.containers[0], "ethwe")
     with only_drops(line.a, parent=1):
         write(line.taps[1], Tagged(two, two, 0, 9, frame(EVERYBODY, STRANGER, b"from the parent")).pack())
@@ -401,13 +401,13 @@ def ipv4_datagram(source: str, target: str) -> bytes:
 
 def test_neighbours_that_share_an_address_are_told_apart(line: SleeveLine) -> None:
     """Behind one NAT: what A sends by VXLAN may go on to C through the sleeve, though B sees both at one address."""
-    line.b.create(Hop(ShortId(3), ShortId(3), line.a_b, PORT, SLEEVE))
+    line.b.create(NextHop(ShortId(3), ShortId(3), line.a_b, PORT, SLEEVE))
     assert "3 received" in ping(line.containers[0], "10.32.0.3")
 
 
 def test_removed_routes_stay_removed(line: SleeveLine) -> None:
-    hop = Hop(ShortId(3), ShortId(3), C_B, PORT, SLEEVE)
-    tree = Tree(ShortId(3), None, ((ShortId(2), B_C),), None, (ShortId(2),))
+    hop = NextHop(ShortId(3), ShortId(3), C_B, PORT, SLEEVE)
+    tree = BroadcastTree(ShortId(3), None, ((ShortId(2), B_C),), None, (ShortId(2),))
     assert hop in line.b.observe()
     assert tree in line.c.observe()
     line.b.execute(Verb.REMOVE, hop)

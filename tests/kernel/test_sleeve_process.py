@@ -19,7 +19,7 @@ from core.events import PathDown, PathUp
 from core.mesh.transport_selection import PROBER
 from datapath.sleeve.__main__ import AUTOGROUP, NICENESS
 from datapath.sleeve.privileges import USER
-from datapath.sleeve.spare_sockets import STOCK
+from datapath.sleeve.spare_sockets import POOL_SIZE
 from tests.kernel.datapath_world import sh
 from tests.kernel.worker_world import SECRET, TAP, UDP_PORT, SleeveHost, pair, tunnel
 
@@ -206,10 +206,10 @@ def test_a_worker_has_no_rights_and_gets_its_sockets_from_the_agent(sealed: tupl
     assert status["Uid:"] == status["Gid:"] == [str(USER)] * 4
     assert (status["Groups:"], status["NoNewPrivs:"]) == ([], ["1"])
     assert int(status["CapPrm:"][0], 16) in (0, 1 << 39), "old kernels need CAP_BPF for reading counters"
-    for number in range(10, 10 + 3 * STOCK):
+    for number in range(10, 10 + 3 * POOL_SIZE):
         wanted = tunnel(number, f"198.18.0.{number}", outbound=True, is_sealed=True)
         one.sleeve.set_tunnel(replace(wanted, session=f"{number:02x}" * 8), bytes([number]) * 32)
-    one.wait(lambda: len(one.sh("ss", "-Hun").stdout.splitlines()) == 1 + 3 * STOCK, 60)
+    one.wait(lambda: len(one.sh("ss", "-Hun").stdout.splitlines()) == 1 + 3 * POOL_SIZE, 60)
     assert "uid:" not in one.sh("ss", "-Huane").stdout, "all are root's, so no other user can share their port"
     assert "3 received" in ping(one)
 

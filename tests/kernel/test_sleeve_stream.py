@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from core.kernel.objects import SLEEVE, STREAM
-from core.protocol.key_derivation import ASKS_FOR_STREAM
+from core.protocol.key_derivation import STREAM_PREAMBLE
 from datapath.sleeve import keys
 from tests.kernel.datapath_world import sh
 from tests.kernel.test_sleeve_handover import Pings
@@ -49,7 +49,7 @@ class Door:
             with caller:
                 caller.settimeout(5)
                 greeting = caller.recv(13, socket.MSG_WAITALL)
-                if greeting[:5] == ASKS_FOR_STREAM and self._host.sleeve.take_stream(greeting[5:], caller):
+                if greeting[:5] == STREAM_PREAMBLE and self._host.sleeve.take_stream(greeting[5:], caller):
                     self.opened += 1
 
 
@@ -143,7 +143,7 @@ def test_who_calls_and_is_not_the_neighbour_changes_nothing(sealed: Cut) -> None
     for number in range(200):
         caller = one.run(lambda: socket.create_connection(("198.18.0.2", TCP_PORT), 5))
         caller.settimeout(5)
-        caller.sendall(ASKS_FOR_STREAM + (TAG if number % 4 else rng.randbytes(8)))
+        caller.sendall(STREAM_PREAMBLE + (TAG if number % 4 else rng.randbytes(8)))
         if number % 4 == 1:
             # As a record that might be, and as one that cannot be.
             caller.sendall((96).to_bytes(4, "little") * 2 + rng.randbytes(96))
@@ -183,7 +183,7 @@ def test_datagrams_that_were_overheard_prove_nothing_in_a_stream(sealed: Cut) ->
         caller = one.run(lambda: socket.create_connection(("198.18.0.2", TCP_PORT), 5))
         caller.settimeout(10)
         size = len(datagram)
-        caller.sendall(ASKS_FOR_STREAM + TAG)
+        caller.sendall(STREAM_PREAMBLE + TAG)
         # The worker has it when it answers; what came with the greeting the agent would have swallowed.
         assert caller.recv(64)
         caller.sendall(size.to_bytes(4, "little") * 2 + datagram + bytes(-size % 8))

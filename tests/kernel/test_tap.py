@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from core.kernel.objects import AlreadySo, Done, Refused, Tap, Verb
+from core.kernel.objects import Done, Refused, Tap, Unchanged, Verb
 from datapath.devices import tap
 from datapath.sleeve import tap as sleeve_tap
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint
@@ -169,7 +169,7 @@ def test_the_device_is_observed_as_it_was_asked_for(host: Host) -> None:
         assert word in shown, shown
     assert host.execute(Verb.REMOVE, wider) == Done()
     assert not any(isinstance(item, Tap) for item in host.observe())
-    assert host.execute(Verb.REMOVE, wider) == AlreadySo()
+    assert host.execute(Verb.REMOVE, wider) == Unchanged()
 
 
 def test_a_device_that_lacks_something_is_not_taken_for_whole_and_is_mended(host: Host) -> None:

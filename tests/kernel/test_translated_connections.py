@@ -16,8 +16,8 @@ from typing import Any
 import pytest
 
 from core.health.diagnostic import OK
-from core.kernel.nat_objects import Edge
-from core.kernel.objects import SLEEVE, Hop, Tap, Verb
+from core.kernel.nat_objects import NatRules
+from core.kernel.objects import SLEEVE, NextHop, Tap, Verb
 from core.mesh.overlay import TAP_NAME
 from datapath.checks.diagnostics import Case, kernel_findings
 from datapath.netns import run_in
@@ -47,7 +47,7 @@ def six(address: str) -> str:
 SERVICES = {address: Service(n, address) for n, address in enumerate((CALLER, ELSEWHERE, HERE, OUTSIDE), 1)}
 SERVICES |= {six(address): Service(service.number, six(address)) for address, service in SERVICES.items()}
 """By endpoint."""
-EDGE = Edge("weave", (RANGE, RANGE_SIX), (RANGE, RANGE_SIX))
+EDGE = NatRules("weave", (RANGE, RANGE_SIX), (RANGE, RANGE_SIX))
 
 
 @pytest.fixture(scope="module")
@@ -191,14 +191,14 @@ def test_answers_come_back_through_the_sleeve(world: World) -> None:
         for host in (world.a, world.b):
             await_carrier(host, TAP_NAME)
         for host, other in ((world.a, world.b), (world.b, world.a)):
-            host.execute(Verb.CHANGE, Hop(other.number, other.number, "198.18.1.9", PORT, SLEEVE))
+            host.execute(Verb.CHANGE, NextHop(other.number, other.number, "198.18.1.9", PORT, SLEEVE))
         targets = {ELSEWHERE: (SERVICES[ELSEWHERE].address, SERVICE_PORT)}
         assert calls(world, world.containers[CALLER], targets) == by_protocol({ELSEWHERE: CALLER})
         assert relay.count
     finally:
         relay.close()
         for host, other, address in ((world.a, world.b, "198.18.1.2"), (world.b, world.a, "198.18.1.1")):
-            host.execute(Verb.CHANGE, Hop(other.number, other.number, address, PORT))
+            host.execute(Verb.CHANGE, NextHop(other.number, other.number, address, PORT))
 
 
 def test_nobody_is_sent_past_the_host(world: World) -> None:

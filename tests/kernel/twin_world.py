@@ -17,14 +17,14 @@ from dataclasses import dataclass
 from core.config import Config
 from core.facts.types import AttachmentRecord
 from core.kernel.desired import endpoint_objects, in_order
-from core.kernel.objects import FASTDP, SLEEVE, Again, Endpoint, EndpointUp, KernelObject, Op, Refused, Verb
+from core.kernel.objects import FASTDP, SLEEVE, Endpoint, EndpointUp, KernelObject, Op, Refused, RetryLater, Verb
 from core.kernel.plan import plan
 from core.mesh.overlay import overlay_objects
 from core.mesh.routing import Graph, next_hops, trees
 from core.types import HostPort, PeerName, ShortId
 from datapath.bpf.programs import DROP_REASONS
 from sim.world.kernel import FakeKernel
-from sim.world.packets import EVERYBODY, Arp, Frame, Journey, Place, Tables, send
+from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Place, Tables, send
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, sh
 from tests.kernel.tap_relay import TapRelay
 
@@ -140,7 +140,7 @@ class Twins:
     def execute(self, host: int, op: Op) -> None:
         """Carry out an operation on both; it works for both or for none."""
         real, fake = self.hosts[host].execute(op.verb, op.object), self.fakes[host].execute(op)
-        failures = [isinstance(result, Again | Refused) for result in (real, fake)]
+        failures = [isinstance(result, RetryLater | Refused) for result in (real, fake)]
         assert failures[0] == failures[1], f"{op} on host {host}: really {real}, symbolically {fake}"
         if isinstance(op.object, EndpointUp) and op.verb is not Verb.REMOVE and not failures[0]:
             self._listen(host, op.object)
@@ -178,7 +178,7 @@ class Twins:
             if isinstance(item, Endpoint)
         ]
 
-    def send(self, host: int, pair: Endpoint | None, target: str, arp: Arp | None = None) -> Journey:
+    def send(self, host: int, pair: Endpoint | None, target: str, arp: Arp | None = None) -> PacketTrace:
         """Send a frame through both, from an endpoint or with None from a host itself; they must agree."""
         source = mac_of(host, 99) if pair is None else pair.mac
         frame = Frame(source, target, arp)
@@ -193,7 +193,7 @@ class Twins:
             assert self._learnt(index) == self._symbolic_learnt(index), f"learnt on host {index}; {story}"
         return journey
 
-    def _send_symbolic(self, host: int, pair: Endpoint | None, frame: Frame) -> Journey:
+    def _send_symbolic(self, host: int, pair: Endpoint | None, frame: Frame) -> PacketTrace:
         tables = [fake.tables() for fake in self.fakes]
         ifindex = 0
         if pair is not None:
@@ -206,7 +206,7 @@ class Twins:
         return journey
 
     def _send_real(
-        self, host: int, pair: Endpoint | None, frame: Frame, journey: Journey, before: list[dict[str, int]]
+        self, host: int, pair: Endpoint | None, frame: Frame, journey: PacketTrace, before: list[dict[str, int]]
     ) -> dict[tuple[int, tuple[str, str]], int]:
         place: Namespace = self.hosts[host]
         if pair is not None:
@@ -347,7 +347,7 @@ def _emit(device: str, raw: bytes) -> None:
             sender.send(raw)
 
 
-def _sum(before: dict[str, int], journey: Journey, host: int) -> dict[str, int]:
+def _sum(before: dict[str, int], journey: PacketTrace, host: int) -> dict[str, int]:
     total = dict(before)
     for drop in journey.drops:
         if drop.host == host and drop.why in DROP_REASONS:

@@ -12,14 +12,14 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from adapters.agent.children.handover import ChildProcess, command_of, end_processes
+from adapters.agent.children.handover import ChildProcess, module_command, stop_processes
 from core.events import PathDown, PathUp
 from core.kernel.objects import Tunnel
 from core.types import PeerName, ShortId
 from datapath.sleeve.process import Sleeve
 from tests.kernel.datapath_world import Namespace, sh
 
-SLEEVE = command_of("datapath.sleeve")
+SLEEVE = module_command("datapath.sleeve")
 TAP = "weave-sleeve"
 UDP_PORT = 6783
 SESSION = "0123456789abcdef"
@@ -127,7 +127,7 @@ class SleeveHost(Namespace):
         self.sleeve.is_over = True
         self.run(self.sleeve.close)
         # The worker of an earlier agent goes on if the next one has been ended before it could take over.
-        end_processes(self.directory)
+        stop_processes(self.directory)
         shutil.rmtree(self.directory)
         super().remove()
 

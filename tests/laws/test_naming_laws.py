@@ -13,7 +13,7 @@ from core.dns.answer_types import NameAnswers
 from core.dns.reachability_hold import TIMER
 from core.dns.zone import Zone
 from core.effects import ServeNames
-from core.events import NamesAsked
+from core.events import DnsServerStarted
 from core.facts.causes import reason_of
 from core.facts.index import FactIndex
 from core.facts.keys import name_key
@@ -65,20 +65,20 @@ def test_a_server_that_was_told_all_along_knows_what_a_new_one_is_told(steps: li
             case ("expire", str() as peer):
                 zone.timer(TIMER + peer)
             case _:
-                zone.asked(NamesAsked())
+                zone.asked(DnsServerStarted())
         for effect in context.effects:
             if isinstance(effect, ServeNames):
                 served = {} if effect.is_whole else served
                 served.update((name.key, name) for name in effect.names)
         context.effects.clear()
-    zone.asked(NamesAsked())
+    zone.asked(DnsServerStarted())
     (whole,) = context.effects
     assert isinstance(whole, ServeNames)
     told = {key: name for key, name in served.items() if name != NameAnswers(key)}
     assert told == {name.key: name for name in whole.names}
     anew, other = zone_on(facts)
     reads(anew, zone.reached, frozenset())
-    anew.asked(NamesAsked())
+    anew.asked(DnsServerStarted())
     fresh = {name.key: name for effect in other.effects if isinstance(effect, ServeNames) for name in effect.names}
     present = {entry.peer for entry in zone.describe() if entry.is_present}
     if present <= {ME, *zone.reached}:

@@ -13,7 +13,6 @@ from core.facts.types import AttachmentRecord
 from core.ipam.universe import universe_of
 from core.kernel.desired import endpoint_objects, in_order
 from core.kernel.objects import (
-    Again,
     Bridge,
     Endpoint,
     EndpointAddress,
@@ -22,9 +21,10 @@ from core.kernel.objects import (
     Op,
     OpResult,
     Refused,
+    RetryLater,
     VxlanPort,
 )
-from core.kernel.plan import held_back, plan
+from core.kernel.plan import blocked_by_failure, plan
 from core.mesh.overlay import overlay_objects
 from core.types import HostPort, PeerName, ShortId
 from sim.world.kernel import FakeKernel
@@ -73,7 +73,7 @@ def kernel_with(objects: tuple[KernelObject, ...]) -> FakeKernel:
 def run(kernel: FakeKernel, ops: tuple[Op, ...]) -> None:
     done: list[tuple[Op, OpResult]] = []
     for op in ops:
-        done.append((op, held_back(op, done) or kernel.execute(op)))
+        done.append((op, blocked_by_failure(op, done) or kernel.execute(op)))
         check_closed(kernel)
 
 
@@ -133,7 +133,7 @@ def test_operations_that_fail_are_made_up_for_by_planning_again(
     kernel = kernel_with(before)
 
     def fail(_op: Op) -> OpResult | None:
-        return Again(100, "busy") if entropy.random() < 0.4 else None
+        return RetryLater(100, "busy") if entropy.random() < 0.4 else None
 
     kernel.fail = fail
     for _ in range(3):
@@ -166,7 +166,7 @@ def test_what_others_have_deleted_or_taken_apart_is_made_up_for(
         else:
             kernel.lose(item, is_held=data.draw(st.booleans()))
     for op in plan(after, kernel.observe(), may_remove=True):
-        assert not isinstance(kernel.execute(op), Again | Refused), op
+        assert not isinstance(kernel.execute(op), RetryLater | Refused), op
     assert set(kernel.observe()) == set(after)
 
 

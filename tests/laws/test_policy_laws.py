@@ -32,7 +32,7 @@ from core.policy.model import (
     order,
 )
 from core.policy.outside import outside_rules
-from core.policy.parse import closed_policy_of, policy_of
+from core.policy.parse import fail_closed_policy_of, policy_of
 from core.policy.reader import PolicyError
 from core.policy.tables import Tables
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
@@ -302,9 +302,9 @@ def test_any_document_is_a_policy_or_is_refused(kind, spec):
     try:
         found = policy_of(document)
     except PolicyError:
-        assert closed_policy_of(document).problem
+        assert fail_closed_policy_of(document).problem
     else:
-        assert closed_policy_of(document) == found
+        assert fail_closed_policy_of(document) == found
         assert not found.problem
 
 

@@ -30,7 +30,7 @@ from core.formats.recording import (
     Recording,
     RecordingError,
     Told,
-    decisions_of,
+    effect_digests,
     encode,
 )
 from core.formats.serialization import PlainError, codec_of
@@ -149,12 +149,12 @@ def test_an_event_comes_back_as_it_was(kind: Any, data: st.DataObject) -> None:
 @settings(max_examples=30, deadline=None)
 def test_effects_are_told_apart(kind: Any, data: st.DataObject) -> None:
     one, other = data.draw(values_of(kind)), data.draw(values_of(kind))
-    (effect, *more) = decisions_of([one]).decisions or (None,)
+    (effect, *more) = effect_digests([one]).decisions or (None,)
     assert not more
     assert effect is None if kind is Note else effect is not None
     if kind is not Note:
-        assert (decisions_of([one]) == decisions_of([other])) == (all_fields(one) == all_fields(other))
-        assert decisions_of([one, other]) == Decided((effect, *decisions_of([other]).decisions))
+        assert (effect_digests([one]) == effect_digests([other])) == (all_fields(one) == all_fields(other))
+        assert effect_digests([one, other]) == Decided((effect, *effect_digests([other]).decisions))
 
 
 @given(values_of(Config), STREAMS, st.integers(0, (1 << 128) - 1), STEPS, st.none() | values_of(Ended | Failed))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.kernel.anti_spoofing import AgentPorts, TakenMacs
+from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
 from sim.actions import Attach, EndContainer, Heal, Kill, Split, Start
 from sim.run import Run
 from sim.scenario import Scenario, Step
@@ -29,6 +29,6 @@ def test_kernels_follow_containers_through_a_split_and_a_restart() -> None:
     assert len(macs) == 2
     for host in machines:
         held = host.kernel.observe()
-        taken = {mac for item in held if isinstance(item, TakenMacs) for mac in item.macs}
+        taken = {mac for item in held if isinstance(item, ReservedMacs) for mac in item.macs}
         assert taken == macs | {other.config.peer for other in machines}
-        assert AgentPorts(6783, tuple(map(address_of, range(3)))) in held
+        assert AgentPortFirewall(6783, tuple(map(address_of, range(3)))) in held

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.events import DialFailed, Forget, UnderlaySeen
+from core.events import DialFailed, Forget, UnderlayChanged
 from core.health.diagnostic import Trouble
 from core.health.problems import Problem
 from core.replica import Replica
@@ -28,7 +28,7 @@ def problem_of_b(network: Watched) -> Trouble:
 def connected() -> Watched:
     """Return two hosts, of which b was launched with the address of a."""
     network = Watched(TWO, allow=("amnesia",))
-    network.world.later(network.world.hosts[A], 1, UnderlaySeen((f"{address_of(A)}/24",), 0))
+    network.world.later(network.world.hosts[A], 1, UnderlayChanged((f"{address_of(A)}/24",), 0))
     network.perform(Attach(A, "one"), Attach(B, "two"))
     network.wait(20_000)
     return network

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.kernel.objects import Hop
+from core.kernel.objects import NextHop
 from core.types import ShortId
 from sim.actions import Action, BackUp, CutPower, HostIndex, RollBack, Start, Wipe
 from sim.run import Run
@@ -72,4 +72,4 @@ def test_frames_go_on_to_and_from_a_host_without_its_journal(case: str, seed: in
 
 def destinations(run: Run, host: int) -> tuple[ShortId, ...]:
     """Return for whom a host's kernel has a next hop."""
-    return tuple(sorted(item.destination for item in run.world.hosts[host].kernel.dump() if isinstance(item, Hop)))
+    return tuple(sorted(item.destination for item in run.world.hosts[host].kernel.dump() if isinstance(item, NextHop)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.events import AttachAsked
+from core.events import AttachRequested
 from core.kernel.desired import host_ifname, mac_of
 from core.kernel.objects import Bridge, Endpoint, EndpointAddress, EndpointUp
 from core.replica import Replica
@@ -32,7 +32,7 @@ def test_a_request_waits_for_the_claim_of_an_orphan(ring: str, seed: int) -> Non
     for host in world.hosts:
         world.start(host)
     for name in FOUND:
-        world.apply(finder, AttachAsked(finder.next_request(), name, "ethwe", netns_of(name), (), False))
+        world.apply(finder, AttachRequested(finder.next_request(), name, "ethwe", netns_of(name), (), False))
     world.run(3_000_000)
     assert {name: finder.kernel.addresses_of((name, "ethwe")) for name in FOUND} == {
         name: (cidr,) for name, cidr in FOUND.items()

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.objects import SLEEVE, STREAM, Trust
+from core.kernel.objects import SLEEVE, STREAM, PlaintextPeer
 from sim.actions import Block, EndSleeve, HostIndex, SetPassword
 from sim.scenario import HostSpec, Scenario
 from tests.unit.sim.lossless import Lossless
@@ -35,7 +35,7 @@ def test_no_frame_is_lost_on_any_transport(old: str, new: str, seed: str) -> Non
     for passwords in ((new, old), (new,)):
         set_everywhere(network, *passwords)
         assert network.connections() == {f"established {how} fastdp", f"established {how} sleeve"}
-    assert not any(isinstance(item, Trust) for host in network.world.hosts for item in host.kernel.observe())
+    assert not any(isinstance(item, PlaintextPeer) for host in network.world.hosts for item in host.kernel.observe())
 
 
 @pytest.mark.parametrize("old", ["none", "first"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.explore.coverage import UNHEARD_OF
+from sim.explore.coverage import FORBIDDEN_MARKS
 from sim.run import play
 from tests.sim.rare import RARE, SEEDS, UNIT
 
@@ -31,4 +31,4 @@ def test_what_no_story_passes_is_passed_in_a_test_of_its_own(mark: str, path: st
 
 
 def test_what_campaigns_do_not_miss_is_tested_elsewhere() -> None:
-    assert set(UNHEARD_OF) <= set(UNIT)
+    assert set(FORBIDDEN_MARKS) <= set(UNIT)

@@ -10,7 +10,7 @@ import pytest
 from core.config import Config, Recovered
 from core.effects import Effect
 from core.events import Event
-from core.formats.recording import MAGIC, Begun, Found, Told, decisions_of, encode
+from core.formats.recording import MAGIC, Begun, Found, Told, effect_digests, encode
 from core.replica import Replica
 from core.types import Instant
 from sim.explore.campaign import run_seed
@@ -35,7 +35,7 @@ class Recorded(Replica):
     def apply(self, event: Event, at: Instant) -> list[Effect]:
         self.recording.append(encode(Told(at, event)))
         effects = super().apply(event, at)
-        self.recording.append(encode(decisions_of(effects)))
+        self.recording.append(encode(effect_digests(effects)))
         return effects
 
 

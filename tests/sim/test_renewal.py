@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.events import DialFailed
-from core.kernel.objects import Association, Tunnel
+from core.kernel.objects import EspAssociation, Tunnel
 from sim.actions import HostIndex, Kill, Start, StepClock
 from sim.scenario import HostSpec
 from tests.unit.sim.lossless import Lossless
@@ -21,7 +21,7 @@ MIXED = tuple(replace(host, esp=host.nickname != "c") for host in THREE)
 def secrets(network: Lossless, host: int) -> set[str]:
     """Return the sessions from which the keys in a host's kernel and sleeve are derived."""
     held = network.world.hosts[host].kernel.observe()
-    return {item.session for item in held if isinstance(item, Association | Tunnel)}
+    return {item.session for item in held if isinstance(item, EspAssociation | Tunnel)}
 
 
 def test_no_secret_gets_older_than_some_hours_in_a_day() -> None:

@@ -10,19 +10,19 @@ import pytest
 
 from core.attach.status import AttachmentStatus
 from core.effects import Hangup, Note, Refusal
-from core.events import DialFailed, LinkDown, Misbehaved, PathDown, PersistFailed
+from core.events import DialFailed, LinkDown, PathDown, PersistFailed, ProtocolViolated
 from core.facts.causes import Reason
 from core.facts.types import AttachmentRecord, RingClaim, _parse_again
 from core.ipam.pending_allocations import AllocationFailed, Delay
 from core.ipam.status import IpamStatus
-from core.kernel.objects import Again, Refused
+from core.kernel.objects import Refused, RetryLater
 from core.protocol.messages import NameTaken, SpaceRefused
 from core.services.health_checks import CheckResult
 from sim import run_seed
 from sim.run import Report
 
 MESSAGES: dict[type[Any], tuple[str, ...]] = {
-    Again: ("why",),
+    RetryLater: ("why",),
     AttachmentRecord: ("why",),
     AttachmentStatus: ("waits_for",),
     CheckResult: ("why",),
@@ -32,7 +32,7 @@ MESSAGES: dict[type[Any], tuple[str, ...]] = {
     Hangup: ("reason",),
     IpamStatus: ("state",),
     LinkDown: ("reason",),
-    Misbehaved: ("reason",),
+    ProtocolViolated: ("reason",),
     NameTaken: ("why",),
     Note: ("text",),
     PathDown: ("why",),

@@ -7,7 +7,16 @@ from collections.abc import Callable
 import pytest
 
 from core.effects import Answer, Ok
-from core.events import AttachAsked, Commanded, ContainerGone, Event, KeptLookup, NameAdd, NameLookup, NamesBack
+from core.events import (
+    AttachRequested,
+    CommandReceived,
+    ContainerGone,
+    Event,
+    LookupSavedSettings,
+    NameAdd,
+    NameLookup,
+    RestoreNames,
+)
 from core.types import RequestId
 from sim.actions import HostIndex
 from sim.fleet import GossipMetrics
@@ -70,7 +79,9 @@ class Cluster(GossipMetrics):
         """Attach the container by hand."""
         self.world.hosts[0].netns[netns] = None
         return self.ask(
-            lambda request: AttachAsked(request, WEB, "ethwe", netns, addresses, multicast_route=True, is_by_hand=True)
+            lambda request: AttachRequested(
+                request, WEB, "ethwe", netns, addresses, multicast_route=True, is_by_hand=True
+            )
         )
 
 
@@ -81,16 +92,16 @@ def test_what_people_gave_a_container_outlasts_its_end_and_the_agent_s_death(gap
         cluster = Cluster()
         host = cluster.world.hosts[0]
         assert cluster.attach("/run/1", "10.9.9.1/24", "10.32.0.77/24") == "10.9.9.1/24 10.32.0.77/24"
-        cluster.ask(lambda request: Commanded(request, NameAdd(WEB, "www", ("10.9.9.1",))))
+        cluster.ask(lambda request: CommandReceived(request, NameAdd(WEB, "www", ("10.9.9.1",))))
         host.crash_plan = CrashPlan(spared, gap, power=False)
         cluster.world.end_netns(host, WEB)
         del host.netns["/run/1"]
         cluster.world.apply(host, ContainerGone(WEB))
         cluster.passes(100_000)
-        _, _, *kept = cluster.ask(lambda request: Commanded(request, KeptLookup(WEB, "/run/2"))).split()
+        _, _, *kept = cluster.ask(lambda request: CommandReceived(request, LookupSavedSettings(WEB, "/run/2"))).split()
         for cidr in kept:
             assert cluster.attach("/run/2", cidr) == cidr
-        cluster.ask(lambda request: Commanded(request, NamesBack(WEB, ())))
+        cluster.ask(lambda request: CommandReceived(request, RestoreNames(WEB, ())))
         is_over = host.crash_plan is not None
         host.crash_plan = None
         cluster.passes(10_000_000)
@@ -102,4 +113,4 @@ def test_what_people_gave_a_container_outlasts_its_end_and_the_agent_s_death(gap
 
 
 def _look(request: RequestId) -> Event:
-    return Commanded(request, NameLookup("www"))
+    return CommandReceived(request, NameLookup("www"))

@@ -43,7 +43,7 @@ def test_the_picture_in_the_tutorial_is_that_of_its_scenario() -> None:
     scenario = load((TUTORIAL / "nobody-is-asked.json").read_text("utf-8"))
     assert len(scenario.steps) <= 6
     assert not play(scenario).violation
-    asked = ("core.ipam.takeover.electorate", "core.ipam.takeover_votes.electorate")
+    asked = ("core.ipam.takeover.required_voters", "core.ipam.takeover_votes.required_voters")
     with patch(asked[0], lambda context, _: (context.me,)), patch(asked[1], lambda context, _: (context.me,)):
         violation = play(scenario).violation
     assert violation.startswith("I3: ")

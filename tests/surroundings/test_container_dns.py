@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from core.defaults import NAME_SERVER, NAMES_ONLY
+from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER
 from tests.support.docker_host import IMAGE, PROXY, DockerHost
 from tests.support.waiting import eventually, eventually_equal
 from tests.surroundings.both_dockers import DOCKERS, docker_host
@@ -166,7 +166,7 @@ def test_a_container_keeps_all_its_dns_when_networks_are_connected(host: DockerH
     for network in ("first", "second"):
         host("docker", "network", "create", network)
         host("docker", "network", "connect", network, "web")
-        eventually_equal(lambda: servers(host, "web"), [NAMES_ONLY, "127.0.0.11"])
+        eventually_equal(lambda: servers(host, "web"), [DNS_NO_RECURSION_ADDRESS, "127.0.0.11"])
         eventually(lambda: resolves("db", "outside.example"))
 
 

@@ -15,7 +15,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from core.kernel.objects import Association, Guard, KernelObject, Seal, Trust, Verb
+from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer, Verb
 from core.kernel.plan import plan
 from datapath.checks import kernel_features
 from datapath.firewall import overlay_firewall
@@ -27,7 +27,7 @@ SESSION, SECRET = "0123456789abcdef", bytes(range(32))
 MARKER = b"nobody but the other end may read this"
 SO_NO_CHECK = 11
 TARGET = ("10.32.0.2", 7000)
-GUARDS = (Guard, Trust, Seal, Association)
+GUARDS = (OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
 STREAM_S = 2.0
 ROTATIONS = 10
 SPENT_BYTES = 2_000
@@ -140,8 +140,8 @@ class World:
         return total * 8 / (time.monotonic() - began) / 1e6
 
 
-def association(address: str, *, inbound: bool, epoch: int, from_dialler: bool) -> Association:
-    return Association(address, inbound, spi_of(epoch, from_dialler), PORT, SESSION, epoch, from_dialler)
+def association(address: str, *, inbound: bool, epoch: int, from_dialler: bool) -> EspAssociation:
+    return EspAssociation(address, inbound, spi_of(epoch, from_dialler), PORT, SESSION, epoch, from_dialler)
 
 
 def spi_of(epoch: int, from_dialler: bool) -> int:
@@ -153,10 +153,10 @@ def keyed(world: World, host: Host, epoch: int) -> tuple[KernelObject, ...]:
     address = dict(world.hosts)[host]
     ours = host is world.a
     return (
-        Guard(PORT),
+        OverlayFirewall(PORT),
         association(address, inbound=True, epoch=epoch, from_dialler=not ours),
         association(address, inbound=False, epoch=epoch, from_dialler=ours),
-        Seal(address, PORT, spi_of(epoch, ours)),
+        EspPolicy(address, PORT, spi_of(epoch, ours)),
     )
 
 
@@ -175,7 +175,7 @@ def rotate(world: World, epoch: int) -> list[str]:
 
 def carried(host: Host, epoch: int) -> int:
     """Return the bytes of what A has sent B by the key of an epoch, as either counts them."""
-    found = [item for item in host.observe() if isinstance(item, Association) and item.spi == spi_of(epoch, True)]
+    found = [item for item in host.observe() if isinstance(item, EspAssociation) and item.spi == spi_of(epoch, True)]
     return sum(item.size_bytes for item in found)
 
 
@@ -215,7 +215,7 @@ def see_plain(world: World, seen: dict[str, Any]) -> Frame:
 def see_closed(world: World, seen: dict[str, Any], plain: Frame) -> None:
     """With seals and no association."""
     for host, address in world.hosts:
-        world.reconcile(host, Guard(PORT), Seal(address, PORT, 0))
+        world.reconcile(host, OverlayFirewall(PORT), EspPolicy(address, PORT, 0))
     before = counters(world.a)
     sniffer, came = world.sniffed()
     seen["closed"] = {
@@ -317,7 +317,7 @@ def see_restart(world: World, seen: dict[str, Any]) -> None:
     world.a.stop()
     goes_on = world.arrives()
     world.a.restart()
-    found = [item for item in world.a.observe() if isinstance(item, Association)]
+    found = [item for item in world.a.observe() if isinstance(item, EspAssociation)]
     again = world.arrives()
     epoch = ROTATIONS + 1
     done = [line for host, _ in world.hosts for line in world.reconcile(host, *keyed(world, host, epoch))]

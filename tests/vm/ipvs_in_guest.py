@@ -12,7 +12,7 @@ import struct
 import sys
 from pathlib import Path
 
-from core.kernel.policy_objects import OutsideRule
+from core.kernel.policy_objects import EgressRule
 from tests.kernel.kube_proxy_rules import ENDPOINT_PORT, PORT
 from tests.kernel.policy_world import FAR, ONE, SERVICES, TCP, TWO, PolicyWorld, rule
 from tests.vm import modules
@@ -56,7 +56,7 @@ def main() -> None:
         "to the outside without a service": (one, FAR, ENDPOINT_PORT, "tcp"),
         "from the outside": (world.far, ONE, ENDPOINT_PORT, "tcp"),
     }
-    outside = OutsideRule(True, "198.18.3.0/24", TCP, ENDPOINT_PORT, ENDPOINT_PORT)
+    outside = EgressRule(True, "198.18.3.0/24", TCP, ENDPOINT_PORT, ENDPOINT_PORT)
     seen = {}
 
     def look(name: str) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from adapters.agent.children.docker_process import ALONE_S, DockerProcess, NoProcess, Sockets
-from adapters.agent.children.handover import PLUGIN, LastingProcess, command_of
+from adapters.agent.children.docker_process import ORPHAN_TIMEOUT_S, DisabledProcess, DockerProcess, Sockets
+from adapters.agent.children.handover import PLUGIN, PersistentProcess, module_command
 from adapters.agent.part import AgentPart, Entry
 from adapters.shared.docker.plugin_listener import open_listener
 from adapters.shared.options.docker_plugin import PluginOptions
@@ -16,15 +16,17 @@ from core.log_level import WriteLog
 def docker_plugin(settings: Settings, note: WriteLog) -> AgentPart:
     """Return the component that runs the plugin or, if it is disabled, stops a leftover one."""
     options = settings.of(PluginOptions)
-    return NoProcess(PLUGIN, settings.runtime) if options is None else DockerPlugin(options, settings.runtime, note)
+    return (
+        DisabledProcess(PLUGIN, settings.runtime) if options is None else DockerPlugin(options, settings.runtime, note)
+    )
 
 
 class DockerPlugin(DockerProcess):
     """The Docker network plugin's process."""
 
     def __init__(self, options: PluginOptions, runtime: Path, note: WriteLog) -> None:
-        command = command_of("adapters.docker_plugin", options.to_text())
-        process = LastingProcess(PLUGIN, command, runtime, alone_s=ALONE_S)
+        command = module_command("adapters.docker_plugin", options.to_text())
+        process = PersistentProcess(PLUGIN, command, runtime, alone_s=ORPHAN_TIMEOUT_S)
         super().__init__(process, "the plugin for Docker's networks", note)
         self._drivers = options.drivers
 

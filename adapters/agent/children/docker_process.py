@@ -17,14 +17,14 @@ import socket
 from collections.abc import Mapping
 from pathlib import Path
 
-from adapters.agent.children.handover import LastingProcess, TakeoverError, end_processes
+from adapters.agent.children.handover import PersistentProcess, TakeoverError, stop_processes
 from adapters.agent.children.supervisor import Supervisor
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.docker.plugin_listener import ListenError
 from adapters.shared.docker.proxy import ProxyError
 from core.log_level import WriteLog
 
-ALONE_S = 600.0
+ORPHAN_TIMEOUT_S = 600.0
 """How long they keep running without an agent: longer than an upgrade, or an agent's startup on a busy host."""
 
 Sockets = Mapping[str, socket.socket]
@@ -34,7 +34,7 @@ Sockets = Mapping[str, socket.socket]
 class DockerProcess(AgentPart):
     """The base class for the proxy and plugin processes."""
 
-    def __init__(self, process: LastingProcess, name: str, note: WriteLog) -> None:
+    def __init__(self, process: PersistentProcess, name: str, note: WriteLog) -> None:
         self.name = name
         self._process = process
         self._sockets: Sockets = {}
@@ -80,7 +80,7 @@ class DockerProcess(AgentPart):
         return "its process died"
 
 
-class NoProcess(AgentPart):
+class DisabledProcess(AgentPart):
     """Stands in for a disabled process, which a previous agent with other settings may have left running."""
 
     def __init__(self, kind: str, runtime: Path) -> None:
@@ -89,4 +89,4 @@ class NoProcess(AgentPart):
 
     async def start(self) -> None:
         """Stop any leftover process."""
-        await asyncio.to_thread(end_processes, self._runtime, (self._kind,))
+        await asyncio.to_thread(stop_processes, self._runtime, (self._kind,))

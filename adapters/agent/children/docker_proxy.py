@@ -18,8 +18,8 @@ from pathlib import Path
 
 from aiohttp import web
 
-from adapters.agent.children.docker_process import ALONE_S, DockerProcess, NoProcess, Sockets
-from adapters.agent.children.handover import PROXY, LastingProcess, command_of
+from adapters.agent.children.docker_process import ORPHAN_TIMEOUT_S, DisabledProcess, DockerProcess, Sockets
+from adapters.agent.children.handover import PROXY, PersistentProcess, module_command
 from adapters.agent.part import AgentPart, Audience, Entry, Route, StartError
 from adapters.shared import saved_config
 from adapters.shared.agent_process import is_alive
@@ -40,7 +40,7 @@ POLL_S, SETTLED_POLL_S = 0.25, 2.0
 def docker_proxy(settings: Settings, note: WriteLog) -> AgentPart:
     """Return the agent's part for the proxy."""
     if settings.proxy is None:
-        return NoProcess(PROXY, settings.runtime)
+        return DisabledProcess(PROXY, settings.runtime)
     return DockerProxy(settings.proxy, settings.runtime, settings.data, note)
 
 
@@ -86,7 +86,7 @@ class DockerProxy(DockerProcess):
                 stop_listening(address, there[address])
         tls_contexts(options)
         if options.listen or os.path.isdir(options.shim):
-            place_shims(Path(options.shim), is_waiting=True)
+            install_shims(Path(options.shim), is_waiting=True)
         return {
             address: there[address] if address in there else open_listener(address, options)
             for address in options.listen
@@ -151,7 +151,7 @@ class DockerProxy(DockerProcess):
             self._note(LogLevel.ERROR, self._trouble)
 
 
-def place_shims(directory: Path, *, is_waiting: bool) -> None:
+def install_shims(directory: Path, *, is_waiting: bool) -> None:
     """Copy the shims to where containers mount them from, or one that does not wait for all. Raises: ProxyError."""
     machine = os.uname().machine
     for kind in SHIM_KINDS:
@@ -219,9 +219,9 @@ def _listen_unix(path: Path, docker: str, runtime: Path) -> socket.socket:
     return listener
 
 
-def _process(options: ProxyOptions, runtime: Path) -> LastingProcess:
-    command = command_of("adapters.docker_proxy", options.to_text())
-    return LastingProcess(PROXY, command, runtime, alone_s=ALONE_S, files=tls_files(options))
+def _process(options: ProxyOptions, runtime: Path) -> PersistentProcess:
+    command = module_command("adapters.docker_proxy", options.to_text())
+    return PersistentProcess(PROXY, command, runtime, alone_s=ORPHAN_TIMEOUT_S, files=tls_files(options))
 
 
 def _permissions(docker: str) -> tuple[int, int, int] | None:

@@ -1,9 +1,9 @@
 """Starts, adopts, replaces and stops the helper processes that can outlive the agent.
 
-The DNS server, the Docker proxy and the Docker plugin are each a `LastingProcess`, and are replaced without downtime.
-If the version or the options have changed, the agent starts a new process that inherits the listening sockets, and
-tells the old one to drain only once the new one is serving. If the agent dies midway, the next agent finds both
-processes and completes the replacement. `adapters/shared/children/control_socket.py` is the process's side.
+The DNS server, the Docker proxy and the Docker plugin are each a `PersistentProcess`, and are replaced without
+downtime. If the version or the options have changed, the agent starts a new process that inherits the listening
+sockets, and tells the old one to drain only once the new one is serving. If the agent dies midway, the next agent finds
+both processes and completes the replacement. `adapters/shared/children/control_socket.py` is the process's side.
 
 The sleeve process, a `ChildProcess`, is also started and stopped here. However, its successor takes over from it
 directly (`datapath/sleeve/handover.py`), because it must forward frames until the moment the successor can.
@@ -139,7 +139,7 @@ class ChildProcess:
         return None
 
 
-class LastingProcess(ChildProcess):
+class PersistentProcess(ChildProcess):
     """The helper process of one kind. Its methods may block, so call them on a worker thread."""
 
     def __init__(
@@ -150,7 +150,7 @@ class LastingProcess(ChildProcess):
         `alone_s` is how long it keeps running without an agent. `files` are files that it reads only at startup; if one
         has changed, the process is replaced.
         """
-        assert kind in KINDS, "end_processes ends all kinds, so it must know them"
+        assert kind in KINDS, "stop_processes ends all kinds, so it must know them"
         super().__init__(command)
         self._path = runtime / kind
         self._alone_s = alone_s
@@ -213,9 +213,9 @@ class LastingProcess(ChildProcess):
         """Stop all processes of this kind, because the host is leaving the network. Blocks until they have exited."""
         with self._lock:
             self._is_ended = True
-            end_processes(self._path.parent, (self._path.name,))
+            stop_processes(self._path.parent, (self._path.name,))
             if self._child is not None:
-                # A process that has just been started has no control socket yet, so `end_processes` cannot find it.
+                # A process that has just been started has no control socket yet, so `stop_processes` cannot find it.
                 self._child.terminate()
             self.reap()
 
@@ -227,7 +227,7 @@ class LastingProcess(ChildProcess):
         return self.spawn(setup.to_text(), inherited=tuple(passed.values()))
 
 
-def command_of(module: str, *options: str) -> tuple[str, ...]:
+def module_command(module: str, *options: str) -> tuple[str, ...]:
     """Return the command that runs a module of this project."""
     return (sys.executable, "-P", "-m", module, *options)
 
@@ -255,7 +255,7 @@ def find_processes(
     return found
 
 
-def end_processes(runtime: Path, kinds: Collection[str] = KINDS) -> None:
+def stop_processes(runtime: Path, kinds: Collection[str] = KINDS) -> None:
     """Stop the processes started by previous agents. Blocks until they have exited, for at most `END_S`."""
     ending = find_processes(runtime, kinds, with_sockets=False)
     for found in ending:

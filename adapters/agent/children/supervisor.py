@@ -12,7 +12,7 @@ import socket
 import time
 from collections.abc import Awaitable, Callable
 
-from adapters.agent.children.handover import LastingProcess
+from adapters.agent.children.handover import PersistentProcess
 from core.log_level import LogLevel, WriteLog
 
 RESTART_S = 1.0
@@ -28,7 +28,9 @@ Follow = Callable[[socket.socket], Awaitable[str]]
 class Supervisor:
     """The supervisor of one process."""
 
-    def __init__(self, process: LastingProcess, name: str, note: WriteLog, *, connect: Connect, follow: Follow) -> None:
+    def __init__(
+        self, process: PersistentProcess, name: str, note: WriteLog, *, connect: Connect, follow: Follow
+    ) -> None:
         """`name` appears in log messages; `note` logs a message, given its level and text."""
         self._process = process
         self._name = name

@@ -26,7 +26,7 @@ from adapters.shared.dns.sockets import (
     socket_names,
 )
 from adapters.shared.options.dns import DNS_PORT, ServerOptions
-from core.defaults import NAME_SERVER_HOST_PORT, NAMES_ONLY
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_HOST_PORT
 
 T = TypeVar("T")
 Pair = tuple[socket.socket, socket.socket]
@@ -90,7 +90,7 @@ class Listeners:
         for host in (*hosts, *self._fixed):
             asked = bound = (host, DNS_PORT if host in self._fixed else options.port)
             if is_redirected and host in hosts:
-                bound = (host, NAME_SERVER_HOST_PORT)
+                bound = (host, DNS_SERVER_HOST_PORT)
                 if has_other_server(host, self._inherited_inodes):
                     troubles.append(f"{host_port_text(asked)}: Address already in use")
                     continue
@@ -99,7 +99,7 @@ class Listeners:
             except OSError as error:
                 troubles.append(f"{host_port_text(bound)}: {os.strerror(error.errno or 0)}")
                 continue
-            if host != NAMES_ONLY:
+            if host != DNS_NO_RECURSION_ADDRESS:
                 addresses.append(asked)
         self.sockets, self.addresses, self.trouble = sockets, tuple(addresses), "; ".join(troubles)
         if is_serving:

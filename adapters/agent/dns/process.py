@@ -2,7 +2,8 @@
 
 The process, called the worker (`adapters/dns_server/worker.py`), keeps answering queries while the agent restarts. The
 next agent takes it over or replaces it (`adapters/agent/children/`); a new worker gets all names before it replaces the
-former one. When a worker dies, another one starts. That one knows no names, so `NamesAsked` asks the replica for them.
+former one. When a worker dies, another one starts. That one knows no names, so `DnsServerStarted` asks the replica for
+them.
 
 The agent never waits for the worker. Messages that the worker has not read yet are queued, up to `UNSENT_MAX`.
 """
@@ -19,7 +20,7 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.agent.children.handover import NAMES, LastingProcess, command_of, find_processes
+from adapters.agent.children.handover import NAMES, PersistentProcess, find_processes, module_command
 from adapters.agent.children.supervisor import Supervisor
 from adapters.agent.dns.host_addresses import changes, host_addresses
 from adapters.agent.dns.listeners import Listeners
@@ -29,12 +30,12 @@ from adapters.shared.dns.resolv_conf import ResolvConf
 from adapters.shared.dns.sockets import SocketAddress, host_port_text, open_sockets, socket_names
 from adapters.shared.options.dns import ServerOptions
 from core.dns.answer_types import NameAnswers
-from core.dns.status import STARTING, ServerStatus
+from core.dns.status import STARTING, DnsServerStatus
 from core.effects import Effect, ServeNames
-from core.events import NamesAsked
+from core.events import DnsServerStarted
 from core.log_level import LogLevel, WriteLog
 
-ALONE_S = 86_400.0
+ORPHAN_TIMEOUT_S = 86_400.0
 """How long a worker keeps answering without an agent. Resolvers, too, may use expired answers for a day and longer if
 they cannot renew them (RFC 8767 §5), and upstream names are right in any case."""
 UNSENT_MAX = 100_000
@@ -52,7 +53,7 @@ NAMES_PER_MESSAGE = 64
 """Small enough that the name server answers queries between two messages."""
 
 
-class NameServerError(StartError):
+class DnsServerError(StartError):
     """The name server cannot listen on the address of `--dns-listen-address`; the text says why."""
 
 
@@ -62,7 +63,7 @@ def check_address(options: ServerOptions, runtime: Path) -> None:
     Without such an address nothing is checked: the name server finds its addresses later, when they exist. The name
     server of an earlier agent in `runtime` may use the address, because the new one inherits its sockets.
 
-    Raises: NameServerError.
+    Raises: DnsServerError.
     """
     if not options.host:
         return
@@ -76,7 +77,7 @@ def check_address(options: ServerOptions, runtime: Path) -> None:
                 return
             if count + 1 == FREE_TRIES:
                 what = os.strerror(error.errno or 0)
-                raise NameServerError(f"Unable to start dns server: listen {where}: {what}") from error
+                raise DnsServerError(f"Unable to start dns server: listen {where}: {what}") from error
             time.sleep(FREE_WAIT_S)
         else:
             return
@@ -91,7 +92,7 @@ def _is_used_by_earlier_name_server(options: ServerOptions, runtime: Path) -> bo
     return any(address in process.sockets for process in found for address in addresses)
 
 
-class NameServer(AgentPart):
+class DnsServerProcess(AgentPart):
     """Supervises the worker and exchanges messages with it."""
 
     name = "the name server"
@@ -102,7 +103,7 @@ class NameServer(AgentPart):
         runtime: Path,
         listeners: Listeners,
         *,
-        report: Callable[[NamesAsked], None],
+        report: Callable[[DnsServerStarted], None],
         note: WriteLog,
     ) -> None:
         """Create it on the asyncio thread, without a worker yet. `report` is called whenever a worker needs all names.
@@ -112,8 +113,8 @@ class NameServer(AgentPart):
         self._asyncio = asyncio.get_running_loop()
         self._report = report
         self._note = note
-        self._process = LastingProcess(
-            NAMES, command_of("adapters.dns_server", options.to_text()), runtime, alone_s=ALONE_S
+        self._process = PersistentProcess(
+            NAMES, module_command("adapters.dns_server", options.to_text()), runtime, alone_s=ORPHAN_TIMEOUT_S
         )
         self._supervisor = Supervisor(self._process, "name server", note, connect=self._connect, follow=self._follow)
         self._has_worker_ended = asyncio.Event()
@@ -132,9 +133,9 @@ class NameServer(AgentPart):
         """What is wrong with the worker."""
 
     @property
-    def status(self) -> ServerStatus:
+    def status(self) -> DnsServerStatus:
         """Where names are answered, and what is wrong."""
-        return ServerStatus(
+        return DnsServerStatus(
             tuple(map(host_port_text, self._listeners.addresses)),
             tuple(map(host_port_text, self._upstreams)),
             "; ".join(filter(None, (self._trouble, self._listeners.trouble))),
@@ -151,20 +152,20 @@ class NameServer(AgentPart):
         return {ServeNames: self.serve}
 
     async def start(self) -> None:
-        """Open the sockets; then take over the worker of an earlier agent, or start one. Raises: NameServerError."""
+        """Open the sockets; then take over the worker of an earlier agent, or start one. Raises: DnsServerError."""
         try:
             # This must precede the first look at the kernel, which would create another namespace.
             self._listeners.inherit(await asyncio.to_thread(self._process.find_existing))
             await self._update_listeners()
         except OSError as error:
-            raise NameServerError(f"Unable to start dns server: {error.strerror}") from error
+            raise DnsServerError(f"Unable to start dns server: {error.strerror}") from error
         self._supervisor.start()
 
     async def ready(self) -> None:
         """Wait until queries are answered at all addresses."""
         await self._is_ready.wait()
 
-    async def wait_until_answering(self) -> None:
+    async def wait_until_serving(self) -> None:
         """Wait as `ready` does, but not for a server that has been down for more than `START_HOLD_S`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(self._hold_until_s):
@@ -184,7 +185,7 @@ class NameServer(AgentPart):
 
     def serve(self, effect: ServeNames) -> None:
         """Queue names for the worker."""
-        self._send(*(memoryview(message) for message in messages_of(effect)))
+        self._send(*(memoryview(message) for message in encode_effect(effect)))
 
     async def close(self, *, is_over: bool = False) -> None:
         """Disconnect from the worker. `is_over`: end it as well, because the host leaves the network for good."""
@@ -262,7 +263,7 @@ class NameServer(AgentPart):
         self._messages = unpacker()
         self._asyncio.add_reader(connection.fileno(), self._read)
         self._send(memoryview(packed(["upstreams", self._upstreams])), self._listeners.sockets)
-        self._report(NamesAsked())
+        self._report(DnsServerStarted())
         try:
             await self._has_worker_ended.wait()
         finally:
@@ -322,7 +323,7 @@ class NameServer(AgentPart):
         self._asyncio.remove_writer(self._socket.fileno())
 
 
-def messages_of(effect: ServeNames) -> Iterator[bytes]:
+def encode_effect(effect: ServeNames) -> Iterator[bytes]:
     """Yield the encoded messages for one effect."""
     if effect.is_partial:
         yield packed(["partial"])

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.shared.agent_client import NotThere, ask
+from adapters.shared.agent_client import RouteNotFound, ask
 from adapters.shared.docker.client import DockerError, Missing, checked
 from adapters.shared.docker.off_network import INSPECTED_MAX, UNCHANGED, off_network
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
@@ -38,7 +38,7 @@ def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Fi
 def _shared_names(control: Path) -> Iterator[Finding]:
     try:
         shared = json.loads(ask(control, "GET", "/shared-names", timeout_s=TIMEOUT_S))
-    except NotThere:
+    except RouteNotFound:
         # The agent is older, which another check reports.
         return
     for name, projects in shared.items():

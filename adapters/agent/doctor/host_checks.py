@@ -22,15 +22,15 @@ from adapters.agent.doctor import ping
 from adapters.agent.doctor.container_checks import container_findings
 from adapters.agent.runtimes.cni import install
 from adapters.shared import systemd_unit
-from adapters.shared.agent_client import AgentError, NotAllowed, NotThere, ask
+from adapters.shared.agent_client import AgentError, PermissionDenied, RouteNotFound, ask
 from adapters.shared.agent_process import MARKER, running_pid
-from adapters.shared.agent_queries import ask_peers
+from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.resolv_conf import servers_of
 from adapters.shared.dns.sockets import socket_address
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
-from adapters.shared.problems import TIMEOUT_S, ask_troubles
+from adapters.shared.problems import TIMEOUT_S, fetch_problems
 from core.health.diagnostic import LOOK, OK, WRONG, Finding, Trouble
 from core.views.problem_list import ports_text
 
@@ -47,10 +47,10 @@ linux/timex.h."""
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def settings_in_use(settings: Settings) -> Settings:
+def effective_settings(settings: Settings) -> Settings:
     """Return the settings with what the options do not tell: whether the agent has a password, and its neighbours."""
     try:
-        router = ask_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]
+        router = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]
     except AgentError:
         return settings
     linked = [item["Address"] for item in router["Connections"] if item["State"] == "established"]
@@ -62,7 +62,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     """Yield the results of all checks."""
     try:
         yield from _running_agent(settings)
-    except NotAllowed as error:
+    except PermissionDenied as error:
         # Without root's rights it is unknown whether an agent uses the ports, so they are not checked.
         yield Finding(LOOK, "agent", str(error), "run this as root")
     except AgentError as error:
@@ -74,7 +74,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
             yield from _ports(settings)
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
-        yield network_of_pods(Path(install.NETWORKS))
+        yield check_pod_network(Path(install.NETWORKS))
     yield from _names(settings)
     yield _clock()
     yield _disk(settings)
@@ -82,10 +82,10 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
 
 def _running_agent(settings: Settings) -> Iterator[Finding]:
     """Yield what the agent knows to be wrong, and what is wrong around it. Raises: AgentError."""
-    report = ask_peers(settings.socket, timeout_s=TIMEOUT_S)
+    report = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)
     try:
-        troubles = ask_troubles(settings.socket)
-    except NotThere as error:
+        troubles = fetch_problems(settings.socket)
+    except RouteNotFound as error:
         ours = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))["Weavenet"]
         texts = [*ours["Alarms"], *(f"{item['What']}: {item['Why']}" for item in ours["KernelTroubles"])]
         troubles = [*(Trouble(WRONG, "agent", text) for text in texts), Trouble(LOOK, "peers", f"not checked: {error}")]
@@ -112,7 +112,7 @@ def _proxy_addresses(settings: Settings) -> list[str]:
     """Return the addresses at which the Docker proxy listens. Raises: AgentError."""
     try:
         return ask(settings.socket, "GET", "/proxyaddrs", timeout_s=TIMEOUT_S).splitlines()
-    except NotThere:
+    except RouteNotFound:
         return []
 
 
@@ -132,7 +132,7 @@ def _next_boot() -> Iterator[Finding]:
     unit = systemd_unit.find(os.environ)
     if unit is None:
         return
-    command = systemd_unit.how_to_renew(unit)
+    command = systemd_unit.update_command(unit)
     if command:
         text = f"{unit.file} is not the unit of this version, and takes its place"
         yield Finding(LOOK, "systemd", text, f"{command} && systemctl daemon-reload && systemctl restart weave")
@@ -141,7 +141,7 @@ def _next_boot() -> Iterator[Finding]:
     else:
         advice = "'weave stop', then 'weave launch' without --no-restart"
         if not unit.file:
-            advice = f"{' && '.join(systemd_unit.how_to_install())}; {advice}"
+            advice = f"{' && '.join(systemd_unit.install_commands())}; {advice}"
         yield Finding(LOOK, "systemd", "no agent starts when this host boots", advice)
 
 
@@ -194,7 +194,7 @@ def _why_taken(kind: int, host: str, port: int) -> str:
     return ""
 
 
-def network_of_pods(folder: Path) -> Finding:
+def check_pod_network(folder: Path) -> Finding:
     """Check whether the container runtime uses this network: it takes the first configuration by name."""
     try:
         found = sorted(path.name for path in folder.iterdir() if path.suffix in CONFIGURATIONS)

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
-from adapters.agent.health_checks.probes import FOLDER, TcpChecks, why_unhealthy
+from adapters.agent.health_checks.probes import FOLDER, TcpChecks, run_check_program
 from adapters.agent.health_checks.resolving import Resolved, is_address, resolve
 from adapters.agent.part import AgentPart
 from adapters.shared.host_network import listening_on
@@ -193,14 +193,14 @@ class Checker(AgentPart):
             if how == TCP:
                 state.is_busy = self._tcp_checks.start(address, port, on_result)
             else:
-                program = functools.partial(why_unhealthy, self._programs, how, address, port)
+                program = functools.partial(run_check_program, self._programs, how, address, port)
                 state.is_busy = self._in_thread(program, on_result)
             if not state.is_busy:
                 self._schedule(endpoint, self._asyncio.time() + self._pace.again_s)
 
     def _on_result(self, endpoint: _EndpointState, state: HealthState, why: str) -> None:
         state.is_busy = False
-        state.note_result(why)
+        state.record_result(why)
         self._changed[endpoint.check] = None
         if why and state.contradictions:
             self._schedule(endpoint, self._asyncio.time() + self._pace.again_s)
@@ -271,7 +271,7 @@ class HealthState:
     is_busy: bool = False
     """A check is running."""
 
-    def note_result(self, why: str) -> None:
+    def record_result(self, why: str) -> None:
         """Record the result of a check: the reason for failure, or an empty string for success."""
         answers = not why
         self.contradictions = 0 if answers == self.is_healthy else self.contradictions + 1

@@ -115,7 +115,7 @@ def _error_text(problem: int) -> str:
     return os.strerror(problem).lower()
 
 
-def why_unhealthy(folder: Path, name: str, address: str, port: int) -> str:
+def run_check_program(folder: Path, name: str, address: str, port: int) -> str:
     """Run a program with an address and a port; return why the endpoint is not healthy, empty if it is.
 
     Blocks for `TIMEOUT_S` at most.

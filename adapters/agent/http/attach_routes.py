@@ -9,14 +9,14 @@ from aiohttp import web
 
 from adapters.agent.http.commands import answer
 from adapters.agent.http.listener import parameters
-from adapters.agent.http.policy_routes import workload_in
+from adapters.agent.http.policy_routes import workload_from_form
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.requests import Requests
 from adapters.shared.options.settings import Settings
 from core.attach.exposure import HOST_NETNS
 from core.effects import Ok
-from core.events import AttachAsked, ContainerGone, DetachAsked, Event
+from core.events import AttachRequested, ContainerGone, DetachRequested, Event
 from core.kernel.plan import EXPOSED
 from core.types import RequestId
 
@@ -56,8 +56,8 @@ class AttachRoutes(AgentPart):
         mac = str(form.get("mac", ""))
         # Without the proxy nothing watches Docker, so the addresses could not be restored after a container restart.
         is_by_hand = form.get("hand") == "true" and self._settings.proxy is not None
-        workload = await workload_in(request, container)
-        asked = AttachAsked(
+        workload = await workload_from_form(request, container)
+        asked = AttachRequested(
             RequestId(0),
             container,
             ifname,
@@ -75,7 +75,7 @@ class AttachRoutes(AgentPart):
         form = await request.post()
         addresses = tuple(str(address) for address in form.getall("address", []))
         container, ifname = (str(form.get(name, "")) for name in ("container", "ifname"))
-        return answer(await self._requests.ask(lambda number: DetachAsked(number, container, ifname, addresses)))
+        return answer(await self._requests.ask(lambda number: DetachRequested(number, container, ifname, addresses)))
 
     async def _expose(self, request: web.Request) -> web.Response:
         form = await request.post()
@@ -91,7 +91,7 @@ class AttachRoutes(AgentPart):
 
     async def _hide(self, request: web.Request) -> web.Response:
         addresses = tuple(str(address) for address in (await request.post()).getall("address", []))
-        return answer(await self._requests.ask(lambda number: DetachAsked(number, *EXPOSED, addresses)))
+        return answer(await self._requests.ask(lambda number: DetachRequested(number, *EXPOSED, addresses)))
 
     async def _container_gone(self, request: web.Request) -> web.Response:
         form = await request.post()
@@ -103,7 +103,9 @@ class AttachRoutes(AgentPart):
         return web.Response(status=400, text=f"{why}\n") if why else web.Response(status=204)
 
 
-def _exposing(number: RequestId, addresses: tuple[str, ...], names: tuple[str, ...], masquerade: bool) -> AttachAsked:
-    return AttachAsked(
+def _exposing(
+    number: RequestId, addresses: tuple[str, ...], names: tuple[str, ...], masquerade: bool
+) -> AttachRequested:
+    return AttachRequested(
         number, *EXPOSED, HOST_NETNS, addresses, multicast_route=False, names=names, masquerade=masquerade
     )

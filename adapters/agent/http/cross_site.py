@@ -85,7 +85,7 @@ def is_ours(host: str, listens_on: str, names: Collection[str] = ()) -> bool:
     return address is not None and (address.is_loopback or not is_loopback(listens_on))
 
 
-def own_names(hostname: str, etc: Path = Path("/etc")) -> tuple[str, ...]:
+def local_hostnames(hostname: str, etc: Path = Path("/etc")) -> tuple[str, ...]:
     """Return this host's names: its host name, its short name alone and in each search domain, and /etc/hosts aliases.
 
     DNS is not queried, because the response may take seconds and cannot be trusted.

@@ -13,9 +13,9 @@ from adapters.agent.http.report import name_entry
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
 from adapters.agent.status_reader import StatusReader
 from adapters.shared.options.settings import Settings
-from core.dns.fqdn import BadName, absolute
-from core.events import NameAdd, NameLookup, NameRemove, NamesAre
-from core.kernel.desired import name_server_for
+from core.dns.fqdn import InvalidDnsName, absolute
+from core.events import NameAdd, NameLookup, NameRemove, SetNames
+from core.kernel.desired import dns_server_for
 from core.views.status import Status
 
 NAMES_ARE_OFF = "the name server is off: --no-dns\n"
@@ -66,7 +66,7 @@ class NameRoutes(AgentPart):
     async def _show_fixed_address(self, _request: web.Request) -> web.Response:
         if not self._settings.config.dns:
             return web.Response(status=404, text=NAMES_ARE_OFF)
-        return web.Response(text=name_server_for(map(str, self._settings.config.subnets)))
+        return web.Response(text=dns_server_for(map(str, self._settings.config.subnets)))
 
     async def _wait_for_dns(self, _request: web.Request) -> web.Response:
         """Respond when a container that starts now can resolve names, or when waiting for that has timed out."""
@@ -87,7 +87,7 @@ class NameRoutes(AgentPart):
         name = (await parameters(request)).get("fqdn", [""])[0]
         try:
             absolute(name, self._settings.config.domain)
-        except BadName:
+        except InvalidDnsName:
             return web.Response(status=204)
         command = NameAdd(request.match_info["container"], name, (request.match_info["ip"],))
         return await self._commands.carry_out(command, empty=True)
@@ -108,7 +108,7 @@ class NameRoutes(AgentPart):
     async def _are(self, request: web.Request) -> web.Response:
         """Let a container's interfaces have these names only, and those given by hand."""
         names = tuple(str(name) for name in (await request.post()).getall("name", []))
-        return await self._commands.carry_out(NamesAre(request.match_info["container"], names), empty=True)
+        return await self._commands.carry_out(SetNames(request.match_info["container"], names), empty=True)
 
     async def _remove(self, request: web.Request) -> web.Response:
         """Remove names; with `remark=true`, the answer has a text if there were none."""

@@ -24,7 +24,7 @@ DEPTH_MAX = 64
 """The maximum nesting depth of blocks, and of parentheses."""
 CHAIN_MAX = 256
 """The maximum length of `else if` chains, summed over all enclosing blocks."""
-MADE_SIZE_MAX = 2 * OUTPUT_SIZE_MAX
+GENERATED_SIZE_MAX = 2 * OUTPUT_SIZE_MAX
 """The maximum number of characters generated, printed or not: a string that doubles reaches a gigabyte in 30 steps."""
 DIGITS_MAX = 40
 """The maximum length of a numeric literal; an IPv6 address has 39 decimal digits."""
@@ -286,8 +286,8 @@ class _Run:
 
     def _make(self, size: int) -> None:
         self._made += size
-        if self._made > MADE_SIZE_MAX:
-            raise TemplateError(f"more than {MADE_SIZE_MAX} characters made of values")
+        if self._made > GENERATED_SIZE_MAX:
+            raise TemplateError(f"more than {GENERATED_SIZE_MAX} characters made of values")
 
     def _write(self, text: str) -> None:
         self._size += len(text)

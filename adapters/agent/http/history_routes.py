@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from aiohttp import web
 
 from adapters.agent.http import history_text
-from adapters.agent.http.history_text import LookError
+from adapters.agent.http.history_text import QueryError
 from adapters.agent.http.request_scheduling import BackgroundWork, Busy
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.storage.journal import HISTORY_FILE
@@ -60,7 +60,7 @@ class HistoryRoutes(AgentPart):
         """Run a query on the worker thread; respond with its result, or with 400 if it fails or the queue is full."""
         try:
             return web.Response(text=await self._aside.run(look))
-        except (LookError, Busy) as error:
+        except (QueryError, Busy) as error:
             return web.Response(status=400, text=f"{error}\n")
 
 

@@ -27,7 +27,7 @@ from core.kernel.plan import EXPOSED
 from core.types import utc_text
 from core.views.past import Past
 from core.views.status import Status
-from core.views.why.explain import Explanation, explain, needles
+from core.views.why.explain import Explanation, explain, history_search_terms
 from core.views.why.history import HistoryFact
 from crdt.fact import Delta
 
@@ -49,11 +49,11 @@ PARTS: dict[str, Callable[[Status], str]] = {
 }
 
 
-class LookError(Exception):
+class QueryError(Exception):
     """A query failed; the message gives the reason."""
 
 
-class NoSuchPart(LookError):
+class UnknownSection(QueryError):
     """The query names an unknown subcommand or status section."""
 
 
@@ -71,12 +71,12 @@ def ps_text(status: Status, names: Mapping[str, str] = MappingProxyType({})) -> 
 
 
 def at(config: Config, history: Path, now_ms: int, when: str, what: str, argument: str) -> str:
-    """Answer `weave at WHEN WHAT [ARGUMENT]`. Raises: LookError."""
+    """Answer `weave at WHEN WHAT [ARGUMENT]`. Raises: QueryError."""
     try:
         found = past(history, moment(when, now_ms))
         then = Past(config, found.streams, found.asked_ms, random.Random(0))
         if what == "why":
-            told = learnt(history, needles(argument, then), until=found.number)
+            told = learnt(history, history_search_terms(argument, then), until=found.number)
             return _headline(found, "") + why_text(explain(argument, then, told))
         status = then.describe()
         if what == "status" and argument in PARTS:
@@ -86,12 +86,12 @@ def at(config: Config, history: Path, now_ms: int, when: str, what: str, argumen
         if what == "report":
             return _report(found, status, argument)
     except (ValueError, HistoryError, TemplateError) as error:
-        raise LookError(str(error)) from None
-    raise NoSuchPart(f"there is no '{what} {argument}'".rstrip())
+        raise QueryError(str(error)) from None
+    raise UnknownSection(f"there is no '{what} {argument}'".rstrip())
 
 
 def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Delta] | None, what: str) -> Explanation:
-    """Answer `weave why WHAT` from `streams`, or else from the history's latest state. Raises: LookError."""
+    """Answer `weave why WHAT` from `streams`, or else from the history's latest state. Raises: QueryError."""
     try:
         if streams is None:
             assert history is not None, "one of the two is there"
@@ -101,13 +101,13 @@ def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Del
         trouble = ""
         try:
             if history is not None:
-                told = learnt(history, needles(what, now))
+                told = learnt(history, history_search_terms(what, now))
         except HistoryError as error:
             # The current facts can still be explained.
             trouble = str(error)
         return explain(what, now, told, trouble)
     except HistoryError as error:
-        raise LookError(str(error)) from None
+        raise QueryError(str(error)) from None
 
 
 def why_text(found: Explanation) -> str:

@@ -15,8 +15,18 @@ from adapters.agent.http.report import idle_json
 from adapters.agent.part import AgentPart, Audience, Handler, Route, Row, routes_for
 from adapters.agent.status_reader import StatusReader
 from adapters.shared.options.settings import Settings
-from core.attach.requests import why_no_host
-from core.events import Allocate, Claim, Command, DockerSeen, Free, FreeIdle, KeptLookup, Lookup, NamesBack
+from core.attach.requests import unassignable_reason
+from core.events import (
+    Allocate,
+    Claim,
+    Command,
+    Free,
+    FreeIdle,
+    Lookup,
+    LookupSavedSettings,
+    RestoreNames,
+    SetDockerState,
+)
 from core.types import cidr_of
 
 ADDRESSES_ARE_OFF = "IP address allocation is off: no --ipalloc-range\n"
@@ -77,15 +87,17 @@ class IpRoutes(AgentPart):
 
     async def _docker_seen(self, request: web.Request) -> web.Response:
         form = await request.post()
-        command = DockerSeen(form.get("answering") == "true", tuple(str(form.get("named", "")).split()))
+        command = SetDockerState(form.get("answering") == "true", tuple(str(form.get("named", "")).split()))
         return await self._commands.carry_out(command, empty=True)
 
     async def _look_up_kept(self, request: web.Request) -> web.Response:
-        return await self._commands.carry_out(KeptLookup(request.match_info["id"], request.query.get("netns", "")))
+        return await self._commands.carry_out(
+            LookupSavedSettings(request.match_info["id"], request.query.get("netns", ""))
+        )
 
     async def _give_names_back(self, request: web.Request) -> web.Response:
         addresses = tuple(str(address) for address in (await request.post()).getall("address", []))
-        return await self._commands.carry_out(NamesBack(request.match_info["id"], addresses), empty=True)
+        return await self._commands.carry_out(RestoreNames(request.match_info["id"], addresses), empty=True)
 
     async def _show(self, _request: web.Request) -> web.Response:
         ipam = (await self._status.snapshot()).status.ipam
@@ -125,7 +137,7 @@ def _why_no_host(text: str) -> str:
         cidr = cidr_of(text)
     except ValueError:
         return ""
-    why = why_no_host(cidr)
+    why = unassignable_reason(cidr)
     return f"{cidr} {why}" if why else ""
 
 

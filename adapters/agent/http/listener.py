@@ -33,9 +33,9 @@ FIELDS_MAX = 16_384
 URL_ENCODED = "application/x-www-form-urlencoded"
 STRANGERS_MAX = 128
 """Connections to a listener that every local user can reach."""
-ROOT_MAX = 4_096
+ROOT_CONNECTIONS_MAX = 4_096
 """Connections at root's socket: requests wait there for containers, addresses and peers."""
-SILENT_S = 10.0
+FIRST_REQUEST_TIMEOUT_S = 10.0
 """For the first request to arrive whole."""
 IDLE_S = 75.0
 """Between two requests on one connection; Prometheus asks once a minute at most."""
@@ -162,7 +162,7 @@ class HttpListener:
         server = self._runner.server
         assert server is not None, "it is open"
         protocol: asyncio.BaseProtocol = server()
-        self._is_quiet(protocol, SILENT_S)
+        self._is_quiet(protocol, FIRST_REQUEST_TIMEOUT_S)
         return protocol
 
     async def _serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:

@@ -14,7 +14,7 @@ from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Route, Row, routes_for
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.status_reader import StatusReader
-from core.events import PolicyDropsExplain, PolicyExplain, PolicyRemove, PolicySet, WorkloadIs
+from core.events import PolicyDropsExplain, PolicyExplain, PolicyRemove, PolicySet, SetWorkload
 from core.policy.registry import POLICIES_MAX
 from crdt.fact import STREAM_SIZE_MAX
 
@@ -81,15 +81,15 @@ class PolicyRoutes(AgentPart):
         form = await request.post()
         for container in map(str, form.getall("container", [])):
             if self._containers.interfaces_of(container):
-                reply = await self._commands.carry_out(await workload_in(request, container), empty=True)
+                reply = await self._commands.carry_out(await workload_from_form(request, container), empty=True)
                 if reply.status >= 400:
                     return reply
         return web.Response(status=204)
 
 
-async def workload_in(request: web.Request, container: str) -> WorkloadIs:
+async def workload_from_form(request: web.Request, container: str) -> SetWorkload:
     """Return what the form of a request says of a container; without a name if it says nothing."""
     form = await request.post()
     labels = tuple(str(label) for label in form.getall("label", []))
     name, namespace = (str(form.get(field, "")) for field in ("workload", "namespace"))
-    return WorkloadIs(container, namespace, name, container, labels)
+    return SetWorkload(container, namespace, name, container, labels)

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from aiohttp import web
 
-from adapters.agent.http.cross_site import guarded, is_loopback, own_names
-from adapters.agent.http.listener import ROOT_MAX, STRANGERS_MAX, HttpListener
+from adapters.agent.http.cross_site import guarded, is_loopback, local_hostnames
+from adapters.agent.http.listener import ROOT_CONNECTIONS_MAX, STRANGERS_MAX, HttpListener
 from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart, Audience, Route, Row
 from adapters.shared.options.settings import Settings
@@ -69,7 +69,7 @@ class HttpServer(AgentPart):
     def _guarded(self, address: str, routes: Iterable[Route]) -> list[Row]:
         """Wrap the routes of a TCP listener so that they reject cross-origin requests."""
         host = address.rpartition(":")[0]
-        names = (*own_names(socket.gethostname()), self._settings.config.nickname, *self._settings.http_names)
+        names = (*local_hostnames(socket.gethostname()), self._settings.config.nickname, *self._settings.http_names)
         unguarded = () if is_loopback(host) else FOR_ANY_NAME
         return [
             (method, path, handler if path in unguarded else guarded(handler, host, names))
@@ -83,7 +83,7 @@ class HttpServer(AgentPart):
 
     async def _open_socket(self, path: Path, option: str, routes: Sequence[Route]) -> None:
         rows = [route[:3] for route in routes if route.audience is not BROWSERS]
-        listener = HttpListener(rows, connections_max=ROOT_MAX)
+        listener = HttpListener(rows, connections_max=ROOT_CONNECTIONS_MAX)
         await listener.open_socket(path, option)
         self._listeners.append(listener)
 

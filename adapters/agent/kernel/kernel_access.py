@@ -24,7 +24,7 @@ class Driver(Protocol):
     def counters(self) -> Counters:
         """Return how many frames were dropped, by reason."""
 
-    def observe_part(self, part: Part) -> tuple[KernelObject, ...]:
+    def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         """Return the kernel objects of one part. Raises: OSError."""
 
     def traffic(self, peers: Sequence[ShortId]) -> Mapping[ShortId, tuple[int, int]]:
@@ -52,7 +52,7 @@ class KernelAccess:
 
     async def observe(self, part: Part) -> tuple[KernelObject, ...]:
         """Return the kernel objects of one part. Raises: OSError."""
-        return await self._loop.run_on_kernel_thread(lambda: self._driver.observe_part(part))
+        return await self._loop.run_on_kernel_thread(lambda: self._driver.observe_scope(part))
 
     async def join(self, bridge: str) -> str:
         """Connect the weave bridge to another bridge; return the error, or an empty string on success."""

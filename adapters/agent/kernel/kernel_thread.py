@@ -17,7 +17,7 @@ from typing import Protocol, TypeVar
 from core.events import Event, KernelDumped, OpsDone
 from core.kernel.objects import KernelObject, Op, OpResult
 from core.kernel.part import EVERYTHING, Part
-from core.kernel.plan import held_back
+from core.kernel.plan import blocked_by_failure
 from core.log_level import LogLevel, WriteLog
 
 T = TypeVar("T")
@@ -31,7 +31,7 @@ class Driver(Protocol):
     def observe(self) -> tuple[KernelObject, ...]:
         """Return all kernel objects that belong to weavenet. Raises: OSError."""
 
-    def observe_part(self, part: Part) -> tuple[KernelObject, ...]:
+    def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         """Return the kernel objects of one part. Raises: OSError."""
 
     def execute(self, op: Op) -> OpResult:
@@ -78,7 +78,7 @@ class KernelThread:
         def work() -> None:
             results: list[tuple[Op, OpResult]] = []
             for op in ops:
-                results.append((op, held_back(op, results) or self._driver.execute(op)))
+                results.append((op, blocked_by_failure(op, results) or self._driver.execute(op)))
             self._on_asyncio_thread(lambda: self._report(OpsDone(tuple(results))))
             self._submit(self._driver.catch_up)
 
@@ -89,7 +89,7 @@ class KernelThread:
 
         def work() -> None:
             try:
-                objects = self._driver.observe() if part.is_everything else self._driver.observe_part(part)
+                objects = self._driver.observe() if part.is_everything else self._driver.observe_scope(part)
             except OSError as error:
                 trouble = error.strerror or str(error)
                 self._on_asyncio_thread(lambda: self._observe_later(part, trouble))

@@ -32,7 +32,7 @@ class AccessError(StartError):
 
 
 @dataclass(slots=True)
-class Access:
+class ApiAccess:
     """An API server, and the credentials for it."""
 
     url: str
@@ -87,12 +87,12 @@ class Access:
         return self._context[1]
 
 
-def access_for(options: KubernetesOptions, env: Mapping[str, str]) -> Access:
+def load_api_access(options: KubernetesOptions, env: Mapping[str, str]) -> ApiAccess:
     """Return the API server of a node, from its kubeconfig or its service account. Raises: AccessError."""
     return from_kubeconfig(options.kubeconfig) if options.kubeconfig else from_service_account(env)
 
 
-def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) -> Access:
+def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) -> ApiAccess:
     """Return what kubelet gives to pods. Raises: AccessError."""
     host, port = env.get("KUBERNETES_SERVICE_HOST", ""), env.get("KUBERNETES_SERVICE_PORT") or "443"
     if not host:
@@ -100,10 +100,10 @@ def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) 
             "KUBERNETES_SERVICE_HOST is not set, so this is no pod of Kubernetes: run the agent by its manifest, or "
             "name a kubeconfig with --kubeconfig"
         )
-    return Access(url=f"https://{_bracketed(host)}:{port}", token_file=f"{folder}/token", ca_file=f"{folder}/ca.crt")
+    return ApiAccess(url=f"https://{_bracketed(host)}:{port}", token_file=f"{folder}/token", ca_file=f"{folder}/ca.crt")
 
 
-def from_kubeconfig(path: str) -> Access:
+def from_kubeconfig(path: str) -> ApiAccess:
     """Return what the present context of a kubeconfig says. Raises: AccessError."""
     config = _parsed(path)
     context = _named(config, "contexts", "context", _text(config.get("current-context")), path)
@@ -120,7 +120,7 @@ def from_kubeconfig(path: str) -> Access:
         found = _text(entry.get(name))
         return str(beside / found) if found else ""
 
-    return Access(
+    return ApiAccess(
         url=url,
         token_file=file(user, "tokenFile"),
         token=_text(user.get("token")),

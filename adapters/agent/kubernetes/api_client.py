@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from adapters.agent.kubernetes.access import Access, AccessError
+from adapters.agent.kubernetes.access import AccessError, ApiAccess
 
 PAGE_SIZE = 250
 """Objects of one answer to a list. The text of one is parsed at once, which takes some ten milliseconds."""
@@ -36,7 +36,7 @@ ANSWER_S = 30.0
 WATCH_S = (240, 480)
 """How long a watch lasts: random, so that agents that began together do not begin again together."""
 MISSING, GONE = 404, 410
-REFUSALS = (401, 403)
+DENIED_STATUSES = (401, 403)
 """Status of HTTP if the server does not know who asks, and if that one lacks the right."""
 KEEPALIVE = ((socket.TCP_KEEPIDLE, 15), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3))
 """In seconds: a watch is silent for minutes if nothing changes, so the kernel finds out whether the server lives."""
@@ -60,7 +60,7 @@ class ApiError(Exception):
 class ApiClient:
     """A client of one API server."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: ApiAccess) -> None:
         self._access = access
         self._session: aiohttp.ClientSession | None = None
 

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from adapters.agent.kubernetes.access import Access, access_for
+from adapters.agent.kubernetes.access import ApiAccess, load_api_access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError
 from adapters.agent.kubernetes.node_agent import read_cluster_identity
 from adapters.agent.part import AgentPart, StartError
@@ -48,7 +48,7 @@ class Membership:
     cluster: str
     """The identity of the cluster to which the journal belongs."""
     server: str = ""
-    """`Access.fingerprint` of its API server; empty if unknown."""
+    """`ApiAccess.fingerprint` of its API server; empty if unknown."""
     former_peers: tuple[Origin, ...] = ()
     """The agents of the cluster before that."""
 
@@ -62,7 +62,7 @@ def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Call
     saved = None if options is None else _load(data)
     if options is None or (known := saved or _membership_in_journal(data)) is None:
         return settings, ""
-    access, warning = access_for(options, os.environ), ""
+    access, warning = load_api_access(options, os.environ), ""
     try:
         is_in_use = has_pods()
     except OSError as error:
@@ -88,7 +88,7 @@ def prepare_node(settings: Settings, has_pods: Callable[[], bool], discard: Call
 class ClusterChange(AgentPart):
     """Saves the identity of the cluster, or raises an alarm if it is not the one to which the journal belongs."""
 
-    def __init__(self, data: Path, access: Access, identity: Callable[[], Awaitable[str]], note: WriteLog) -> None:
+    def __init__(self, data: Path, access: ApiAccess, identity: Callable[[], Awaitable[str]], note: WriteLog) -> None:
         """`data` is the directory of the journal. `identity` waits until the API server has reported it."""
         self._data = data
         self._access = access
@@ -116,7 +116,7 @@ class ClusterChange(AgentPart):
             self._note(LogLevel.WARNING, warning)
 
 
-async def _current_cluster(access: Access, known: Membership) -> str:
+async def _current_cluster(access: ApiAccess, known: Membership) -> str:
     """Return the identity of the cluster; the known one if its API server does not respond. Raises: StartError."""
     is_same_server = known.server in ("", access.fingerprint())
     client, why = ApiClient(access), "no response"

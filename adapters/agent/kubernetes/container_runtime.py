@@ -43,7 +43,7 @@ class Runtime:
 
     def find(self, name: str) -> Path | None:
         """Return the plugin that it would run; None if it finds none."""
-        places = (on_node(f"{folder}/{name}") for folder in self.plugins)
+        places = (node_path(f"{folder}/{name}") for folder in self.plugins)
         return next(filter(os.path.isfile, places), None)
 
 
@@ -64,7 +64,7 @@ def find_runtime() -> Runtime | None:
     return None
 
 
-def on_node(path: str) -> Path:
+def node_path(path: str) -> Path:
     """Return where the pod sees a file of the node. The kernel would follow symbolic links into the pod's own root."""
     root = here = PROCESSES / "1/root"
     left = list(PurePath(path).parts)
@@ -114,8 +114,8 @@ def _crio(process: Path, socket: str) -> Runtime | None:
 
 def _tables(patterns: Iterable[PurePath]) -> list[Table]:
     """Read the files of the node that match. Raises: OSError, ValueError."""
-    names = (one.parent / file.name for one in patterns for file in sorted(on_node(str(one.parent)).glob(one.name)))
-    return [tomllib.loads(on_node(str(name)).read_text(encoding="utf-8-sig")) for name in names]
+    names = (one.parent / file.name for one in patterns for file in sorted(node_path(str(one.parent)).glob(one.name)))
+    return [tomllib.loads(node_path(str(name)).read_text(encoding="utf-8-sig")) for name in names]
 
 
 def _merged(tables: Iterable[Table]) -> Table:

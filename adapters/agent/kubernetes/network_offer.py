@@ -23,7 +23,7 @@ from core.log_level import LogLevel, WriteLog
 RETRY_S = 5.0
 
 
-class NetworkOffer(AgentPart):
+class NetworkConfigWriter(AgentPart):
     """Writes the runtime's network configuration when pods can be attached."""
 
     def __init__(

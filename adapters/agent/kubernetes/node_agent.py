@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from adapters.agent.kubernetes.access import Access, access_for
+from adapters.agent.kubernetes.access import ApiAccess, load_api_access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, metadata_of, pause
 from adapters.agent.kubernetes.objects import (
     CONFIG_HASH,
@@ -29,7 +29,7 @@ from adapters.agent.kubernetes.objects import (
     is_static,
     node_of,
     pod_of,
-    without_impostors,
+    without_uid_conflicts,
 )
 from adapters.agent.kubernetes.policies import ClusterPolicyHints, PolicyWatch
 from adapters.agent.kubernetes.range_division import RangeDivision
@@ -37,7 +37,7 @@ from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
-from core.events import Command, Event, NodesListed, WorkloadIs
+from core.events import Command, Event, NodesListed, SetWorkload
 from core.log_level import LogLevel, WriteLog
 from core.policy.workloads import workloads_of
 from core.replica import Replica
@@ -62,14 +62,14 @@ class UnknownPod(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class AgentSide:
+class AgentInterface:
     """What the rest of the agent offers."""
 
     ask: Ask
     report: Callable[[Event], None]
     wants_nodes: Callable[[], bool]
     """Whether it wants a new list of nodes."""
-    workloads: Callable[[], Iterable[WorkloadIs]]
+    workloads: Callable[[], Iterable[SetWorkload]]
     """What is published of the containers of this host."""
     universe: str = ""
     """The range that nodes of the cluster share; empty if the API server does not keep how it is divided."""
@@ -85,9 +85,9 @@ def node_agent(
 ) -> NodeAgent:
     """Return the part of an agent that talks to the API server. Raises: AccessError."""
 
-    def workloads() -> Iterable[WorkloadIs]:
+    def workloads() -> Iterable[SetWorkload]:
         found = workloads_of(replica.facts, PeerName(replica.facts.me.peer))
-        return (WorkloadIs("", one.namespace, one.name, one.uid, one.labels, one.ports) for one in found)
+        return (SetWorkload("", one.namespace, one.name, one.uid, one.labels, one.ports) for one in found)
 
     def policy_copy(key: str, cluster: str) -> str:
         record = replica.policy.registry.newest(key, cluster)
@@ -98,10 +98,10 @@ def node_agent(
 
     bootstrap, nodes = replica.allocator.bootstrap, replica.cluster_nodes
     universe = str(bootstrap.universe) if bootstrap is not None and bootstrap.is_kept_by_api_server else ""
-    side = AgentSide(
+    side = AgentInterface(
         ask, report, lambda: nodes.wants_list, workloads, universe, nodes.division, policy_copy, cluster_policies
     )
-    return NodeAgent(access_for(options, os.environ), options, side, note)
+    return NodeAgent(load_api_access(options, os.environ), options, side, note)
 
 
 async def read_cluster_identity(client: ApiClient) -> str:
@@ -116,7 +116,7 @@ async def read_cluster_identity(client: ApiClient) -> str:
 class NodeAgent(AgentPart):
     """Connects one agent with the API server of its cluster."""
 
-    def __init__(self, access: Access, options: KubernetesOptions, agent: AgentSide, note: WriteLog) -> None:
+    def __init__(self, access: ApiAccess, options: KubernetesOptions, agent: AgentInterface, note: WriteLog) -> None:
         """`note` gets level and text of lines for the log."""
         self.access = access
         self.with_host_port: dict[str, None] = {}
@@ -133,8 +133,8 @@ class NodeAgent(AgentPart):
         """How new the list of nodes is."""
         self._divided_among: tuple[str, ...] = ()
         self._division = RangeDivision(self._client, agent.universe, agent.division, self._divided, note)
-        self._pods: dict[str, WorkloadIs] = {}
-        self._unpublished: dict[str, WorkloadIs] = {}
+        self._pods: dict[str, SetWorkload] = {}
+        self._unpublished: dict[str, SetWorkload] = {}
         self._before = {one.uid: one for one in agent.workloads()}
         """What the journal knew of pods at the start. It forgets a pod's old container before there is a new one."""
         self._has_news = asyncio.Event()
@@ -202,7 +202,7 @@ class NodeAgent(AgentPart):
         await self._is_identified.wait()
         return self._cluster
 
-    async def workload(self, namespace: str, name: str, uid: str) -> WorkloadIs:
+    async def workload(self, namespace: str, name: str, uid: str) -> SetWorkload:
         """Return the command that publishes what runs in a pod's containers; its `container` is empty.
 
         `uid` is the identity that the container runtime gives; empty if it gives none. Raises: UnknownPod.
@@ -252,7 +252,7 @@ class NodeAgent(AgentPart):
     def _nodes_listed(self, items: Sequence[Json], version: int) -> None:
         self._nodes = {node.about.uid: node for node in filter(None, map(node_of, items))}
         self._said, self._version = (), version
-        self._division.doubt()
+        self._division.recheck()
         self._report_nodes(is_fresh=True)
 
     def _node_changed(self, kind: str, item: Json, version: int) -> None:
@@ -282,7 +282,7 @@ class NodeAgent(AgentPart):
         while True:
             await asyncio.sleep(WISH_CHECK_S)
             if self._agent.wants_nodes():
-                self._node_watcher.ask_again()
+                self._node_watcher.relist()
 
     def _divided(self, names: tuple[str, ...]) -> None:
         self._divided_among = names
@@ -315,7 +315,7 @@ class NodeAgent(AgentPart):
     # Pods.
 
     def _pods_listed(self, items: Sequence[Json], _version: int) -> None:
-        self._pods = {pod.uid: pod for pod in without_impostors(items, self._published())}
+        self._pods = {pod.uid: pod for pod in without_uid_conflicts(items, self._published())}
         self.with_host_port = {_title(item): None for item in items if has_host_port(item)}
         for pod in self._pods.values():
             self._publish(pod)
@@ -335,22 +335,22 @@ class NodeAgent(AgentPart):
         if before != pod:
             self._publish(pod)
 
-    def _known(self, namespace: str, name: str, uid: str) -> WorkloadIs | None:
+    def _known(self, namespace: str, name: str, uid: str) -> SetWorkload | None:
         for pod in self._pods.values():
             if (pod.namespace, pod.name) == (namespace, name) and uid in ("", pod.uid):
                 return pod
         return None
 
-    def _published(self) -> dict[str, WorkloadIs]:
+    def _published(self) -> dict[str, SetWorkload]:
         """Return what is published of pods, or was at the start, by identity."""
         return {**self._before, **{one.uid: one for one in self._agent.workloads()}}
 
-    def _owner_of(self, pod: WorkloadIs) -> WorkloadIs | None:
+    def _owner_of(self, pod: SetWorkload) -> SetWorkload | None:
         """Return the pod whose identity this one has; None if it has its own."""
         owner = self._published().get(pod.uid) or self._pods.get(pod.uid)
         return None if owner is None or is_same(pod, owner) else owner
 
-    def _publish(self, pod: WorkloadIs) -> None:
+    def _publish(self, pod: SetWorkload) -> None:
         self._unpublished[pod.uid] = pod
         self._has_news.set()
 

@@ -13,7 +13,7 @@ import os
 from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
-from adapters.agent.kubernetes.container_runtime import Runtime, find_runtime, on_node
+from adapters.agent.kubernetes.container_runtime import Runtime, find_runtime, node_path
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni import install
 from adapters.agent.runtimes.cni.install import NETWORK, OTHER_PLUGINS, PLUGIN, InstallError
@@ -24,7 +24,7 @@ HOST = "/host"
 CHECK_S = 3.0
 
 
-def plugin_places(env: Mapping[str, str], root: str = "") -> list[Path]:
+def plugin_directories(env: Mapping[str, str], root: str = "") -> list[Path]:
     """Return the usual folder of plugins, and those of distributions that the node has below a root, `HOST` if none."""
     others = (Path(root or HOST, place.lstrip("/")) for place in OTHER_PLUGINS)
     return [install.plugin_directory(env), *filter(os.path.isdir, others)]
@@ -89,7 +89,7 @@ class NodePlugins(AgentPart):
 
     def _install(self) -> Iterator[str]:
         """Install the plugin where it is missing or old; yield what fails. A read-only `/usr` need not matter."""
-        for place in plugin_places(self._env):
+        for place in plugin_directories(self._env):
             if place not in self._installed or not os.path.exists(place / PLUGIN):
                 try:
                     install.install_plugin(place)
@@ -101,7 +101,7 @@ class NodePlugins(AgentPart):
         """Return the plugin that the runtime would run; an unknown runtime of a pod looks in the usual folder only."""
         if self._runtime is not None:
             return self._runtime.find(name)
-        places = plugin_places(self._env)[:1] if self._is_pod else plugin_places(self._env, "/")
+        places = plugin_directories(self._env)[:1] if self._is_pod else plugin_directories(self._env, "/")
         return next(filter(os.path.isfile, (place / name for place in places)), None)
 
     def _lack(self, named: list[str], folders: str) -> str:
@@ -115,7 +115,7 @@ class NodePlugins(AgentPart):
         missing = [name for name in named if runtime.find(name) is None]
         if missing:
             return f"{NETWORK} names the plugin {missing[0]}, which is not in {folders}; install it, or take it out"
-        if not os.path.exists(on_node(f"{runtime.networks}/{NETWORK}")):
+        if not os.path.exists(node_path(f"{runtime.networks}/{NETWORK}")):
             advice = "name that folder in the manifest's volume 'networks'"
             return f"{runtime.name} looks for networks in {runtime.networks}, and {NETWORK} is not there; {advice}"
         return ""

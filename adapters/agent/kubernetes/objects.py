@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from adapters.agent.kubernetes.api_client import Json, metadata_of
-from core.events import ClusterNode, WorkloadIs
+from core.events import ClusterNode, SetWorkload
 
 CONFIG_HASH, CONFIG_MIRROR = "kubernetes.io/config.hash", "kubernetes.io/config.mirror"
 """Annotations of the pods that kubelet makes of files. The first has the identity by which the runtime knows them. They
@@ -49,7 +49,7 @@ def node_of(item: Json) -> Node | None:
     )
 
 
-def pod_of(item: Json) -> WorkloadIs | None:
+def pod_of(item: Json) -> SetWorkload | None:
     """Return what is published of a pod, without a container; None if it has no name or identity.
 
     Its identity is that by which the container runtime knows it. For most pods the API server has the same one. Pods
@@ -65,7 +65,7 @@ def pod_of(item: Json) -> WorkloadIs | None:
     ports = (port for one in (*_list(spec, "containers"), *early) for port in _named_ports(one))
     if is_static(item):
         uid = _text(_part(about, "annotations").get(CONFIG_HASH)) or uid
-    return WorkloadIs("", namespace, name, uid, tuple(sorted(labels)), tuple(sorted(dict.fromkeys(ports))))
+    return SetWorkload("", namespace, name, uid, tuple(sorted(labels)), tuple(sorted(dict.fromkeys(ports))))
 
 
 def has_host_port(item: Json) -> bool:
@@ -81,7 +81,7 @@ def ranges_of(service_cidr: Json) -> list[str]:
     return list(map(_text, found)) if isinstance(found, list) else []
 
 
-def texts_in(item: Json, entries: str, field: str) -> list[str]:
+def string_fields(item: Json, entries: str, field: str) -> list[str]:
     """Return one field of each entry of a list."""
     return [_text(entry.get(field)) for entry in _list(item, entries)]
 
@@ -91,13 +91,13 @@ def is_static(item: Json) -> bool:
     return CONFIG_MIRROR in _part(metadata_of(item), "annotations")
 
 
-def without_impostors(items: Iterable[Json], known: Mapping[str, WorkloadIs]) -> Iterator[WorkloadIs]:
+def without_uid_conflicts(items: Iterable[Json], known: Mapping[str, SetWorkload]) -> Iterator[SetWorkload]:
     """Yield the pods of a list without those that have the identity of another one. Their order decides nothing.
 
     `known` are those that have been published, by identity. An identity that only static pods claim, and more than one,
     is nobody's: the runtime tells whose it is when it attaches the pod.
     """
-    owners, claims = dict[str, WorkloadIs](), dict[str, list[WorkloadIs]]()
+    owners, claims = dict[str, SetWorkload](), dict[str, list[SetWorkload]]()
     for item in items:
         pod = pod_of(item)
         if pod is not None:
@@ -109,7 +109,7 @@ def without_impostors(items: Iterable[Json], known: Mapping[str, WorkloadIs]) ->
         yield from (pod for pod in pods if owner is not None and is_same(pod, owner))
 
 
-def is_same(pod: WorkloadIs, other: WorkloadIs) -> bool:
+def is_same(pod: SetWorkload, other: SetWorkload) -> bool:
     """Say whether two descriptions with one identity are of one pod."""
     return (pod.namespace, pod.name) == (other.namespace, other.name)
 

@@ -6,7 +6,7 @@ import os
 
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.cluster_change import ClusterChange
-from adapters.agent.kubernetes.network_offer import NetworkOffer
+from adapters.agent.kubernetes.network_offer import NetworkConfigWriter
 from adapters.agent.kubernetes.node_agent import Ask, NodeAgent
 from adapters.agent.kubernetes.node_plugins import NodePlugins
 from adapters.agent.kubernetes.service_ranges import ServiceRanges
@@ -27,7 +27,7 @@ def node_parts(node: NodeAgent, settings: Settings, ask: Ask, connector: Connect
         node,
         ClusterChange(settings.data, node.access, node.cluster_identity, note),
         plugins,
-        NetworkOffer(ask, connector, options.expose, plugins.offer, note),
+        NetworkConfigWriter(ask, connector, options.expose, plugins.offer, note),
         ServiceRanges(ApiClient(node.access), () if universe is None else tuple(map(str, universe.parts)), os.environ),
         Removal(ApiClient(node.access), os.environ, note),
     ]

@@ -21,8 +21,8 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
 
-from adapters.agent.kubernetes.api_client import MISSING, REFUSALS, ApiClient, ApiError, Json, metadata_of
-from adapters.agent.kubernetes.objects import texts_in
+from adapters.agent.kubernetes.api_client import DENIED_STATUSES, MISSING, ApiClient, ApiError, Json, metadata_of
+from adapters.agent.kubernetes.objects import string_fields
 from adapters.agent.kubernetes.watcher import Watcher
 from core.events import PoliciesListed
 from core.facts.keys import policy_key
@@ -161,7 +161,7 @@ class PolicyWatch:
             following.result()
         self._is_missing.clear()
         # What happens meanwhile is in no watch.
-        watcher.ask_again()
+        watcher.relist()
 
     async def _served_version(self) -> str:
         """Return a version that has the kind, a known one if possible; empty for none. Raises: ApiError."""
@@ -174,9 +174,9 @@ class PolicyWatch:
 
     async def _discovered(self, path: str, entries: str, field: str) -> list[str]:
         try:
-            return texts_in(await self._client.read(path), entries, field)
+            return string_fields(await self._client.read(path), entries, field)
         except ApiError as error:
-            if error.status in (MISSING, *REFUSALS):
+            if error.status in (MISSING, *DENIED_STATUSES):
                 return []
             raise
 

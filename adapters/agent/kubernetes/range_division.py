@@ -60,7 +60,7 @@ class RangeDivision:
         self.trouble = ""
         """Why the server does not keep the division, for people; empty if it does."""
 
-    def doubt(self) -> None:
+    def recheck(self) -> None:
         """Ask the server again: it has just sent all nodes anew, and may have lost what it kept."""
         self._is_doubted.set()
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 
-from adapters.agent.kubernetes.api_client import MISSING, REFUSALS, ApiClient, ApiError, pause
+from adapters.agent.kubernetes.api_client import DENIED_STATUSES, MISSING, ApiClient, ApiError, pause
 from adapters.agent.kubernetes.objects import ranges_of
 from adapters.agent.part import AgentPart
 
@@ -46,7 +46,7 @@ class ServiceRanges(AgentPart):
                 items, _ = await self._client.items(PATH)
             except ApiError as error:
                 # The agent's other alarms tell of a server that is away.
-                await pause(CHECK_S if error.status in (MISSING, *REFUSALS) else RETRY_S)
+                await pause(CHECK_S if error.status in (MISSING, *DENIED_STATUSES) else RETRY_S)
             else:
                 self._listed = [cidr for item in items for cidr in ranges_of(item)]
                 await pause(CHECK_S)

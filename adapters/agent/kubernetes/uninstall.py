@@ -16,8 +16,8 @@ import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from adapters.agent.kubernetes.api_client import REFUSALS, ApiClient, ApiError, Json, metadata_of
-from adapters.agent.kubernetes.node_plugins import plugin_places
+from adapters.agent.kubernetes.api_client import DENIED_STATUSES, ApiClient, ApiError, Json, metadata_of
+from adapters.agent.kubernetes.node_plugins import plugin_directories
 from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni.install import NETWORKS, InstallError, remove_network, remove_plugin
@@ -92,7 +92,7 @@ class Removal(AgentPart):
             async with asyncio.timeout(ANSWER_S):
                 items, _ = await self._client.items(*self._where)
         except (ApiError, TimeoutError) as error:
-            return isinstance(error, ApiError) and error.status in REFUSALS
+            return isinstance(error, ApiError) and error.status in DENIED_STATUSES
         self._listed(items, 0)
         return False
 
@@ -102,10 +102,10 @@ class Removal(AgentPart):
             self._changed("ADDED", item, version)
 
     def _changed(self, kind: str, item: Json, _version: int) -> None:
-        self._is_deleted = is_end(kind, item)
+        self._is_deleted = is_final_deletion(kind, item)
 
 
-def is_end(kind: str, daemon_set: Json) -> bool:
+def is_final_deletion(kind: str, daemon_set: Json) -> bool:
     """Say whether a change of a DaemonSet is the end of its pods, too."""
     about = metadata_of(daemon_set)
     return (kind == "DELETED" or bool(about.get("deletionTimestamp"))) and ORPHAN not in (about.get("finalizers") or ())
@@ -116,11 +116,11 @@ def is_removed(env: Mapping[str, str]) -> bool:
     return bool(env.get(VARIABLE)) and _mark(env).exists()
 
 
-def leave_runtime(env: Mapping[str, str]) -> None:
+def remove_runtime_config(env: Mapping[str, str]) -> None:
     """Take the network away from the container runtime; done first, so that no pod comes any more."""
     with contextlib.suppress(InstallError):
         remove_network(Path(NETWORKS))
-    for place in plugin_places(env):
+    for place in plugin_directories(env):
         # One that is read-only never got the plugin.
         with contextlib.suppress(InstallError):
             remove_plugin(place)

@@ -1,6 +1,6 @@
 """Keeps the agent informed of one kind of objects at the API server: lists them, then follows their changes.
 
-A list is repeated when the server does not know its version any more, and when somebody asks for it (`ask_again`). All
+A list is repeated when the server does not know its version any more, and when somebody asks for it (`relist`). All
 else goes on from the last version. An answer may be of yesterday: a server may have been restored from a backup, or a
 second one may lag behind. So a list that is older than what is known is not used, unless the server gives no newer one
 for `STALE_MAX_S`.
@@ -85,7 +85,7 @@ class Watcher:
                     continue
             await pause(wait_s)
 
-    def ask_again(self) -> None:
+    def relist(self) -> None:
         """List all objects now, unless a list is under way: it may take longer than whoever asks waits."""
         if self._version and self._following is not None:
             self._following.cancel()

@@ -17,7 +17,7 @@ from adapters.agent.lifecycle.startup import Start
 from adapters.agent.part import AgentPart, Audience, Entry, Route
 from adapters.shared import password, saved_config
 from adapters.shared.agent_process import LaunchError
-from adapters.shared.command_line import terminal_text
+from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.join_token import resembles_token
 from adapters.shared.launch_options import is_resume, record_data_directory
 from adapters.shared.options.settings import split_peers
@@ -118,4 +118,4 @@ class Configuration(AgentPart):
 
 
 def _one_line(words: Iterable[str]) -> str:
-    return terminal_text(shlex.join(words)).replace("\n", "?")
+    return sanitize_for_terminal(shlex.join(words)).replace("\n", "?")

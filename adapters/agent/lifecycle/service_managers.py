@@ -13,7 +13,7 @@ STARTED = Path("/weave.started")
 """In the container's own file system: it is there when Docker starts the same container again."""
 
 
-def tell_manager() -> None:
+def notify_service_manager() -> None:
     """Tell systemd that the agent works, if it is one that has started us. Source: sd_notify(3). Raises: OSError."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if address:
@@ -27,7 +27,7 @@ def remember(runtime: Path, env: Mapping[str, str]) -> None:
         (runtime / MARKER).write_text(env[MARKER_VARIABLE])
 
 
-def is_started_again(env: Mapping[str, str]) -> bool:
+def is_restarted_container(env: Mapping[str, str]) -> bool:
     """Say whether this process is the agent in a container that has run before; note that it has."""
     if not env.get(MARKER_VARIABLE):
         return False

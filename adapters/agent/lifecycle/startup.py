@@ -18,10 +18,10 @@ import os
 from collections.abc import Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from adapters.agent.lifecycle.service_managers import is_started_again
+from adapters.agent.lifecycle.service_managers import is_restarted_container
 from adapters.shared import defaults_file, saved_config, systemd_unit
 from adapters.shared.agent_process import READY_FD, READY_FILE, REPLACES, running_pid
-from adapters.shared.command_line import Failure, be_root
+from adapters.shared.command_line import Failure, ensure_root
 from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.join_token import resembles_token
 from adapters.shared.launch_options import data_directory, settings_of
@@ -106,10 +106,10 @@ def resolve(words: list[str], internal: Mapping[str, str], env: MutableMapping[s
     if is_unit(env):
         return _unit_start(words, internal, env, is_awaited=is_awaited)
     settings = settings_of(words, env)
-    be_root()
+    ensure_root()
     key, saves_key = _key(internal)
     replaces = int(internal[REPLACES]) if REPLACES in internal else None
-    resumes = replaces is not None or is_started_again(env) or settings.config.resume
+    resumes = replaces is not None or is_restarted_container(env) or settings.config.resume
     start = Start(settings, words, key, saves_key, is_standalone=not is_awaited, replaces=replaces)
     if settings.config.is_node and not is_awaited:
         return _completed(start, resumes=resumes)

@@ -20,14 +20,14 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
 
-from adapters.agent.mesh.handshake import TOO_MANY, Agreed, Handshake, Refused, StreamAsked
-from adapters.shared.password import has_line_end, keys_of
+from adapters.agent.mesh.handshake import TOO_MANY, Handshake, HandshakeSucceeded, Refused, StreamRequested
+from adapters.shared.password import has_trailing_newline, keys_of
 from core.health.problems import Problem, socket_problem
 from core.mesh.passwords import attempts
 
 HANDSHAKE_TIMEOUT_S = 10.0
 """For two round trips. Weave Net has the same limit."""
-OUR_LINE_END = "this host's password ends with a newline, which is part of the password"
+OWN_TRAILING_NEWLINE = "this host's password ends with a newline, which is part of the password"
 BURST = 5
 """Guesses that one address may make in a row or simultaneously. Several hosts may share the address."""
 INTERVAL_S = 10.0
@@ -47,10 +47,10 @@ class Authenticator:
     def __init__(self, key: bytes | None) -> None:
         """`key` is what was derived from one password or two (`password.stretched`); None without a password."""
         self._keys = keys_of(key)
-        self.warning = OUR_LINE_END if key and has_line_end(key) else ""
+        self.warning = OWN_TRAILING_NEWLINE if key and has_trailing_newline(key) else ""
         """A likely cause of refusals; empty if none is known."""
-        self._incoming = Admission()
-        self._outgoing = Admission()
+        self._incoming = AttemptLimiter()
+        self._outgoing = AttemptLimiter()
         self._interrupted: dict[str, int] = {}
         """By target: the attempt at which the last call has ended for another reason than the password."""
 
@@ -64,7 +64,7 @@ class Authenticator:
             refused = await connect(number)
             if refused is None:
                 return None
-            if not refused.is_for_password:
+            if not refused.is_password_mismatch:
                 # Otherwise the first password would use up every guess that a limit allows, and the second get none.
                 if number and all(self._keys) and len(self._interrupted) < ADDRESSES_MAX:
                     self._interrupted[target] = number
@@ -83,7 +83,7 @@ class Authenticator:
         *,
         is_dialler: bool,
         attempt: int = 0,
-    ) -> Agreed | Refused | StreamAsked:
+    ) -> HandshakeSucceeded | Refused | StreamRequested:
         """Carry out the handshake; return its outcome.
 
         The caller must flush and close the connection, whatever the outcome is.
@@ -128,7 +128,7 @@ def _has_closed(writer: asyncio.StreamWriter) -> bool:
     return bool(poll.poll(0))
 
 
-class Admission:
+class AttemptLimiter:
     """Limits how often an address may try a wrong password: remembers until when its failed attempts count.
 
     Each attempt is charged before it is made, and refunded if it succeeds or no password was tried. So simultaneous

@@ -50,7 +50,7 @@ class Channel(Protocol):
         """Decrypt a frame. Raises: PeerFault when it is not from the peer, or out of order."""
 
 
-class PlainChannel:
+class PlaintextChannel:
     """The channel of a connection without a password: frames are not changed."""
 
     overhead = 0
@@ -92,7 +92,7 @@ class FrameReader:
             yield decode(self._channel.open(frame))
 
 
-class SealedChannel:
+class EncryptedChannel:
     """Encrypts the frames of a connection with ChaCha20-Poly1305, and replaces the keys regularly.
 
     Each direction has its own keys. TCP delivers in order, so the nonce is a counter that is never sent. If a frame was

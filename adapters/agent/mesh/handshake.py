@@ -52,8 +52,8 @@ from hashlib import blake2b
 from typing import Any
 
 from core.health.problems import Problem
-from core.mesh.passwords import Keys, answering_key, attempts
-from core.protocol.key_derivation import ASKS_FOR_STREAM, STREAM_TAG_SIZE
+from core.mesh.passwords import Keys, acceptor_key, attempts
+from core.protocol.key_derivation import STREAM_PREAMBLE, STREAM_TAG_SIZE
 
 MAGIC = b"weave"
 VERSION_MIN, VERSION_MAX = 3, 3
@@ -70,8 +70,8 @@ SECRET_SIZE = 32
 DIALLER = b"weavenet control 3, dialler"
 ACCEPTOR = b"weavenet control 3, acceptor"
 """The identities in SPAKE2. They are roles, because the names of the hosts are known only after `Hello`."""
-ONLY_WE = "password specified, but peer requested an unencrypted connection"
-ONLY_THEY = "no password specified, but peer requested an encrypted connection"
+ONLY_LOCAL_PASSWORD = "password specified, but peer requested an unencrypted connection"
+ONLY_REMOTE_PASSWORD = "no password specified, but peer requested an encrypted connection"
 """The messages of Weave Net."""
 NOT_ACCEPTED = "authentication failed: the peer rejected this host's password"
 WRONG = "authentication failed: the peer has a different password"
@@ -79,14 +79,14 @@ WEAVE_NET = "the peer runs Weave Net"
 TOO_MANY = "rate limited: too many failed handshakes with this address"
 PEER_THROTTLES = "rate limited by the peer: too many failed handshakes from this host's address"
 
-assert len(ASKS_FOR_STREAM) == len(MAGIC), "told apart by what is read first"
+assert len(STREAM_PREAMBLE) == len(MAGIC), "told apart by what is read first"
 
 Entropy = Callable[[int], bytes]
 """Returns as many random bytes as requested."""
 
 
 @dataclass(frozen=True, slots=True)
-class Agreed:
+class HandshakeSucceeded:
     """The handshake has succeeded."""
 
     secret: bytes = field(repr=False)
@@ -113,13 +113,13 @@ class Refused:
     """The acceptor has another password than the one that it has used."""
 
     @property
-    def is_for_password(self) -> bool:
+    def is_password_mismatch(self) -> bool:
         """Whether another password might be accepted."""
         return self.code in (Problem.WRONG_PASSWORD, Problem.PASSWORD_MISSING)
 
 
 @dataclass(frozen=True, slots=True)
-class StreamAsked:
+class StreamRequested:
     """The dialler, which has not proved anything yet, asks to use the connection as a TCP stream of frames."""
 
     tag: bytes
@@ -146,19 +146,19 @@ class Handshake:
         self._share = self._their_versions = b""
         self._transcript = b""
         self._version = VERSION_MAX
-        self._agreed: Agreed | None = None
+        self._agreed: HandshakeSucceeded | None = None
         self._our_proof = self._their_proof = b""
         self._has_tried_password = False
         self._next = self._on_magic
         self.wants = len(MAGIC)
         """The number of bytes that `receive` needs next."""
-        self.outcome: Agreed | Refused | StreamAsked | None = None
+        self.outcome: HandshakeSucceeded | Refused | StreamRequested | None = None
         """The result; None until the handshake has ended."""
 
     @property
     def is_guess(self) -> bool:
         """Return whether the other end has tried a password without success, or without success so far."""
-        return self._has_tried_password and not isinstance(self.outcome, Agreed)
+        return self._has_tried_password and not isinstance(self.outcome, HandshakeSucceeded)
 
     @property
     def wants_share(self) -> bool:
@@ -203,14 +203,14 @@ class Handshake:
         # The first five bytes are read alone. So a client of another protocol is refused before it has sent 40 bytes.
         if data == MAGIC:
             self.wants, self._next = VERSIONS_SIZE, self._on_versions
-        elif data == ASKS_FOR_STREAM and not self._is_dialler:
+        elif data == STREAM_PREAMBLE and not self._is_dialler:
             self.wants, self._next = STREAM_TAG_SIZE, self._on_stream_tag
         else:
             self._refuse(Problem.NOT_A_PEER, "handshake failed: not the weavenet protocol")
         return b""
 
     def _on_stream_tag(self, data: bytes) -> bytes:
-        self.outcome = StreamAsked(data)
+        self.outcome = StreamRequested(data)
         return b""
 
     def _on_versions(self, data: bytes) -> bytes:
@@ -227,7 +227,7 @@ class Handshake:
         least, greatest, flags = data[:3]
         has_password, self._peer_has_two = bool(flags & HAS_PASSWORD), bool(flags & HAS_TWO)
         if not self._is_dialler:
-            key = answering_key(self._keys, has_password=has_password, wants_new=bool(flags & WANTS_NEW))
+            key = acceptor_key(self._keys, has_password=has_password, wants_new=bool(flags & WANTS_NEW))
             self._use(key, HAS_TWO * (len(self._keys) > 1 and all(self._keys)))
         reply = b"" if self._is_dialler else self._preamble
         if max(least, VERSION_MIN) > min(greatest, VERSION_MAX):
@@ -237,7 +237,7 @@ class Handshake:
         elif self._is_dialler and flags & THROTTLED:
             self._refuse(Problem.THROTTLED, PEER_THROTTLES)
         elif has_password != (self._spake is not None):
-            self._refuse(Problem.PASSWORD_MISSING, ONLY_THEY if has_password else ONLY_WE)
+            self._refuse(Problem.PASSWORD_MISSING, ONLY_REMOTE_PASSWORD if has_password else ONLY_LOCAL_PASSWORD)
         elif data[-RANDOM_SIZE:] == self._preamble[-RANDOM_SIZE:]:
             self._refuse(Problem.NOT_A_PEER, "handshake failed: the peer reflected our own message")
         else:
@@ -288,9 +288,9 @@ class Handshake:
         except (NoPoint, SPAKEError):
             return None
 
-    def _agreement(self, key: bytes, *, is_sealed: bool) -> Agreed:
+    def _agreement(self, key: bytes, *, is_sealed: bool) -> HandshakeSucceeded:
         secret, control = self._derive(key, b"weave link"), self._derive(key, b"weave channel")
-        return Agreed(secret, control, is_sealed, self._version, self._by_old_password)
+        return HandshakeSucceeded(secret, control, is_sealed, self._version, self._by_old_password)
 
     def _derive(self, key: bytes, person: bytes) -> bytes:
         """Derive 32 bytes for one purpose (`person`) from the key and all bytes that were exchanged."""

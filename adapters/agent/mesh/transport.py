@@ -1,7 +1,7 @@
 """The TCP connections to other agents, which carry control messages.
 
 The loop calls `dial`, `send` and `hangup` for the effects of those names. What happens to connections goes to the
-replica as events: `LinkUp`, `Received`, `Misbehaved`, `LinkDown`, `DialFailed`. No decisions are made here.
+replica as events: `LinkUp`, `Received`, `ProtocolViolated`, `LinkDown`, `DialFailed`. No decisions are made here.
 
 A connection is reported after its handshake has succeeded. Both ends then share a secret; it is in the keyring under
 the session name that `LinkUp` contains. If the handshake of an outgoing connection fails, `DialFailed` reports it. For
@@ -27,14 +27,14 @@ from typing import Any
 
 from adapters.agent.mesh.authenticator import Authenticator
 from adapters.agent.mesh.dial import call
-from adapters.agent.mesh.framing import Channel, FrameReader, PlainChannel, packed
-from adapters.agent.mesh.handshake import Agreed, Refused, StreamAsked
+from adapters.agent.mesh.framing import Channel, FrameReader, PlaintextChannel, packed
+from adapters.agent.mesh.handshake import HandshakeSucceeded, Refused, StreamRequested
 from adapters.agent.mesh.keyring import GRACE_S, Keyring
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.peer_address import PORT, parse_target
 from core.effects import Dial, Effect, Hangup, Send
 from core.errors import PeerFault
-from core.events import DialFailed, Event, LinkDown, LinkUp, Misbehaved, Received
+from core.events import DialFailed, Event, LinkDown, LinkUp, ProtocolViolated, Received
 from core.health.problems import Problem, socket_problem
 from core.log_level import LogLevel, WriteLog
 from core.protocol.messages import Message
@@ -264,7 +264,7 @@ class Transport(AgentPart):
             raise
         if isinstance(outcome, Refused):
             return replace(outcome, reason="; ".join(filter(None, (outcome.reason, self._authenticator.warning))))
-        if isinstance(outcome, StreamAsked):
+        if isinstance(outcome, StreamRequested):
             self._take_stream(outcome.tag, writer.get_extra_info("socket"))
             # This closes only our descriptor; `take_stream` has duplicated the socket if it wants to keep it.
             writer.transport.abort()
@@ -279,7 +279,7 @@ class Transport(AgentPart):
         *,
         remote: HostPort,
         target: str | None,
-        agreed: Agreed,
+        agreed: HandshakeSucceeded,
     ) -> None:
         """Report a connection after its handshake, and start to read from it."""
         is_dialler = target is not None
@@ -317,7 +317,7 @@ class Transport(AgentPart):
                     if link not in self._connections:
                         return
             except PeerFault as fault:
-                self._report(Misbehaved(link, str(fault)))
+                self._report(ProtocolViolated(link, str(fault)))
                 return
 
     def _disconnect(self, link: LinkId, reason: str, code: Problem) -> None:
@@ -366,13 +366,13 @@ def _address(host: str, port: int, _flow: int = 0, zone: int = 0) -> HostPort:
     return host_port_of(str(HostPort(f"{host}%{zone}" if zone else host, port)))
 
 
-def _channel(agreed: Agreed, *, is_dialler: bool) -> Channel:
+def _channel(agreed: HandshakeSucceeded, *, is_dialler: bool) -> Channel:
     if not agreed.is_sealed:
-        return PlainChannel()
+        return PlaintextChannel()
     # Imported only here: agents without a password need not load libsodium.
-    from adapters.agent.mesh.framing import SealedChannel
+    from adapters.agent.mesh.framing import EncryptedChannel
 
-    return SealedChannel(agreed.control, is_dialler=is_dialler)
+    return EncryptedChannel(agreed.control, is_dialler=is_dialler)
 
 
 def _set_socket_options(connection: socket.socket) -> None:

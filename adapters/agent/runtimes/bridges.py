@@ -22,7 +22,7 @@ from adapters.shared.docker.socket_holders import SocketHolders
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from core.events import Event, KernelChanged
-from core.kernel.part import THE_HOST
+from core.kernel.part import HOST_SCOPE
 
 POLL_S = 0.5
 POLLS_MAX = 60
@@ -65,7 +65,7 @@ class RuntimeBridges(AgentPart):
                 reported, known = tuple(name for name in present if name in names), reported
                 if reported != known:
                     self._driver.set_runtime_bridges(reported)
-                    self._report(KernelChanged(THE_HOST))
+                    self._report(KernelChanged(HOST_SCOPE))
             await asyncio.sleep(POLL_S)
 
     def _query(self) -> list[str]:

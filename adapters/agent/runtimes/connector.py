@@ -1,8 +1,8 @@
 """Attaches and detaches containers on behalf of container runtimes: the logic shared by the CNI and netavark plugins.
 
-Each plugin parses the runtime's request into a `Wanted` and formats the result; `Connector` sends the requests to the
-replica. The plugins keep no state: a runtime's interface is an ordinary attachment, with an `InterfaceRecord` that
-names the network, so it survives an agent restart.
+Each plugin parses the runtime's request into a `RequestedInterface` and formats the result; `Connector` sends the
+requests to the replica. The plugins keep no state: a runtime's interface is an ordinary attachment, with an
+`InterfaceRecord` that names the network, so it survives an agent restart.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
-from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, Wanted
+from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, RequestedInterface
 from adapters.agent.runtimes.cni.request import REFUSED, TRY_AGAIN, CniError
 from adapters.agent.runtimes.cni.versions import Interface, Result
-from adapters.agent.runtimes.keyed_locks import Turns
+from adapters.agent.runtimes.keyed_locks import KeyedLocks
 from core.attach.exposure import HOST_NETNS
 from core.effects import Ok, Refusal
-from core.events import AttachAsked, ContainerGone, DetachAsked, Event, WorkloadIs
+from core.events import AttachRequested, ContainerGone, DetachRequested, Event, SetWorkload
 from core.facts.types import InterfaceRecord
 from core.kernel.desired import host_ifname
 from core.kernel.plan import EXPOSED, AttachmentId
@@ -41,7 +41,7 @@ class Connector:
         self._state = state
         self._ask = ask
         self._tell = tell
-        self.turns = Turns()
+        self.turns = KeyedLocks()
         """Per-interface locks that serialise requests. Callers of `connect` and `detach` must hold the lock."""
 
     async def connect(
@@ -49,8 +49,8 @@ class Connector:
         attachment: AttachmentId,
         netns: str,
         network: str,
-        asked: Wanted,
-        find_workload: Callable[[], Awaitable[WorkloadIs | None]] | None = None,
+        asked: RequestedInterface,
+        find_workload: Callable[[], Awaitable[SetWorkload | None]] | None = None,
     ) -> Result:
         """Attach a container; `network` is the runtime's name for the network.
 
@@ -65,7 +65,7 @@ class Connector:
         others = self._state.routed_by_others(attachment)
         routes = tuple(route for route in _routes(asked, gateways) if route[0] not in others)
         texts = tuple(f"{to} {gateway}" for to, gateway in routes)
-        event = AttachAsked(
+        event = AttachRequested(
             RequestId(0),
             *attachment,
             netns,
@@ -86,7 +86,7 @@ class Connector:
         with_gateway = tuple((cidr, asked.gateway or gateways.get(":" in cidr, "")) for cidr in addresses)
         return Result(interfaces, with_gateway, routes, asked.dns)
 
-    async def _attach(self, event: AttachAsked) -> tuple[str, ...]:
+    async def _attach(self, event: AttachRequested) -> tuple[str, ...]:
         """Attach an interface; return its addresses. Raises: CniError."""
         try:
             async with asyncio.timeout(ADD_TIMEOUT_S):
@@ -114,7 +114,7 @@ class Connector:
                 and universe.clip(subnet_of(subnet)) is not None
             )
             if missing:
-                await self._attach(AttachAsked(RequestId(0), *EXPOSED, HOST_NETNS, missing, multicast_route=False))
+                await self._attach(AttachRequested(RequestId(0), *EXPOSED, HOST_NETNS, missing, multicast_route=False))
                 found = self._state.exposed()
         gateways = dict[bool, str]()
         nearest = sorted(found, key=lambda cidr: not any(cidr_of(cidr).address in subnet_of(one) for one in subnets))
@@ -130,7 +130,9 @@ class Connector:
         """
         if address:
             async with self.turns.at(*EXPOSED):
-                await self._attach(AttachAsked(RequestId(0), *EXPOSED, HOST_NETNS, (address,), multicast_route=False))
+                await self._attach(
+                    AttachRequested(RequestId(0), *EXPOSED, HOST_NETNS, (address,), multicast_route=False)
+                )
         await self.gateways(())
 
     async def remove(self, attachment: AttachmentId, *, is_chosen: bool) -> None:
@@ -156,7 +158,7 @@ class Connector:
                 raise CniError(TRY_AGAIN, f"{attachment[1]} of {attachment[0]} is not removed yet: {why}")
             record = self._state.attachment(attachment)
             addresses = () if record is None else record.addresses
-            asked = DetachAsked(RequestId(0), *attachment, addresses, is_ended=not is_chosen)
+            asked = DetachRequested(RequestId(0), *attachment, addresses, is_ended=not is_chosen)
             reply = await self._ask(lambda number: replace(asked, request=number))  # noqa: B023
             if isinstance(reply, Refusal):
                 # Another request is changing the interface.
@@ -169,7 +171,7 @@ def _subnet(text: str) -> str:
     return text.removeprefix("net:") if text.startswith("net:") else str(cidr_of(text).subnet)
 
 
-def _routes(asked: Wanted, gateways: Mapping[bool, str]) -> tuple[tuple[str, str], ...]:
+def _routes(asked: RequestedInterface, gateways: Mapping[bool, str]) -> tuple[tuple[str, str], ...]:
     """Return destination and gateway of all routes that a container gets."""
     if asked.routes is None:
         through = {":" in asked.gateway: asked.gateway} if asked.gateway else gateways

@@ -15,7 +15,7 @@ class _Turn:
     """The number of requests that hold or await the lock."""
 
 
-class Turns:
+class KeyedLocks:
     """One lock for each key that is in use."""
 
     def __init__(self) -> None:

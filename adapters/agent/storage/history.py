@@ -21,7 +21,7 @@ from pathlib import Path
 
 import msgpack
 
-from adapters.agent.storage.sqlite_tables import overlook_strict, typed
+from adapters.agent.storage.sqlite_tables import ignore_strict, typed
 from core.effects import Persist
 from crdt.fact import Delta, Origin
 
@@ -236,7 +236,7 @@ class History:
         if self._database is not None:
             return
         self._path.touch(mode=0o600)
-        overlook_strict(self._path, APPLICATION_ID)
+        ignore_strict(self._path, APPLICATION_ID)
         database = sqlite3.connect(self._path, timeout=0.5, isolation_level=None, check_same_thread=False)
         try:
             self._database = database

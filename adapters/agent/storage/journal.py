@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 
 from adapters.agent.storage.history import History
-from adapters.agent.storage.journal_file import UNWRITABLE, JournalError, JournalFile, Opened
+from adapters.agent.storage.journal_file import UNWRITABLE, JournalError, JournalFile, OpenedJournal
 from adapters.shared.clock import now
 from core.config import Recovered
 from core.effects import Persist
@@ -75,7 +75,7 @@ class Journal:
 
     def __init__(
         self,
-        opened: Opened,
+        opened: OpenedJournal,
         lock: int,
         post: Callable[..., object],
         *,

@@ -28,7 +28,7 @@ from types import NoneType
 from urllib.parse import quote
 
 from adapters.agent.part import StartError
-from adapters.agent.storage.sqlite_tables import is_typed, overlook_strict, with_strict, without_strict
+from adapters.agent.storage.sqlite_tables import ignore_strict, is_typed, with_strict, without_strict
 from core.config import Recovered
 from core.effects import Persist
 from core.types import PeerName
@@ -88,7 +88,7 @@ class _Refused(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class OpenedJournal:
     """The open file of a journal, and what it held."""
 
     file: JournalFile | UnwritableJournalFile
@@ -110,7 +110,7 @@ class JournalFile:
         )
 
     @staticmethod
-    def open(path: Path, peer: PeerName, *, wall_ms: int) -> Opened:
+    def open(path: Path, peer: PeerName, *, wall_ms: int) -> OpenedJournal:
         """Open the file. Create a new one if there is none, or if the file is damaged or belongs to another peer.
 
         The number of a new incarnation is the wall clock in seconds, or higher if the file contains a higher one.
@@ -219,7 +219,7 @@ class JournalFile:
         if row is not None:
             self._delete(row[0])
 
-    def recover(self, peer: PeerName, born: int, notes: tuple[str, ...]) -> Opened:
+    def recover(self, peer: PeerName, born: int, notes: tuple[str, ...]) -> OpenedJournal:
         """Verify all streams, delete damaged ones, and write peer name and incarnation. Synced on return.
 
         `born` is the number of the incarnation if a new one begins and the file contains no higher number.
@@ -256,7 +256,7 @@ class JournalFile:
         database.execute("DELETE FROM self")
         database.execute("INSERT INTO self VALUES (?, ?, ?)", (peer, incarnation, _checksum(peer, incarnation)))
         database.execute("COMMIT")
-        return Opened(self, Recovered(Origin(peer, incarnation), tuple(streams)), tuple(said))
+        return OpenedJournal(self, Recovered(Origin(peer, incarnation), tuple(streams)), tuple(said))
 
     def _stored(self) -> Iterator[tuple[int, Delta, bool]]:
         """Yield for each stream: its row number, the stream as one delta, and whether its checksum is right."""
@@ -285,7 +285,7 @@ class JournalFile:
 class UnwritableJournalFile:
     """Stands in for a file that could be read at the start, but not written. Each commit tries to open it again."""
 
-    def __init__(self, path: Path, copy: Opened) -> None:
+    def __init__(self, path: Path, copy: OpenedJournal) -> None:
         self._path = path
         self._origin = copy.recovered.origin
         self._file = copy.file
@@ -347,7 +347,7 @@ def _is_unwritable(error: sqlite3.Error | OSError) -> bool:
     return _primary_code(error) in codes
 
 
-def _open_or_replace(path: Path, peer: PeerName, born: int) -> Opened:
+def _open_or_replace(path: Path, peer: PeerName, born: int) -> OpenedJournal:
     """Open the file; replace it if it is damaged. Raises: sqlite3.Error, OSError, JournalError."""
     try:
         return _open_or_create(path, peer, born, ())
@@ -357,7 +357,7 @@ def _open_or_replace(path: Path, peer: PeerName, born: int) -> Opened:
         return _open_or_create(path, peer, born, (note,))
 
 
-def _open_copy(path: Path, peer: PeerName, born: int) -> Opened | None:
+def _open_copy(path: Path, peer: PeerName, born: int) -> OpenedJournal | None:
     """Read the file into memory without writing to the disk. Return None unless it holds the stream of this host.
 
     Raises: JournalError when a newer version wrote the file.
@@ -387,7 +387,7 @@ def _create(path: Path) -> None:
     path.chmod(0o600)
 
 
-def _open_or_create(path: Path, peer: PeerName, born: int, notes: tuple[str, ...]) -> Opened:
+def _open_or_create(path: Path, peer: PeerName, born: int, notes: tuple[str, ...]) -> OpenedJournal:
     """Open the file, or create it.
 
     Raises: _Damaged; sqlite3.Error when the disk reports an error; JournalError when a newer version wrote the file.
@@ -395,7 +395,7 @@ def _open_or_create(path: Path, peer: PeerName, born: int, notes: tuple[str, ...
     _create(path)
     file = None
     try:
-        overlook_strict(path, APPLICATION_ID)
+        ignore_strict(path, APPLICATION_ID)
         file = JournalFile(path)
         _check_schema(path, file._database)
         return file.recover(peer, born, notes)

@@ -35,7 +35,7 @@ from core.formats.recording import (
     Found,
     Record,
     Told,
-    decisions_of,
+    effect_digests,
     encode,
 )
 from core.log_level import LogLevel, WriteLog
@@ -96,7 +96,7 @@ class Recorder:
     def record_effects(self, effects: list[Effect]) -> None:
         """Record the effects of the last event."""
         if self._is_recording:
-            self._add(decisions_of(effects))
+            self._add(effect_digests(effects))
 
     def record_failure(self, error: Exception) -> None:
         """Record that the last event hit a bug, and end the recording."""

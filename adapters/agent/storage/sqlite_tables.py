@@ -30,7 +30,7 @@ def without_strict(statement: str) -> str:
     return head + mark + options.replace(" STRICT,", "").replace(" STRICT", "")
 
 
-def overlook_strict(path: Path, application_id: int) -> None:
+def ignore_strict(path: Path, application_id: int) -> None:
     """Remove `STRICT` from a file's schema if this SQLite does not support it. Call this before opening the file.
 
     Raises: sqlite3.Error.

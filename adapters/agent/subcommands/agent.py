@@ -50,7 +50,7 @@ def agent(words: list[str]) -> int:
     finally:
         remove_pid(settings.runtime)
     if settings.config.is_node and uninstall.is_removed(os.environ):
-        uninstall.leave_runtime(os.environ)
+        uninstall.remove_runtime_config(os.environ)
         remove_all(settings)
         uninstall.empty(settings.runtime, settings.data)
         return 0

@@ -7,9 +7,9 @@ import shlex
 from collections.abc import Mapping
 from typing import Any
 
-from adapters.agent.children.docker_proxy import place_shims
+from adapters.agent.children.docker_proxy import install_shims
 from adapters.shared.command_line import Failure, tell
-from adapters.shared.dns.container_resolv_conf import is_pointed, restored
+from adapters.shared.dns.container_resolv_conf import restored, uses_weave_dns
 from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf
 from adapters.shared.docker.client import Docker, DockerError, Missing
 from adapters.shared.docker.hosts import BEGIN, HostsError, change_file, hosts_text, merged, without_dns
@@ -19,14 +19,14 @@ from core.defaults import NAME_SERVER
 
 TIMEOUT_S = 5.0
 """For an answer of Docker. One that hangs must not keep weavenet from ending."""
-SHIM_STAYS = """\
+SHIM_KEPT = """\
 Containers that were created through the proxy now start without the network. They need {0} for that.
 When the last of them is removed: rm -r {0}"""
 
 Description = Mapping[str, Any]
 
 
-def restore_name_servers(settings: Settings) -> None:
+def restore_dns_servers(settings: Settings) -> None:
     """Give running containers back Docker's DNS servers, and let each resolve its own hostname without ours."""
     for found in asyncio.run(_containers(settings, only_running=True)):
         _restore(found, is_for_good=False)
@@ -37,10 +37,10 @@ def release(settings: Settings) -> None:
     shim = settings.data / "shim"
     if shim.is_dir():
         try:
-            place_shims(shim, is_waiting=False)
+            install_shims(shim, is_waiting=False)
         except ProxyError as error:
             raise Failure(f"containers would wait for the network for ever: {error}; repair that, and retry") from error
-        print(SHIM_STAYS.format(shlex.quote(str(shim))))
+        print(SHIM_KEPT.format(shlex.quote(str(shim))))
     for found in asyncio.run(_containers(settings, only_running=False)):
         _restore(found, is_for_good=True)
         if trouble := _trouble(found, settings.config.domain):
@@ -60,7 +60,7 @@ def _restore(found: Description, *, is_for_good: bool) -> None:
     try:
         # Either file may be the user's own, or that of another container.
         if container in found["ResolvConfPath"]:
-            change_resolv_conf(found, lambda text, _: restored(text) if is_pointed(text) else text)
+            change_resolv_conf(found, lambda text, _: restored(text) if uses_weave_dns(text) else text)
         if container in found["HostsPath"] and (config.get("Entrypoint") or [""])[0] == SHIM:
             change_file(found["HostsPath"], container, "hosts", change_hosts)
     except HostsError as error:

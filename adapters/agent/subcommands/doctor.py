@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 
 from adapters.agent import main
-from adapters.shared.command_line import terminal_text
+from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.launch_options import last_settings
 from adapters.shared.problems import finding_text
 from core.health.diagnostic import LOOK, OK, WRONG, Finding
@@ -18,10 +18,12 @@ SAME_CHECK_MAX = 10
 
 def doctor(words: list[str]) -> int:
     """Print the problems, or with `--json` all findings; return 1 if a check failed."""
-    from adapters.agent.doctor.host_checks import settings_in_use
+    from adapters.agent.doctor.host_checks import effective_settings
 
-    found = list(main.examine(settings_in_use(last_settings())))
-    print(json.dumps([asdict(finding) for finding in found], indent=4) if words else terminal_text(summary(found)))
+    found = list(main.diagnose_host(effective_settings(last_settings())))
+    print(
+        json.dumps([asdict(finding) for finding in found], indent=4) if words else sanitize_for_terminal(summary(found))
+    )
     return int(any(finding.verdict == WRONG for finding in found))
 
 

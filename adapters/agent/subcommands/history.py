@@ -15,7 +15,7 @@ def at(words: list[str]) -> int:
     found = last_settings()
     try:
         answer = history_text.at(found.config, found.data / HISTORY_FILE, now().wall_ms, when, what, argument)
-    except history_text.LookError as error:
+    except history_text.QueryError as error:
         raise Failure(str(error)) from None
     print(answer, end="")
     return 0
@@ -27,7 +27,7 @@ def why(words: list[str]) -> int:
     found = last_settings()
     try:
         answer = history_text.why(found.config, found.data / HISTORY_FILE, now().wall_ms, None, what)
-    except history_text.LookError as error:
+    except history_text.QueryError as error:
         raise Failure(str(error)) from None
     print(history_text.why_json(answer) if form else history_text.why_text(answer), end="")
     return 0

@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 
 from adapters.agent import main
-from adapters.agent.children.handover import end_processes
+from adapters.agent.children.handover import stop_processes
 from adapters.agent.storage.journal_file import JournalError
 from adapters.agent.subcommands import docker_containers
 from adapters.shared.command_line import Failure, tell
-from adapters.shared.docker.proxy import NAMED_ADDRESSES
+from adapters.shared.docker.proxy import STATIC_ADDRESSES_FILE
 from adapters.shared.launch_options import last_settings, record_data_directory
 from adapters.shared.options.settings import Settings, runtime_directory
 
@@ -18,10 +18,10 @@ def stop(_words: list[str]) -> int:
     """End the processes that would wait for another agent."""
     runtime = runtime_directory(os.environ)
     # The sleeve of an earlier agent goes on until that of the next one is ready, which an agent may not live to see.
-    main.end_remains(runtime)
-    end_processes(runtime)
+    main.stop_leftovers(runtime)
+    stop_processes(runtime)
     try:
-        docker_containers.restore_name_servers(last_settings())
+        docker_containers.restore_dns_servers(last_settings())
     except Failure as error:
         tell(f"WARNING: Docker's containers may find no names until the next launch: {error}")
     return 0
@@ -32,7 +32,7 @@ def reset(_words: list[str]) -> int:
     # Port and bridge may be others than usual.
     settings = last_settings()
     remove_all(settings)
-    (settings.data / NAMED_ADDRESSES).unlink(missing_ok=True)
+    (settings.data / STATIC_ADDRESSES_FILE).unlink(missing_ok=True)
     record_data_directory(None, os.environ)
     docker_containers.release(settings)
     return 0
@@ -41,16 +41,16 @@ def reset(_words: list[str]) -> int:
 def uninstall(_words: list[str]) -> int:
     """Let containers do without weavenet, because its package is being removed. Raises: Failure."""
     settings = last_settings()
-    main.end_remains(settings.runtime)
-    end_processes(settings.runtime)
+    main.stop_leftovers(settings.runtime)
+    stop_processes(settings.runtime)
     docker_containers.release(settings)
     return 0
 
 
 def remove_all(settings: Settings) -> None:
     """Remove all that agents with these settings have left. Raises: Failure."""
-    end_processes(settings.runtime)
-    main.end_remains(settings.runtime)
+    stop_processes(settings.runtime)
+    main.stop_leftovers(settings.runtime)
     try:
         main.reset(settings)
     except JournalError as error:

@@ -11,7 +11,7 @@ from typing import Protocol
 
 from adapters.agent.part import AgentPart
 from core.events import Event, KernelChanged
-from core.kernel.part import THE_HOST, Part
+from core.kernel.part import HOST_SCOPE, Part
 
 FOREIGN_RULES_CHECK_S = 0.5
 """The polling interval for iptables-legacy, which sends no change notifications. It is short enough that an exposed
@@ -76,5 +76,5 @@ class ForeignRulesWatch(AgentPart):
             await asyncio.sleep(FOREIGN_RULES_CHECK_S)
             rules = self._fingerprint() if self._host.has_nat_rules else None
             if rules is not None and rules != before:
-                self._report(KernelChanged(THE_HOST))
+                self._report(KernelChanged(HOST_SCOPE))
             before = rules

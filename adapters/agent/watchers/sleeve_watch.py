@@ -8,7 +8,7 @@ from typing import Protocol
 
 from adapters.agent.part import AgentPart
 from core.events import Event, KernelChanged
-from core.kernel.part import THE_HOST
+from core.kernel.part import HOST_SCOPE
 from core.log_level import LogLevel, WriteLog
 
 
@@ -53,4 +53,4 @@ class SleeveWatch(AgentPart):
         if self._sleeve.deaths > deaths:
             why = self._sleeve.trouble or "no reason given"
             self._note(LogLevel.WARNING, f"the sleeve's process died, another one starts: {why}")
-            self._report(KernelChanged(THE_HOST))
+            self._report(KernelChanged(HOST_SCOPE))

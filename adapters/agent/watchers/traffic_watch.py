@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from adapters.agent.part import AgentPart
-from core.events import Event, PeersTalked
+from core.events import Event, PeerTrafficSeen
 from core.replica import Replica
 
 INTERVAL_S = 1.0
@@ -26,4 +26,4 @@ class TrafficWatch(AgentPart):
         while True:
             await asyncio.sleep(INTERVAL_S)
             if self._replica.mesh.sessions.own_links.is_sparse and (short_ids := self._take()):
-                self._report(PeersTalked(short_ids))
+                self._report(PeerTrafficSeen(short_ids))

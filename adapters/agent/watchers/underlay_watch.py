@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 
 from adapters.agent.part import AgentPart
 from adapters.shared.options.settings import MTU_OVERHEAD
-from core.events import Event, UnderlaySeen
+from core.events import Event, UnderlayChanged
 from core.log_level import LogLevel, WriteLog
 from core.mesh.underlay import ADDRESSES_MAX
 from core.replica import Replica
@@ -39,7 +39,7 @@ class UnderlayWatch(AgentPart):
             links = selection.link_policies
             neighbours = [link.remote.host for link in links.values()]
             addresses, mtu = await asyncio.to_thread(self._read, neighbours, self._replica.config.bridge)
-            seen = UnderlaySeen(tuple(sorted(addresses[:ADDRESSES_MAX])), max(0, mtu - MTU_OVERHEAD))
+            seen = UnderlayChanged(tuple(sorted(addresses[:ADDRESSES_MAX])), max(0, mtu - MTU_OVERHEAD))
             if seen != before:
                 self._report(seen)
             before = seen
@@ -49,7 +49,7 @@ class UnderlayWatch(AgentPart):
                     break
 
 
-class Upkeep(AgentPart):
+class PeriodicJob(AgentPart):
     """Runs a periodic job that returns a problem or an empty string. A problem is logged and raised as an alarm."""
 
     def __init__(self, job: Callable[[], str], pause_s: float, note: WriteLog) -> None:

@@ -1,6 +1,6 @@
 """Streams topology map updates to web UI clients as server-sent events (the browser's EventSource).
 
-`PageRoutes` calls `join` for each browser tab and forwards the events of its `Client`. A client first receives a full
+`WebUiRoutes` calls `join` for each browser tab and forwards the events of its `Client`. A client first receives a full
 snapshot, then only deltas. If it reads too slowly, its queue is dropped and it receives a new snapshot. A slow client
 therefore costs a bounded queue and delays no other client.
 

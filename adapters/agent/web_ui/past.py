@@ -8,7 +8,7 @@ import random
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from adapters.agent.http.history_text import LookError
+from adapters.agent.http.history_text import QueryError
 from adapters.agent.http.time_parser import WALL_MAX_MS
 from adapters.agent.storage.history_reader import HistoryError, past, timeline
 from adapters.agent.storage.history_reader import Past as HistoryPast
@@ -25,7 +25,7 @@ COLUMNS = 240
 
 
 @dataclass(frozen=True, slots=True)
-class PictureHistory:
+class TopologyHistory:
     """This host's history, as the web UI uses it. Thread-safe."""
 
     config: Config
@@ -34,14 +34,14 @@ class PictureHistory:
     """The file; None without a history."""
 
     @classmethod
-    def of(cls, settings: Settings) -> PictureHistory:
+    def of(cls, settings: Settings) -> TopologyHistory:
         """Return the history for an agent's settings."""
         return cls(settings.config, settings.data / HISTORY_FILE if settings.history_size_max else None)
 
     def then(self, at: str, since: str = "") -> str:
         """Return the topology map at time `at` as JSON, with the changes since `since`; both are Unix times in ms.
 
-        O(all facts). Raises: LookError.
+        O(all facts). Raises: QueryError.
         """
         at_ms = _milliseconds(at)
         since_ms = _milliseconds(since) if since else at_ms
@@ -54,7 +54,7 @@ class PictureHistory:
                     # If the history begins after `since`, no changes are shown.
                     lines = news(self._draw(past(self._file(), since_ms)), picture)
         except HistoryError as error:
-            raise LookError(str(error)) from None
+            raise QueryError(str(error)) from None
         about = {
             "at_ms": found.asked_ms,
             "learnt_ms": found.entry_ms,
@@ -68,11 +68,11 @@ class PictureHistory:
         return json.dumps(about, separators=(",", ":"))
 
     def columns(self, now_ms: int) -> str:
-        """Return the history's time range and the number of changes per column, as JSON. Raises: LookError."""
+        """Return the history's time range and the number of changes per column, as JSON. Raises: QueryError."""
         try:
             found = timeline(self._file(), now_ms, COLUMNS)
         except HistoryError as error:
-            raise LookError(str(error)) from None
+            raise QueryError(str(error)) from None
         gaps = [{"at_ms": at_ms, "why": why} for at_ms, why in found.gaps]
         about = {"begin_ms": found.begin_ms, "end_ms": found.end_ms, "columns": found.counts, "gaps": gaps}
         return json.dumps(about, separators=(",", ":"))
@@ -83,12 +83,12 @@ class PictureHistory:
 
     def _file(self) -> Path:
         if self.path is None:
-            raise LookError("this host keeps no history: it was launched with --history-size 0")
+            raise QueryError("this host keeps no history: it was launched with --history-size 0")
         return self.path
 
 
 def _milliseconds(text: str) -> int:
-    """Parse a Unix time in milliseconds. Raises: LookError."""
+    """Parse a Unix time in milliseconds. Raises: QueryError."""
     if not (text.isascii() and text.isdigit()) or len(text) > 15 or int(text) > WALL_MAX_MS:
-        raise LookError(f"{text[:30]!r} is no time: milliseconds since 1970")
+        raise QueryError(f"{text[:30]!r} is no time: milliseconds since 1970")
     return int(text)

@@ -17,7 +17,7 @@ from aiohttp import web
 from adapters.agent.http.cross_site import HEADERS
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.web_ui.event_stream import CLIENTS_MAX, Client, EventStream, within
-from adapters.agent.web_ui.past import PictureHistory
+from adapters.agent.web_ui.past import TopologyHistory
 from adapters.shared.clock import now
 
 HEARTBEAT_S = 15.0
@@ -42,10 +42,10 @@ KINDS = {
 """Media types by the suffix of the file name. Other files, such as licences, are not served."""
 
 
-class PageRoutes(AgentPart):
+class WebUiRoutes(AgentPart):
     """The handlers of all web UI routes."""
 
-    def __init__(self, event_stream: EventStream, history: PictureHistory, look: Look) -> None:
+    def __init__(self, event_stream: EventStream, history: TopologyHistory, look: Look) -> None:
         self._event_stream = event_stream
         self._history = history
         self._look = look

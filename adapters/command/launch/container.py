@@ -370,7 +370,7 @@ def _await(docker: str, container: str, ready: Path) -> None:
     """Wait until the agent says that it works. Raises: LaunchError with what it said instead, DockerError."""
     until, progress = time.monotonic() + READY_TIMEOUT_S, Progress(lambda: _log(docker, container, lines=1))
     while time.monotonic() < until:
-        progress.say_if_late()
+        progress.report_if_slow()
         # The state is read before the message: if the container has ended by then, its message is complete.
         state = ask(docker, "GET", f"/containers/{container}/json")["State"]
         said = ready.read_text() if ready.exists() else ""

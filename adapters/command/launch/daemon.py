@@ -38,7 +38,7 @@ class Progress:
         self._speaks_at_s = self._began_s + PROGRESS_AFTER_S
         self._is_first = True
 
-    def say_if_late(self) -> None:
+    def report_if_slow(self) -> None:
         """Call this again and again."""
         now_s = time.monotonic()
         if now_s <= self._speaks_at_s:
@@ -145,5 +145,5 @@ def _await(reading: int, process: subprocess.Popen[bytes], log: Path) -> str:
             answer += data
         elif process.poll() is not None:
             return answer.decode(errors="replace")
-        progress.say_if_late()
+        progress.report_if_slow()
     return f"the agent was not ready within {READY_TIMEOUT_S:.0f} seconds"

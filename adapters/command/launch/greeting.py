@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 from adapters.command.launch import token
 from adapters.shared.agent_client import AgentError
-from adapters.shared.agent_queries import Peers, ask_peers
+from adapters.shared.agent_queries import Peers, fetch_peers
 from adapters.shared.command_line import sudo
 from adapters.shared.options.settings import Settings
-from adapters.shared.problems import TIMEOUT_S, ask_troubles
+from adapters.shared.problems import TIMEOUT_S, fetch_problems
 from core.health.diagnostic import WRONG
 
 CONNECT_S = 4.0
@@ -27,7 +27,7 @@ def greeting(settings: Settings, password: str, join_line: str) -> str:
     """
     lines, is_encrypted = [f"weave runs on {settings.config.nickname}."], None
     try:
-        is_encrypted = ask_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]["Encryption"]
+        is_encrypted = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]["Encryption"]
         lines[0] += f" Traffic between hosts is {'encrypted' if is_encrypted else 'not encrypted'}."
         lines += _connections(settings, password)
     except AgentError as error:
@@ -52,7 +52,7 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
     """Yield to whom this host is connected, or why it is not. Raises: AgentError."""
     end_s = time.monotonic() + CONNECT_S
     while True:
-        report = ask_peers(settings.socket, timeout_s=TIMEOUT_S)
+        report = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)
         names = _neighbours(report)
         if names or all(one["State"] in ("failed", "departed") for one in report["Router"]["Connections"]):
             break
@@ -63,7 +63,7 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
         more = f" and {len(names) - SHOWN_MAX} more" if names[SHOWN_MAX:] else ""
         yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
     # A password that a person has chosen is never shown; one of a token is on the screen already.
-    found = ask_troubles(settings.socket, shown_password=password if token.GENERATED.fullmatch(password) else "")
+    found = fetch_problems(settings.socket, shown_password=password if token.GENERATED.fullmatch(password) else "")
     found = [one for one in found if one.verdict == WRONG or (one.what == "peers" and not names)]
     if found:
         is_waiting = not names and any(one.what in ("peers", "peer name") for one in found)

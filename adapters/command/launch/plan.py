@@ -18,7 +18,7 @@ from pathlib import Path
 from adapters.command.launch import container, systemd, token
 from adapters.shared import defaults_file, password, saved_config, systemd_unit
 from adapters.shared.agent_process import last_options
-from adapters.shared.command_line import Failure, be_root, warn
+from adapters.shared.command_line import Failure, ensure_root, warn
 from adapters.shared.defaults_file import Defaults
 from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.launch_options import (
@@ -65,7 +65,7 @@ def plan_launch(words: list[str], secret: str, env: MutableMapping[str, str]) ->
     words = [word for word in words if word not in (token.SECURE, token.JOINED)]
     typed = settings_of(words, env)
     token.check_peers(typed.config.targets)
-    be_root()
+    ensure_root()
     unit = systemd_unit.find(env)
     has_unit, resumes = unit is not None and bool(unit.file), typed.config.resume
     defaults = defaults_file.read() if has_unit else Defaults()
@@ -74,9 +74,9 @@ def plan_launch(words: list[str], secret: str, env: MutableMapping[str, str]) ->
     detected: list[str] = []
     if resumes and all(map(is_resume, words)):
         detected, words = _restore(previous, data, defaults, env)
-    uses_unit = has_unit and not {systemd.DECLINED, container.OPTION} & set(words)
+    uses_unit = has_unit and not {systemd.NO_RESTART, container.OPTION} & set(words)
     if not uses_unit and defaults.has_password:
-        warn(f"the password in {defaults_file.FILE} is not used with {systemd.DECLINED} or {container.OPTION}")
+        warn(f"the password in {defaults_file.FILE} is not used with {systemd.NO_RESTART} or {container.OPTION}")
     defaults = defaults if uses_unit else Defaults()
     settings = _with_defaults(defaults, [*detected, *words], env)
     settings = replace(settings, config=replace(settings.config, resume=resumes))

@@ -16,9 +16,9 @@ from pathlib import Path
 from adapters.command.common import control_socket
 from adapters.command.launch import container, daemon
 from adapters.shared import saved_config, systemd_unit
-from adapters.shared.agent_client import AgentError, NotThere, Refused, ask
+from adapters.shared.agent_client import AgentError, Refused, RouteNotFound, ask
 from adapters.shared.agent_process import last_options
-from adapters.shared.agent_queries import ask_peers
+from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import warn
 from adapters.shared.host_network import listening_on
 from adapters.shared.launch_options import describe, settings_of
@@ -34,7 +34,7 @@ def key_fingerprints() -> list[str] | None:
     """Return the `password.fingerprints` of the agent; None if it is too old to report them. Raises: AgentError."""
     try:
         return list(json.loads(ask(control_socket(), "GET", "/key-fingerprints", timeout_s=TIMEOUT_S)))
-    except (NotThere, Refused):
+    except (RouteNotFound, Refused):
         return None
 
 
@@ -56,7 +56,7 @@ def current_config(runtime: Path, data: Path, pid: int | None) -> SavedConfig:
     # If the agent does not respond or has just exited, the saved configuration is the best that is known.
     with contextlib.suppress(AgentError, OSError):
         is_old = key_fingerprints() is None
-        if is_old and not ask_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"]["Encryption"]:
+        if is_old and not fetch_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"]["Encryption"]:
             saved = replace(saved.with_key(None), encryption=Encryption.OPTIONAL)
         elif is_old and not saved.expects_password:
             saved = replace(saved, encryption=Encryption.EXPECTED)

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from adapters.command.launch import container, daemon, running, systemd, token
-from adapters.command.launch.upgrade import BACK_TIMEOUT_S, ask_running, until_back
+from adapters.command.launch.upgrade import RECONNECT_TIMEOUT_S, fetch_agent_state, wait_for_reconnect
 from adapters.shared import agent_process, saved_config
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.launch_options import last_settings
@@ -37,7 +37,7 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
         raise Failure("this host is a node of Kubernetes: change the Secret weave-passwd, and restart the DaemonSet")
     for warning in warnings_about(password):
         warn(warning)
-    before, settings = ask_running(), last_settings()
+    before, settings = fetch_agent_state(), last_settings()
     saved, key = running.current_config(runtime, settings.data, pid), stretched(password) if password else None
     is_unit = daemon.is_started_by_systemd(pid)
     if is_unit and (saved_config.unit_launch() is None or saved.has_key != before.has_password):
@@ -56,11 +56,11 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
     if is_token:
         join_token = token.token_for(settings, password.partition(SEPARATOR)[0])
         running.save(settings.data, replace(saved.with_key(key), token=join_token, encryption=Encryption.REQUIRED))
-    after = until_back(before)
+    after = wait_for_reconnect(before)
     has = "two passwords" if SEPARATOR in password else "one password" if after.has_password else "no password"
     print(f"this host has {has}; {after.established} of {before.established} connections are back")
     if not after.is_back(before):
-        text = f"some hosts have not reconnected within {BACK_TIMEOUT_S:.0f} s; see 'weave status connections'"
+        text = f"some hosts have not reconnected within {RECONNECT_TIMEOUT_S:.0f} s; see 'weave status connections'"
         raise Failure(f"{text}. If they still have another password, run this again with it in {OLD_VARIABLE}")
     return 0
 

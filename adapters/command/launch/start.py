@@ -12,7 +12,7 @@ from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save
 from adapters.shared import agent_process, defaults_file, saved_config, systemd_unit
 from adapters.shared.command_line import Failure, is_terminal, protect_files, show, tell, warn
 from adapters.shared.docker.client import DockerError
-from adapters.shared.identity import why_renamed
+from adapters.shared.identity import rename_warning
 from adapters.shared.launch_options import last_settings, settings_of
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
@@ -43,7 +43,7 @@ def launch(words: list[str], secret: str) -> int:
     plan = plan_launch(words, secret, os.environ)
     is_starting = plan.unit is not None and plan.unit.is_starting
     if agent_process.running_pid(plan.settings.runtime) is not None or is_starting:
-        started: int | str | None = systemd.returned_pid(plan.words, os.environ, plan.key) if plan.uses_unit else None
+        started: int | str | None = systemd.restarted_pid(plan.words, os.environ, plan.key) if plan.uses_unit else None
     else:
         started = _start(plan, secret)
     if started is None:
@@ -91,7 +91,7 @@ def _start(plan: Plan, secret: str) -> int | str:
         check_defaults(defaults_file.read())
         warn(unused_password_warning(plan.key) if not secret else "")
     unknown_peers = start_lookups(settings.config.targets)
-    for warning in (*warnings_about(secret), why_renamed(settings.data, settings.config.peer)):
+    for warning in (*warnings_about(secret), rename_warning(settings.data, settings.config.peer)):
         warn(warning)
     try:
         docker_queries.check_client(os.environ)
@@ -107,11 +107,11 @@ def _start(plan: Plan, secret: str) -> int | str:
     except (agent_process.LaunchError, DockerError, OSError) as error:
         is_blocked = running.is_weave_net_running(settings.config.port)
         raise Failure(f"{error}\n{WEAVE_NET}" if is_blocked else str(error)) from error
-    if plan.unit is not None and {systemd.DECLINED, container.OPTION} & set(plan.words):
+    if plan.unit is not None and {systemd.NO_RESTART, container.OPTION} & set(plan.words):
         # The unit would start a second agent at boot.
         systemd.leave(os.environ)
     elif plan.unit is not None and not plan.unit.file:
-        print(NO_UNIT.format("\n  ".join(systemd_unit.how_to_install())), file=sys.stderr)
+        print(NO_UNIT.format("\n  ".join(systemd_unit.install_commands())), file=sys.stderr)
     _warn_about_docker(settings, plan.words)
     for peer, why in unknown_peers().items():
         text = f"cannot find peer {peer}: {why}; the agent keeps trying. If the name is wrong"

@@ -23,7 +23,7 @@ from adapters.shared.launch_options import settings_of
 from adapters.shared.password import PasswordError, from_key_file
 from adapters.shared.saved_config import Launch
 
-DECLINED = "--no-restart"
+NO_RESTART = "--no-restart"
 LAUNCHED = "launched.pid"
 """Names the agent that a person has started; systemd has not started it since."""
 LOOK_S = 0.5
@@ -54,7 +54,7 @@ def launch(launch: Launch, key: bytes | None) -> int:
     return pid
 
 
-def returned_pid(words: Sequence[str], env: Mapping[str, str], key: bytes | None) -> int | None:
+def restarted_pid(words: Sequence[str], env: Mapping[str, str], key: bytes | None) -> int | None:
     """Return the agent that systemd has started again, if it has these options; waits until it works."""
     try:
         launch = saved_config.unit_launch()
@@ -139,7 +139,7 @@ def _await(reading: int) -> None:
         if time.monotonic() > look_s:
             found, look_s = unit.state(), time.monotonic() + LOOK_S
             is_over = found is None or found.is_over
-        progress.say_if_late()
+        progress.report_if_slow()
     said = answer.decode(errors="replace").strip()
     if is_over and is_ready(said):
         return

@@ -20,7 +20,7 @@ from adapters.command.launch import container, daemon, running, systemd
 from adapters.command.launch.plan import split_defaults, unused_password_warning
 from adapters.shared import agent_process, defaults_file, systemd_unit
 from adapters.shared.agent_client import AgentError
-from adapters.shared.agent_queries import ask_peers
+from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import Failure, warn
 from adapters.shared.launch_options import last_settings
 from adapters.shared.password import SEPARATOR, fingerprints, stretched
@@ -29,7 +29,7 @@ from core.config import Config
 from core.types import PeerName
 from core.version import VERSION
 
-BACK_TIMEOUT_S = 60.0
+RECONNECT_TIMEOUT_S = 60.0
 """Neighbours call again within some ten seconds; some may be gone for good."""
 POLL_S = 0.2
 NOT_REPLACED = "the agent was not replaced"
@@ -71,7 +71,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     if container.find(runtime) is not None:
         text = "the agent runs in a container: load the new image with 'docker load', then run 'weave stop' and"
         raise Failure(f"{text} 'weave launch --resume'; the kernel keeps forwarding in the meantime")
-    before = ask_running()
+    before = fetch_agent_state()
     if before.version == VERSION and not force:
         print(f"this host runs {VERSION} already, the version that is installed")
         print(_next(before.others, VERSION), end="")
@@ -84,11 +84,11 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     warn(unused_password_warning(key) if systemd.is_installed(os.environ) else "")
     _say(f"starting {VERSION}, which takes the place of {before.version}; the kernel keeps forwarding ...")
     _replace(runtime, pid, key, before)
-    after = until_back(before)
+    after = wait_for_reconnect(before)
     back = f"{after.established} of {before.established} connections are back"
     print(f"this host: {before.version} -> {after.version}; {back}")
     if not after.is_back(before):
-        text = f"some hosts have not reconnected within {BACK_TIMEOUT_S:.0f} s; see 'weave status connections'"
+        text = f"some hosts have not reconnected within {RECONNECT_TIMEOUT_S:.0f} s; see 'weave status connections'"
         if not is_verified:
             text += f". The likely cause is a wrong password, which {before.version} could not check: "
             text += "run 'weave set-password' with the right one"
@@ -144,7 +144,7 @@ def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> Non
             systemd.restart(pid)
             return
         launch = running.launch_of(runtime, pid)
-        if systemd.DECLINED not in options and systemd.is_installed(os.environ):
+        if systemd.NO_RESTART not in options and systemd.is_installed(os.environ):
             systemd.launch(launch, key)
         else:
             daemon.launch(runtime, options, key, replaces=pid, like=launch)
@@ -157,20 +157,20 @@ def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> Non
         raise Failure(f"{text} Reinstall {before.version}, then run{with_password}: {again}") from error
 
 
-def until_back(before: Running) -> Running:
-    """Wait until the connections are back, for at most `BACK_TIMEOUT_S`. Raises: Failure."""
-    deadline = time.monotonic() + BACK_TIMEOUT_S
+def wait_for_reconnect(before: Running) -> Running:
+    """Wait until the connections are back, for at most `RECONNECT_TIMEOUT_S`. Raises: Failure."""
+    deadline = time.monotonic() + RECONNECT_TIMEOUT_S
     while True:
-        found = ask_running()
+        found = fetch_agent_state()
         if found.is_back(before) or time.monotonic() > deadline:
             return found
         time.sleep(POLL_S)
 
 
-def ask_running() -> Running:
+def fetch_agent_state() -> Running:
     """Return the state of the agent. Raises: Failure."""
     try:
-        report = ask_peers(control_socket(), timeout_s=BACK_TIMEOUT_S)
+        report = fetch_peers(control_socket(), timeout_s=RECONNECT_TIMEOUT_S)
     except AgentError as error:
         raise Failure(str(error)) from error
     router = report["Router"]

@@ -8,10 +8,10 @@ import os
 from collections.abc import Iterator, MutableMapping
 from pathlib import Path
 
-from adapters.command.common import Misuse, runtime_directory
+from adapters.command.common import UsageError, runtime_directory
 from adapters.command.migration import finish, from_files, leftovers, move, revert
 from adapters.command.migration.report_files import read_ps, read_report, report_text
-from adapters.shared.command_line import Failure, be_root, protect_files
+from adapters.shared.command_line import Failure, ensure_root, protect_files
 from adapters.shared.docker.client import DockerError
 from adapters.shared.options.docker_proxy import SOCKET
 from adapters.shared.weave_net.api import RouterError
@@ -50,8 +50,8 @@ def _run_step(step: str, operands: list[str], *, is_dry: bool) -> int:
     dead = [word for word in operands if word != "--dead"]
     has_dead = operands[:1] == ["--dead"] and bool(dead) and not any(word.startswith("-") for word in dead)
     if step == "--names" or (operands and not (has_dead and step in ("--finish", "--revert"))):
-        raise Misuse
-    be_root()
+        raise UsageError
+    ensure_root()
     protect_files()
     with _alone():
         match step:

@@ -6,7 +6,7 @@ import json
 import shlex
 from collections.abc import Sequence
 
-from adapters.command.common import ask_or_fail
+from adapters.command.common import request_or_fail
 from adapters.command.migration import gateway, state
 from adapters.command.migration.host import log
 from adapters.shared.command_line import Failure
@@ -22,7 +22,7 @@ without its --mtu option; 'weave status' shows the options."""
 
 def finish(dead: Sequence[str], *, is_dry: bool) -> None:
     """End the migration; `dead` are the hosts that the user declares gone for good. Raises: Failure."""
-    migration = json.loads(ask_or_fail("GET", "/migration"))
+    migration = json.loads(request_or_fail("GET", "/migration"))
     if not gateway.is_here() and migration["Gateway"]:
         raise Failure(f"the gateway runs on {migration['Gateway']}; run 'weave import --finish' there")
     if not gateway.is_here() and not migration["Unclaimed"]:
@@ -36,7 +36,7 @@ def finish(dead: Sequence[str], *, is_dry: bool) -> None:
         log("Would finish the migration" + (f", and take over the addresses of {_labels(left)}" if left else ""))
         return
     log("Taking over the remaining address ranges; every migrated host must confirm")
-    ask_or_fail("DELETE", "/migration")
+    request_or_fail("DELETE", "/migration")
     gateway.remove()
     log("The migration is finished. Run 'weave import --clean' on each host once you will not go back")
     if last_settings().config.mtu == MTU_MAX:

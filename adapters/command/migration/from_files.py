@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import shlex
 
-from adapters.command.common import ask_or_fail, container_of
+from adapters.command.common import container_of, request_or_fail
 from adapters.command.migration import autostart, interfaces
 from adapters.command.migration.host import cidrs_of, docker, is_agent_running, links, log, run
 from adapters.command.migration.report_files import HOST, OldContainer, options_of
@@ -50,14 +50,14 @@ def take_over(report_text: str, containers: tuple[OldContainer, ...], *, is_dry:
 
 def add_names(report: OldReport) -> int:
     """Register the DNS records that Weave Net had on this host; return the exit status. Raises: Failure."""
-    known = {(entry["Hostname"], entry["Address"]) for entry in json.loads(ask_or_fail("GET", "/name"))}
+    known = {(entry["Hostname"], entry["Address"]) for entry in json.loads(request_or_fail("GET", "/name"))}
     status = 0
     for entry in report.own_entries:
         if (entry.name, entry.address) in known:
             continue
         try:
             holder = entry.holder if entry.holder in (EXTERN, HOST) else container_of(entry.holder).name
-            ask_or_fail("POST", f"/name/{holder}", [("fqdn", entry.name), ("address", entry.address)])
+            request_or_fail("POST", f"/name/{holder}", [("fqdn", entry.name), ("address", entry.address)])
             show(f"{entry.name} {entry.address} {holder[:12]}\n")
         except Failure as failure:
             log(f"{entry.name} {entry.address}: not registered, {failure}")

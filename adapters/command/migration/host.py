@@ -15,7 +15,7 @@ from typing import Any
 from adapters.command import docker_queries
 from adapters.command.common import runtime_directory
 from adapters.shared.agent_process import running_pid
-from adapters.shared.command_line import COMMAND, Failure, terminal_text
+from adapters.shared.command_line import COMMAND, Failure, sanitize_for_terminal
 from adapters.shared.docker.client import Missing
 
 WEAVE = (sys.executable, "-P", "-m", COMMAND)
@@ -91,4 +91,4 @@ def wait_until_empty(obstacle: Callable[[], str], timeout_s: float) -> str:
 def log(text: str) -> None:
     """Print a line of progress. A terminal that has gone away must not interrupt a migration."""
     with contextlib.suppress(OSError):
-        print(terminal_text(text), file=sys.stderr, flush=True)
+        print(sanitize_for_terminal(text), file=sys.stderr, flush=True)

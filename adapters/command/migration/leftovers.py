@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from adapters.command.common import ask_or_fail
+from adapters.command.common import request_or_fail
 from adapters.command.migration import iptables_rules, state
 from adapters.command.migration.host import docker, inspect, links, log, remove_container, run
 from adapters.command.migration.router import Router
@@ -33,7 +33,7 @@ def clean(*, is_dry: bool) -> None:
     router, settings = Router.find(), last_settings()
     if router is not None and router.is_running:
         raise Failure("Weave Net is running on this host; migrate it with 'weave import' first")
-    migration = json.loads(ask_or_fail("GET", "/migration"))
+    migration = json.loads(request_or_fail("GET", "/migration"))
     if migration["Gateway"] or migration["Unclaimed"]:
         where = migration["Gateway"] or "one host"
         raise Failure(f"the migration is not finished; run 'weave import --finish' on {where} first")

@@ -13,7 +13,7 @@ import shlex
 import socket
 from collections.abc import Callable, Sequence
 
-from adapters.command.common import ask_or_fail
+from adapters.command.common import request_or_fail
 from adapters.command.migration import autostart, gateway, interfaces, leftovers, revert, state, switch
 from adapters.command.migration.host import cidrs_of, is_agent_running, links, log, wait_until_empty
 from adapters.command.migration.router import Router
@@ -182,7 +182,7 @@ def _await_first_host(saved: State) -> None:
     """Wait until the agent has a connection, unless this is the first host. Raises: Failure."""
 
     def obstacle() -> str:
-        connections = json.loads(ask_or_fail("GET", "/report?format=%7B%7Bjson%20.Router.Connections%7D%7D")) or ()
+        connections = json.loads(request_or_fail("GET", "/report?format=%7B%7Bjson%20.Router.Connections%7D%7D")) or ()
         if any(one["State"] in ("established", "pending") for one in connections):
             return ""
         return "no connection to the first host: " + "; ".join(f"{one['Address']} {one['Info']}" for one in connections)
@@ -200,17 +200,17 @@ def _carry_over(saved: State) -> bool:
         requests.append(("POST", "/expose", [("address", cidr), ("masquerade", str(is_masqueraded).lower())]))
     for holder, name, address in saved.records:
         requests.append(("POST", f"/name/{holder}", [("fqdn", name), ("address", address)]))
-    ask_or_fail("GET", "/ring")
+    request_or_fail("GET", "/ring")
     failures = []
     for method, path, form in requests:
         try:
-            ask_or_fail(method, path, form)
+            request_or_fail(method, path, form)
         except Failure as failure:
             failures.append(f"{path.split('/')[1]} {' '.join(value for _, value in form) or path}: {failure}")
     for _, remove in leftovers.rule_steps(settings):
         remove()
     try:
-        ask_or_fail("POST", "/connect", [("peer", target) for target in saved.old.targets])
+        request_or_fail("POST", "/connect", [("peer", target) for target in saved.old.targets])
     except Failure as failure:
         failures.append(f"peers: {failure}")
     for text in failures:

@@ -13,7 +13,7 @@ import json
 import sys
 from collections.abc import Sequence
 
-from adapters.command.common import ask_or_fail
+from adapters.command.common import request_or_fail
 from adapters.command.migration import autostart, gateway, interfaces, state
 from adapters.command.migration.host import (
     WEAVE,
@@ -37,7 +37,7 @@ from adapters.shared.launch_options import settings_of
 from adapters.shared.weave_net.api import RouterApi, RouterError, parse_leases
 from adapters.shared.weave_net.report import parse_entries
 from core.config import WEAVE_NET
-from core.defaults import COPIED_RECORDS, DOCKER_HOLDER
+from core.defaults import COPIED_RECORDS, DOCKER_IDENT_PREFIX
 
 STAND_IN = "weave-revert"
 """The container of the router's copy."""
@@ -90,12 +90,12 @@ def revert(dead: Sequence[str], *, is_dry: bool) -> None:
 def _note_agent_state(saved: State, router: Router) -> None:
     if router.is_running or not is_agent_running():
         raise Failure("the agent is not running, so its addresses are unknown; run 'weave launch --resume' first")
-    report = json.loads(ask_or_fail("GET", "/report?format=%7B%7Bjson%20.%7D%7D"))
+    report = json.loads(request_or_fail("GET", "/report?format=%7B%7Bjson%20.%7D%7D"))
     me, ipam = report["Router"]["Name"], report.get("IPAM") or {}
     peers = {entry["Peer"]: entry["Nickname"] for entry in ipam.get("Entries") or ()}
     peers |= {peer["Name"]: peer["NickName"] for peer in report["Router"]["Peers"]}
     saved.others = {name: label or name for name, label in peers.items() if name not in (me, WEAVE_NET)}
-    saved.leases = parse_leases(json.loads(ask_or_fail("GET", "/ip"))) if ipam else {}
+    saved.leases = parse_leases(json.loads(request_or_fail("GET", "/ip"))) if ipam else {}
     bridge = settings_of(saved.launch).config.bridge
     containers = {ENDPOINT + one.endpoint: one.container for one in interfaces.find_all(bridge)[0]}
     saved.records = [
@@ -165,7 +165,7 @@ def _connect_ports(saved: State) -> None:
 def _wanted_leases(saved: State) -> dict[str, str]:
     """Return the holder of each IPv4 CIDR, as Weave Net calls it: for Docker's networks, the address itself."""
     return {
-        cidr: cidr.partition("/")[0] if holder.startswith(DOCKER_HOLDER) else holder
+        cidr: cidr.partition("/")[0] if holder.startswith(DOCKER_IDENT_PREFIX) else holder
         for holder, cidrs in saved.leases.items()
         for cidr in cidrs
         if ":" not in cidr

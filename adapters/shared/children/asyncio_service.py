@@ -1,6 +1,6 @@
 """Runs a `ControlSocket` on an asyncio event loop, for the Docker proxy and the Docker plugin.
 
-The process creates a `LastingService` at startup, calls `begin` once it is serving clients, and shuts down when
+The process creates a `HelperService` at startup, calls `begin` once it is serving clients, and shuts down when
 `leaving` is set.
 """
 
@@ -25,7 +25,7 @@ from adapters.shared.children.control_socket import (
 )
 
 
-class LastingService:
+class HelperService:
     """The connection to the current agent, and the shutdown state that agents have requested."""
 
     def __init__(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from adapters.shared.docker.hosts import BEGIN, BLOCK, END
-from core.defaults import NAME_SERVER, NAME_SERVER_IPV6, NAMES_ONLY
+from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER, NAME_SERVER_IPV6
 
 REPLACED = "# replaced by Weave: "
 EMPTY_BLOCK = f"{BEGIN}\n{END}\n"
@@ -17,8 +17,8 @@ EMPTY_BLOCK = f"{BEGIN}\n{END}\n"
 
 def name_servers(given: Sequence[str], ours: str) -> list[str]:
     """Return a container's DNS servers. Ours comes first: the user's would answer NXDOMAIN for our names."""
-    users = [server for server in given if server not in (ours, NAMES_ONLY)]
-    return [NAMES_ONLY, *users] if users and ours not in given else [ours, *users]
+    users = [server for server in given if server not in (ours, DNS_NO_RECURSION_ADDRESS)]
+    return [DNS_NO_RECURSION_ADDRESS, *users] if users and ours not in given else [ours, *users]
 
 
 def pointed(text: str, servers: Sequence[str], search: Sequence[str]) -> str:
@@ -39,9 +39,9 @@ def original(text: str) -> str:
     return BLOCK.sub("", restored(text))
 
 
-def is_pointed(text: str) -> bool:
+def uses_weave_dns(text: str) -> bool:
     """Return whether our DNS server is the first one in a file."""
-    return any(server in (NAME_SERVER, NAMES_ONLY, NAME_SERVER_IPV6) for server in servers_of(text)[:1])
+    return any(server in (NAME_SERVER, DNS_NO_RECURSION_ADDRESS, NAME_SERVER_IPV6) for server in servers_of(text)[:1])
 
 
 def servers_of(text: str) -> list[str]:

@@ -13,7 +13,7 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from adapters.shared.dns.container_resolv_conf import is_pointed, original
+from adapters.shared.dns.container_resolv_conf import original, uses_weave_dns
 from adapters.shared.docker.hosts import SIZE_MAX, change_file
 
 
@@ -41,7 +41,7 @@ def change_resolv_conf(container: Mapping[str, Any], change: Callable[[str, bool
 
 def uses_our_server(container: Mapping[str, Any]) -> bool:
     """Return whether a container queries our DNS server first. Its file may be one that the user has mounted."""
-    return is_pointed(_read(str(container.get("ResolvConfPath") or "")))
+    return uses_weave_dns(_read(str(container.get("ResolvConfPath") or "")))
 
 
 def _hash(text: str) -> str:

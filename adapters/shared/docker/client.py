@@ -244,10 +244,10 @@ class Docker:
         import asyncio
 
         holders = self._holders
-        if holders is None or holders.is_as_before():
+        if holders is None or holders.is_holder_unchanged():
             return
         async with self._looking:
-            if not holders.is_as_before() and await asyncio.to_thread(holders.is_daemon_stopped):
+            if not holders.is_holder_unchanged() and await asyncio.to_thread(holders.is_daemon_stopped):
                 text = f"the daemon at {self.address} is stopped, and is not started only to be watched"
                 raise DaemonStopped(0, text)
 

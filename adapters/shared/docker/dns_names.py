@@ -15,7 +15,7 @@ import socket
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from adapters.shared.container_ids import SHOWN_ID
+from adapters.shared.container_ids import SHORT_ID_SIZE
 from adapters.shared.docker.workload import CHANGES
 
 MARK = "works.weave.hostname"
@@ -56,7 +56,7 @@ def dns_names(
     if labels.get(SERVICE) and labels.get(ONE_OFF) != "True":
         names.append(f"{labels[SERVICE]}.{group}")
     # The runtimes add these to the aliases themselves.
-    implied = (name, config.get("Hostname"), str(container.get("Id"))[:SHOWN_ID])
+    implied = (name, config.get("Hostname"), str(container.get("Id"))[:SHORT_ID_SIZE])
     names += [alias.rstrip(".") if "." in alias else f"{alias}.{group}" for alias in aliases if alias not in implied]
     return tuple(dict.fromkeys(f"{one}." for one in names if _is_within(one, domain)))
 

@@ -51,7 +51,7 @@ class EventWatcher:
         """Schedule the jobs that an event may require."""
         raise NotImplementedError
 
-    def on_docker_away(self) -> None:
+    def on_docker_down(self) -> None:
         """Schedule the jobs, if any, that are needed while Docker is unreachable."""
 
     async def run(self) -> None:
@@ -67,7 +67,7 @@ class EventWatcher:
                     )
                 self._is_away = True
                 if not is_agent:
-                    self.on_docker_away()
+                    self.on_docker_down()
                 await (asyncio.sleep(RECONNECT_S) if is_agent else daemon.next_attempt())
 
     async def _follow(self, daemon: DaemonWait) -> RequestError | StopAsyncIteration:

@@ -18,7 +18,7 @@ INSPECTED_MAX = 200
 """Containers off the network that are listed; each costs a request."""
 
 
-class OffNetwork(NamedTuple):
+class UnattachedContainer(NamedTuple):
     """A running container without an interface on the network."""
 
     id: str
@@ -31,7 +31,7 @@ class OffNetwork(NamedTuple):
     """Its settings ask for another network, or for none."""
 
 
-def off_network(look: Callable[[str], Any], attached: Collection[str]) -> list[OffNetwork]:  # JSON of any kind
+def off_network(look: Callable[[str], Any], attached: Collection[str]) -> list[UnattachedContainer]:  # JSON of any kind
     """Return the running containers that are not on the network, by name.
 
     `look` returns the daemon's answer to a GET of a path. `attached` holds the first word of each line of the agent's
@@ -40,20 +40,20 @@ def off_network(look: Callable[[str], Any], attached: Collection[str]) -> list[O
     found = []
     for item in [item for item in look("/containers/json") if not _is_attached(item, attached)][:INSPECTED_MAX]:
         try:
-            found.append(explained(look(f"/containers/{item['Id']}/json?{UNCHANGED}"), attached))
+            found.append(explain_unattached(look(f"/containers/{item['Id']}/json?{UNCHANGED}"), attached))
         except Missing:
             # It was removed meanwhile.
             continue
     return sorted(filter(None, found), key=lambda one: one.name)
 
 
-def explained(found: Mapping[str, Any], attached: Collection[str]) -> OffNetwork | None:
+def explain_unattached(found: Mapping[str, Any], attached: Collection[str]) -> UnattachedContainer | None:
     """Return why a container is not on the network; None if it is, or does not run. `found` is its description."""
     mode = str(found["HostConfig"].get("NetworkMode") or "default")
     if not found["State"]["Pid"] or mode.startswith("container:") or _is_attached(found, attached):
         return None
     name = str(found["Name"]).removeprefix("/")
-    return OffNetwork(str(found["Id"]), name, *_reason(name, mode, found["Config"]))
+    return UnattachedContainer(str(found["Id"]), name, *_reason(name, mode, found["Config"]))
 
 
 def _reason(name: str, mode: str, config: Mapping[str, Any]) -> tuple[str, str, bool]:

@@ -13,7 +13,7 @@ SHIM = "/w/w"
 """The shim in a container, and the directory that is mounted there."""
 WAIT, WAIT_NO_MULTICAST, NO_WAIT = SHIM_KINDS = ("wait", "wait-no-multicast", "no-wait")
 """Directories with the shim that waits for interface and multicast route, for the interface alone, and for nothing."""
-NAMED_ADDRESSES = "docker-addresses.json"
+STATIC_ADDRESSES_FILE = "docker-addresses.json"
 """The file beside the shim's directory with the addresses that containers ask for."""
 
 

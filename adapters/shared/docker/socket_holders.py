@@ -36,7 +36,7 @@ class SocketHolders:
         self._others: frozenset[str] = frozenset()
         """PIDs that hold none of these sockets. They need no rescan, because the socket is inherited at fork."""
 
-    def is_as_before(self) -> bool:
+    def is_holder_unchanged(self) -> bool:
         """Return whether the daemon that was last found still holds the socket. Takes microseconds."""
         return bool(self._file) and _target(self._file) == self._held
 

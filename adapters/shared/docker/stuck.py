@@ -22,7 +22,7 @@ class Stuck(AgentError):
     """There is no address; the text says why, and what to do."""
 
 
-async def unless_stuck(
+async def fail_if_stuck(
     agent: Agent, holder: str, work: Coroutine[Any, Any, _T], obstacles: Collection[Obstacle] = STUCK
 ) -> _T:
     """Return what `work` returns, unless one of the obstacles keeps `holder` waiting. Raises: Stuck, AgentError."""

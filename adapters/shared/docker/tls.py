@@ -28,7 +28,7 @@ class Tls:
     """The other side needs a certificate of those authorities."""
 
     @property
-    def is_showing(self) -> bool:
+    def is_mutual(self) -> bool:
         """Both sides prove themselves by certificates of the same authorities."""
         return self.is_verifying and bool(self.files[1])
 

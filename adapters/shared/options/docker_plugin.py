@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass
 
 from adapters.shared.options import docker_proxy as docker_options
-from adapters.shared.options.feature import Around, Feature, FeatureOptions
+from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
 from core.defaults import DOCKER_ADDRESS
 from core.types import IPV4
 
@@ -60,7 +60,7 @@ class PluginOptions(FeatureOptions):
     log_level: str = "info"
     """The least important level that is logged."""
 
-    def boot_words(self) -> Iterable[str]:
+    def boot_args(self) -> Iterable[str]:
         """Return the option that has the plugin wait for Docker."""
         return ("--plugin=true",)
 
@@ -98,7 +98,9 @@ class DockerPlugin(Feature):
         add("--plugin-socket", metavar="PATH", default=f"{SOCKETS}/{DRIVER}.sock", help=argparse.SUPPRESS)
         add("--plugin-mesh-socket", metavar="PATH", default=f"{SOCKETS}/{MESH_DRIVER}.sock", help=argparse.SUPPRESS)
 
-    def read_options(self, asked: argparse.Namespace, env: Mapping[str, str], around: Around) -> PluginOptions | None:
+    def read_options(
+        self, asked: argparse.Namespace, env: Mapping[str, str], around: FeatureContext
+    ) -> PluginOptions | None:
         """Return the options of the plugin; None for no plugin."""
         runtime, config = around.runtime, around.config
         docker = docker_options.daemon(asked, env, runtime)

@@ -163,7 +163,7 @@ def read_options(
             raise
         # The variables are meant for clients, and nobody has asked for anything to do with Docker.
         return None
-    if own is not None and client is not None and client.is_showing and not asked.tlsverify:
+    if own is not None and client is not None and client.is_mutual and not asked.tlsverify:
         # Clients prove themselves to the proxy as they would to the daemon.
         own = Tls((client.files[0], *own.files[1:]), is_verifying=True)
     # Without a certificate the proxy cannot ask its clients for theirs. A socket of its own is for root only.

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from core.config import Config
 
 
-class Around(NamedTuple):
+class FeatureContext(NamedTuple):
     """What the options of all features may depend on."""
 
     config: Config
@@ -34,7 +34,7 @@ class FeatureOptions:
         """Return the settings of the replica as they are with this feature."""
         return config
 
-    def boot_words(self) -> Iterable[str]:
+    def boot_args(self) -> Iterable[str]:
         """Return options for what was found on this host, because it may not be there yet when the host boots."""
         return ()
 
@@ -52,6 +52,8 @@ class Feature:
     def add_options(self, parser: argparse.ArgumentParser) -> None:
         """Add its options to those of `weave launch`."""
 
-    def read_options(self, asked: argparse.Namespace, env: Mapping[str, str], around: Around) -> FeatureOptions | None:
+    def read_options(
+        self, asked: argparse.Namespace, env: Mapping[str, str], around: FeatureContext
+    ) -> FeatureOptions | None:
         """Return what they say; None if the feature is not wanted. Raises: SettingsError."""
         raise NotImplementedError

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from adapters.shared.options.feature import Around, Feature, FeatureOptions
+from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
 from adapters.shared.options.values import nickname
 from core.config import Config
 
@@ -84,7 +84,9 @@ class Kubernetes(Feature):
         add("--kubeconfig", metavar="FILE", default="", help=about)
         add("--expose", metavar="CIDR", default="", help="with --node: address of this host in the network (any)")
 
-    def read_options(self, asked: argparse.Namespace, _: Mapping[str, str], around: Around) -> KubernetesOptions | None:
+    def read_options(
+        self, asked: argparse.Namespace, _: Mapping[str, str], around: FeatureContext
+    ) -> KubernetesOptions | None:
         """Return the options; None if the host is no node."""
         if not asked.node and not asked.kubernetes:
             return None

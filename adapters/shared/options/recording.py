@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from adapters.shared.options.feature import Around, Feature, FeatureOptions
+from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
 from adapters.shared.options.values import number
 
 MIB = 1024 * 1024
@@ -38,7 +38,9 @@ class Recording(Feature):
         add("--record", metavar="FILE", help=about)
         add("--record-limit", metavar="MIB", default=LIMIT_MIB, help=f"size at which recording stops ({LIMIT_MIB})")
 
-    def read_options(self, asked: argparse.Namespace, env: Mapping[str, str], _: Around) -> RecordingOptions | None:
+    def read_options(
+        self, asked: argparse.Namespace, env: Mapping[str, str], _: FeatureContext
+    ) -> RecordingOptions | None:
         """Return where to record; None for nowhere. Raises: SettingsError."""
         size_max = number("--record-limit", asked.record_limit, 1, LIMIT_MIB_MAX) * MIB
         file = asked.record or env.get("WEAVE_RECORD")

@@ -16,13 +16,13 @@ from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
-from adapters.shared.identity import derived_peer_name, kept_name
-from adapters.shared.log import LEVELS, level_asked
+from adapters.shared.identity import derived_peer_name, stored_peer_name
+from adapters.shared.log import LEVELS, selected_level
 from adapters.shared.options import docker_proxy as docker_options
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS, RESOLV_CONF, ServerOptions
 from adapters.shared.options.docker_plugin import DockerPlugin
 from adapters.shared.options.docker_proxy import OptionsError, ProxyOptions
-from adapters.shared.options.feature import Around, Feature, FeatureOptions
+from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
 from adapters.shared.options.go_flags import RefusedOption, closest, normalised
 from adapters.shared.options.kubernetes import Kubernetes
 from adapters.shared.options.recording import Recording
@@ -162,7 +162,7 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
     data = Path(asked.data_dir or env.get("WEAVE_DATA_DIR") or DATA_DIRECTORY)
     universe, default_subnet = _ranges(asked)
     mtu = next((text for text in (asked.mtu, env.get("WEAVE_MTU")) if text and text != "0"), None)
-    name = asked.name or kept_name(data)
+    name = asked.name or stored_peer_name(data)
     config = Config(
         peer=peer_name(name) if name else derived_peer_name(data),
         nickname=nickname(asked.nickname or socket.gethostname()),
@@ -186,12 +186,12 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
         dns_ttl_s=number("--dns-ttl", asked.dns_ttl, 0, TTL_MAX_S),
         no_masq_local=asked.no_masq_local,
     )
-    runtime, level = runtime_directory(env), level_asked(asked.log_level, env)
+    runtime, level = runtime_directory(env), selected_level(asked.log_level, env)
     try:
         proxy = docker_options.read_options(asked, env, runtime=runtime, data=data, domain=config.domain)
     except OptionsError as error:
         raise SettingsError(str(error)) from error
-    around = Around(config, runtime, data, level)
+    around = FeatureContext(config, runtime, data, level)
     features = tuple(filter(None, (feature.read_options(asked, env, around) for feature in FEATURES)))
     for feature in features:
         config = feature.adapted(config)

@@ -34,7 +34,7 @@ from core.facts.types import AttachmentRecord, LinkRecord
 from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.types import EXACT_MAX, Address, PeerName, address_of, address_text
-from core.views.past import NOT_KNOWN
+from core.views.past import NOT_IN_HISTORY
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
 from core.views.topology_map.picture import Item, Section, Value
@@ -200,7 +200,7 @@ def _containers(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
                 "netns": record.netns,
                 "why": record.why,
                 "at_ms": _number(record.at_ms),
-                "is_up": None if here is None or here.waits_for == NOT_KNOWN else here.is_up,
+                "is_up": None if here is None or here.waits_for == NOT_IN_HISTORY else here.is_up,
                 "waits_for": "" if here is None else here.waits_for,
             },
         )

@@ -1,8 +1,8 @@
 """Explains what an address, name, peer, container or service is, and which facts made it so (`weave why`).
 
-`adapters/agent/http/history_text.py` calls it in two steps: `needles` says which facts it needs of the history, and
-`explain` returns the explanation. Both are pure functions of the facts of one host at one time, and of its history. One
-word may mean several things, such as a container and a name; then all of them are explained.
+`adapters/agent/http/history_text.py` calls it in two steps: `history_search_terms` says which facts it needs of the
+history, and `explain` returns the explanation. Both are pure functions of the facts of one host at one time, and of its
+history. One word may mean several things, such as a container and a name; then all of them are explained.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class _Meaning:
     """A present or removed service; empty if there is none."""
 
 
-def needles(what: str, past: Past) -> tuple[str, ...]:
+def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     """Return texts to search the history for: facts whose keys contain one of them may matter to the explanation."""
     meaning = _meaning(what, Evidence(past, (), ""))
     found: dict[str, None] = {}
@@ -100,7 +100,8 @@ def needles(what: str, past: Past) -> tuple[str, ...]:
 def explain(what: str, past: Past, history: tuple[HistoryFact, ...], history_trouble: str = "") -> Explanation:
     """Explain a word. O(all facts).
 
-    `history` holds the facts that the history found for `needles`; `history_trouble` says why there are none.
+    `history` holds the facts that the history found for `history_search_terms`; `history_trouble` says why there are
+    none.
     """
     evidence = Evidence(past, history, history_trouble)
     meaning = _meaning(what, evidence)

@@ -32,7 +32,7 @@ HOSTS_MAX = 12
 """More lanes do not fit on a screen."""
 
 
-class TooManyHosts(Exception):
+class TooManyHostsError(Exception):
     """A picture of so many hosts would be no picture."""
 
 
@@ -66,10 +66,12 @@ class Sheet:
 
 
 def sheet_of(log: RunLog, *, from_us: int = 0, until_us: int | None = None, strips_max: int = STRIPS_MAX) -> Sheet:
-    """Lay a run out, or what happens in it between two times. Raises: TooManyHosts."""
+    """Lay a run out, or what happens in it between two times. Raises: TooManyHostsError."""
     count = len(log.names)
     if count > HOSTS_MAX:
-        raise TooManyHosts(f"a picture has room for {HOSTS_MAX} hosts, and this scenario has {count:,}: see the text")
+        raise TooManyHostsError(
+            f"a picture has room for {HOSTS_MAX} hosts, and this scenario has {count:,}: see the text"
+        )
     model = drawing_model_of(log)
     end_us = log.end_us if until_us is None else min(until_us, log.end_us)
     begin_us = min(from_us, end_us)
@@ -87,7 +89,7 @@ def sheet_of(log: RunLog, *, from_us: int = 0, until_us: int | None = None, stri
 
 
 def svg_file(log: RunLog, *, from_us: int = 0, until_us: int | None = None, strips_max: int = STRIPS_MAX) -> str:
-    """Return a run as an SVG file, with its title and its end. Raises: TooManyHosts."""
+    """Return a run as an SVG file, with its title and its end. Raises: TooManyHostsError."""
     sheet = sheet_of(log, from_us=from_us, until_us=until_us, strips_max=strips_max)
     parts, y = _head(log)
     for strip in sheet.strips:

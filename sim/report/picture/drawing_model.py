@@ -11,9 +11,9 @@ from enum import Enum
 
 from core.effects import Refusal
 from core.log_level import LogLevel
-from sim.action import Tone
+from sim.action import ActionCategory
 from sim.report.describe import Describer
-from sim.report.grouping import BURST_US, Batch, Flight, batches, flights
+from sim.report.grouping import BURST_US, Batch, MessageGroup, batches, flights
 from sim.report.result_text import result_text_of
 from sim.report.run_log import (
     Asked,
@@ -52,13 +52,13 @@ class Flag:
     lane: int
     text: str
     style: str
-    """A `Tone` in lower case, or `broken`, `kept`, `refusal`, `quiet`."""
+    """A `ActionCategory` in lower case, or `broken`, `kept`, `refusal`, `quiet`."""
     title: tuple[str, ...]
     """What a tooltip says, line by line."""
 
 
 @dataclass(frozen=True, slots=True)
-class Stretch:
+class LaneInterval:
     """Something that lasts on a lane."""
 
     begin_us: int
@@ -78,11 +78,11 @@ class DrawingModel:
     """How its hosts are called."""
     flags: tuple[Flag, ...]
     """In order of time."""
-    downs: tuple[Stretch, ...]
+    downs: tuple[LaneInterval, ...]
     """When agents are not there."""
-    cuts: tuple[Stretch, ...]
+    cuts: tuple[LaneInterval, ...]
     """When hosts are cut off, on their lanes; and when there is any cut, on that of the network."""
-    flights: tuple[Flight, ...]
+    flights: tuple[MessageGroup, ...]
     writes: tuple[Wrote, ...]
     """What was handed to disks."""
     batches: tuple[Batch, ...]
@@ -142,13 +142,13 @@ def drawing_model_of(log: RunLog) -> DrawingModel:
     )
 
 
-def _seen(found: Iterable[Flight], begin_us: int, end_us: int) -> list[Flight]:
+def _seen(found: Iterable[MessageGroup], begin_us: int, end_us: int) -> list[MessageGroup]:
     return [flight for flight in found if flight.first.at_us <= end_us and flight.last.done_us >= begin_us]
 
 
 def _flags(log: RunLog, words: Describer) -> Iterator[Flag]:
     names = log.names
-    told: dict[tuple[int, int, Tone], None] = {}
+    told: dict[tuple[int, int, ActionCategory], None] = {}
     for item in log.all(Performed):
         caption, place, tone = item.action.caption(names), item.action.place, item.action.tone
         lane = NETWORK if place is None else place
@@ -156,14 +156,14 @@ def _flags(log: RunLog, words: Describer) -> Iterator[Flag]:
         where = "" if place is None else f"{names[place]}: "
         yield Flag(item.at_us, lane, caption, tone.value, (f"{where}{caption}",))
     for ended in log.all(Ended):
-        if (ended.at_us, ended.host, Tone.FAULT) not in told and ended.at_us < log.faults_end_us:
+        if (ended.at_us, ended.host, ActionCategory.FAULT) not in told and ended.at_us < log.faults_end_us:
             text = "loses power" if ended.power else "crashes"
-            yield Flag(ended.at_us, ended.host, text, Tone.FAULT.value, (f"{names[ended.host]} {text}",))
+            yield Flag(ended.at_us, ended.host, text, ActionCategory.FAULT.value, (f"{names[ended.host]} {text}",))
     for asked in log.all(Asked):
         if isinstance(asked.reply, Refusal):
             yield Flag(asked.done_us, asked.host, "refused", "refusal", (words.answer(asked),))
     for missed in log.all(ContainerEnded):
-        if (missed.at_us, missed.host, Tone.USE) not in told:
+        if (missed.at_us, missed.host, ActionCategory.USE) not in told:
             text = f"{missed.event.container} is gone"
             yield Flag(missed.at_us, missed.host, text, "quiet", (f"{names[missed.host]} notices: {text}",))
     for noted in log.all(Noted):
@@ -181,25 +181,25 @@ def _ends(log: RunLog) -> Iterator[Flag]:
     yield Flag(log.end_us, NETWORK, verdict.short, style, (f"{verdict.headline}. {verdict.sentence}",))
 
 
-def _downs(log: RunLog) -> Iterator[Stretch]:
+def _downs(log: RunLog) -> Iterator[LaneInterval]:
     since: dict[int, tuple[int, Outage]] = dict.fromkeys(range(len(log.names)), (0, Outage.ABSENT))
     for item in log.entries:
         if isinstance(item, Began):
             begin_us, state = since.pop(item.host, (item.at_us, Outage.KILLED))
             if begin_us < item.at_us:
-                yield Stretch(begin_us, item.at_us, item.host, state.value, state)
+                yield LaneInterval(begin_us, item.at_us, item.host, state.value, state)
         elif isinstance(item, Ended):
             # A dead agent's machine may lose power, too.
             begin_us, earlier = since.get(item.host, (item.at_us, Outage.KILLED))
             if begin_us < item.at_us:
-                yield Stretch(begin_us, item.at_us, item.host, earlier.value, earlier)
+                yield LaneInterval(begin_us, item.at_us, item.host, earlier.value, earlier)
             since[item.host] = (item.at_us, Outage.DARK if item.power else Outage.KILLED)
     for host, (begin_us, state) in since.items():
         if begin_us < log.end_us:
-            yield Stretch(begin_us, log.end_us, host, state.value, state)
+            yield LaneInterval(begin_us, log.end_us, host, state.value, state)
 
 
-def _cuts(log: RunLog) -> Iterator[Stretch]:
+def _cuts(log: RunLog) -> Iterator[LaneInterval]:
     changes = log.all(PathsCut)
     ends = [*(change.at_us for change in changes[1:]), log.end_us]
     open_at: dict[tuple[int, str], int] = {}
@@ -207,12 +207,12 @@ def _cuts(log: RunLog) -> Iterator[Stretch]:
         texts = _isolated(change.pairs, log.names)
         for key in tuple(open_at):
             if texts.get(key[0]) != key[1]:
-                yield Stretch(open_at.pop(key), change.at_us, *key)
+                yield LaneInterval(open_at.pop(key), change.at_us, *key)
         for lane, text in texts.items():
             open_at.setdefault((lane, text), change.at_us)
         if change is changes[-1]:
             for key, begin_us in open_at.items():
-                yield Stretch(begin_us, end_us, *key)
+                yield LaneInterval(begin_us, end_us, *key)
 
 
 def _isolated(pairs: tuple[tuple[int, int], ...], names: tuple[str, ...]) -> dict[int, str]:

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from sim.report.picture.axis import Axis
-from sim.report.picture.drawing_model import NETWORK, Flag, Stretch
+from sim.report.picture.drawing_model import NETWORK, Flag, LaneInterval
 from sim.report.picture.svg import ROUNDING, fitted, text_width
 
 SIZE = 11.0
@@ -161,7 +161,9 @@ class Strip:
         return self.network if index == NETWORK else self.hosts[index]
 
 
-def strip_of(axis: Axis, flags: Sequence[Flag], cuts: Sequence[Stretch], *, host_count: int, right: float) -> Strip:
+def strip_of(
+    axis: Axis, flags: Sequence[Flag], cuts: Sequence[LaneInterval], *, host_count: int, right: float
+) -> Strip:
     """Lay out one strip whose flags end at `right`."""
     by_lane: dict[int, list[Flag]] = {}
     for flag in flags:

@@ -8,7 +8,7 @@ from sim.report.picture import svg
 from sim.report.picture.drawing_model import DrawingModel
 from sim.report.picture.layout import Strip
 from sim.report.picture.svg import text_width
-from sim.report.run_log import Fate
+from sim.report.run_log import DeliveryStatus
 
 SIZE = 11.0
 ROW = 22.0
@@ -56,9 +56,9 @@ def _entries(model: DrawingModel, strips: Sequence[Strip]) -> Iterator[tuple[Sam
         (any(len(flight.messages) > 1 for flight in straight), _bundle, "a burst, and how many"),
         (any(flight.has_waited and not flight.is_lost for flight in shown), _held, "waits for a path"),
         (any(flight.is_lost for flight in shown), _lost, "lost"),
-        (Fate.ARRIVED in fates, _write, "written, and safe on disk"),
-        (Fate.LOST in fates or Fate.FAILED in fates, _unsaved, "never on disk"),
-        (Fate.UNDER_WAY in fates, _unsafe, "not on disk yet"),
+        (DeliveryStatus.ARRIVED in fates, _write, "written, and safe on disk"),
+        (DeliveryStatus.LOST in fates or DeliveryStatus.FAILED in fates, _unsaved, "never on disk"),
+        (DeliveryStatus.UNDER_WAY in fates, _unsafe, "not on disk yet"),
         (bool(model.batches), _batch, "kernel: + created  ~ changed  − removed"),
         (any(is_shown(cut.begin_us, cut.end_us) for cut in model.cuts), _cut, "cut off"),
         (any(is_shown(d.begin_us, d.end_us) and d.state is not None for d in model.downs), _down, "not running"),

@@ -6,13 +6,13 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from sim.report.grouping import Flight
+from sim.report.grouping import MessageGroup
 from sim.report.picture import svg
 from sim.report.picture.axis import duration_text, moment_text
 from sim.report.picture.drawing_model import DrawingModel
 from sim.report.picture.layout import HEIGHT, Strip
 from sim.report.picture.svg import text_width
-from sim.report.run_log import Fate
+from sim.report.run_log import DeliveryStatus
 
 HEAD = 5.5
 """Length of an arrow's head."""
@@ -66,7 +66,7 @@ def messages(strip: Strip, model: DrawingModel, taken: list[Box]) -> Iterator[st
                 yield svg.titled(shape, *_title(flight, model), class_="flight")
 
 
-def _shape(strip: Strip, flight: Flight, taken: list[Box]) -> Iterator[str]:
+def _shape(strip: Strip, flight: MessageGroup, taken: list[Box]) -> Iterator[str]:
     first, last = flight.first, flight.last
     axis = strip.axis
     if not (flight.has_waited or flight.is_lost):
@@ -83,19 +83,19 @@ def _shape(strip: Strip, flight: Flight, taken: list[Box]) -> Iterator[str]:
             yield svg.disc(end_x, end_y, 3.4, class_="held")
         if len(flight.messages) > 1:
             yield from _count(len(flight.messages), ((end_x + 14, end_y),), taken)
-    if first.fate is Fate.ARRIVED and axis.owns(last.done_us):
+    if first.fate is DeliveryStatus.ARRIVED and axis.owns(last.done_us):
         x, y = axis.x(last.done_us), strip.hosts[flight.target].y - down * CLEAR
         yield svg.tag("path", d=_path(x - STUB_X, y - down * STUB_Y, x, y, has_head=True), class_="waits")
 
 
-def _arrow(strip: Strip, flight: Flight, taken: list[Box]) -> Iterator[str]:
+def _arrow(strip: Strip, flight: MessageGroup, taken: list[Box]) -> Iterator[str]:
     axis = strip.axis
     begin_us, end_us = flight.first.at_us, max(flight.last.done_us, flight.first.at_us + 1)
     down = 1 if flight.target > flight.source else -1
     y1 = strip.hosts[flight.source].y + down * CLEAR
     y2 = strip.hosts[flight.target].y - down * CLEAR
     x1, x2 = axis.x(begin_us), axis.x(end_us)
-    if flight.first.fate is Fate.UNDER_WAY:
+    if flight.first.fate is DeliveryStatus.UNDER_WAY:
         if axis.owns(begin_us):
             yield svg.tag("path", d=_path(x1, y1, x1 + STUB_X, y1 + down * AWAY, has_head=True), class_="waits")
         return
@@ -138,17 +138,17 @@ def _count(count: int, places: tuple[tuple[float, float], ...], taken: list[Box]
             return
 
 
-def _title(flight: Flight, model: DrawingModel) -> Iterator[str]:
+def _title(flight: MessageGroup, model: DrawingModel) -> Iterator[str]:
     names = model.log.names
     first, last = flight.first, flight.last
     facts = [fact for item in flight.messages for fact in model.words.facts_of(item.message)]
     count = len(flight.messages)
     what = f"{count} messages, {len(facts)} facts" if count > 1 else type(first.message).__name__
     fate = {
-        Fate.ARRIVED: f"arrived after {duration_text(last.done_us - last.at_us)}",
-        Fate.LOST: "lost",
-        Fate.UNDER_WAY: "under way at the end",
-        Fate.FAILED: "failed",
+        DeliveryStatus.ARRIVED: f"arrived after {duration_text(last.done_us - last.at_us)}",
+        DeliveryStatus.LOST: "lost",
+        DeliveryStatus.UNDER_WAY: "under way at the end",
+        DeliveryStatus.FAILED: "failed",
     }[first.fate]
     waited = ", sent while there was no path" if flight.has_waited else ""
     yield f"{names[flight.source]} → {names[flight.target]} at {moment_text(first.at_us)}: {what}, {fate}{waited}"

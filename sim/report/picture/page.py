@@ -22,7 +22,7 @@ SCENARIO_SIZE_MAX = 150_000
 
 
 def html_page(log: RunLog, *, from_us: int = 0, until_us: int | None = None) -> str:
-    """Return a run as a page, at most `SIZE_MAX_BYTES` long. Raises: TooManyHosts."""
+    """Return a run as a page, at most `SIZE_MAX_BYTES` long. Raises: TooManyHostsError."""
     strips_max = STRIPS_MAX
     page = _page(log, sheet_of(log, from_us=from_us, until_us=until_us))
     while len(page.encode()) > SIZE_MAX_BYTES and strips_max > 1:

@@ -8,10 +8,10 @@ from core.effects import Ok
 from sim.report.grouping import Batch
 from sim.report.picture import svg
 from sim.report.picture.axis import TICK_SIZE, Axis, moment_text
-from sim.report.picture.drawing_model import NETWORK, DrawingModel, Outage, Stretch
+from sim.report.picture.drawing_model import NETWORK, DrawingModel, LaneInterval, Outage
 from sim.report.picture.layout import HEIGHT, PADDING, Lane, Placed, Strip
 from sim.report.picture.svg import BOLD, fitted, text_width
-from sim.report.run_log import Asked, Fate, Wrote
+from sim.report.run_log import Asked, DeliveryStatus, Wrote
 
 NAME_SIZE = 14.0
 SMALL_SIZE = 10.0
@@ -110,7 +110,7 @@ def disks(strip: Strip, model: DrawingModel) -> Iterator[str]:
     """Draw writes below their lanes: from when they are handed over to when they are safe."""
     axis = strip.axis
     for lane in strip.hosts:
-        groups: dict[tuple[int, int, Fate], list[Wrote]] = {}
+        groups: dict[tuple[int, int, DeliveryStatus], list[Wrote]] = {}
         for item in model.writes:
             if item.host == lane.index and axis.shows(item.at_us, item.done_us):
                 key = (round(axis.x(item.at_us) / SAME), round(axis.x(item.done_us) / SAME), item.fate)
@@ -172,7 +172,7 @@ def _line(y: float, left: float, right: float, holes: Sequence[tuple[float, floa
         yield svg.line(at, y, right, y, class_=style)
 
 
-def _cut(strip: Strip, cut: Stretch, names: tuple[str, ...]) -> str:
+def _cut(strip: Strip, cut: LaneInterval, names: tuple[str, ...]) -> str:
     axis, lane = strip.axis, strip.lane(cut.lane)
     begin, end = axis.x(cut.begin_us), axis.x(cut.end_us)
     width = max(2.0, end - begin)
@@ -199,23 +199,23 @@ def _flag(lane: Lane, placed: Placed) -> str:
 def _write(lane: Lane, strip: Strip, found: Sequence[Wrote], model: DrawingModel) -> str:
     axis, first, last = strip.axis, found[0], found[-1]
     begin, end, y = axis.x(first.at_us), axis.x(last.done_us), lane.y + WRITE
-    if first.fate is Fate.UNDER_WAY:
+    if first.fate is DeliveryStatus.UNDER_WAY:
         end = max(end, begin + UNSAVED_WIDTH)
     shape = svg.line(begin, y, end, y, class_="write") if end - begin > 1 else ""
     if axis.owns(last.done_us):
-        if first.fate is Fate.ARRIVED:
+        if first.fate is DeliveryStatus.ARRIVED:
             shape += svg.line(end, y - 4, end, y + 4, class_="fsync")
-        elif first.fate in (Fate.LOST, Fate.FAILED):
+        elif first.fate in (DeliveryStatus.LOST, DeliveryStatus.FAILED):
             shape += svg.cross(end, y, 3.2, class_="lost")
         else:
             shape += svg.disc(end, y, 3.0, class_="unsaved")
     facts = [model.words.fact(item.origin, fact) for item in found for fact in item.facts]
     name = model.log.names[lane.index]
     said = {
-        Fate.ARRIVED: f"on disk after {_took(last)}",
-        Fate.LOST: "lost before it was on disk",
-        Fate.FAILED: "the disk did not take it",
-        Fate.UNDER_WAY: "not on disk yet",
+        DeliveryStatus.ARRIVED: f"on disk after {_took(last)}",
+        DeliveryStatus.LOST: "lost before it was on disk",
+        DeliveryStatus.FAILED: "the disk did not take it",
+        DeliveryStatus.UNDER_WAY: "not on disk yet",
     }
     return svg.titled(shape, f"{name} writes at {moment_text(first.at_us)}: {said[first.fate]}", *facts)
 

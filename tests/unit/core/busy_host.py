@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from core.config import Config
 from core.effects import CheckEndpoints, Effect
 from core.events import (
-    AttachAsked,
+    AttachRequested,
     Command,
-    Commanded,
+    CommandReceived,
     ContainerGone,
     EndpointsChecked,
     ServiceBind,
@@ -42,7 +42,9 @@ class BusyHost(Driven):
         super().__init__(wanted or config(datapath=True, no_masq_local=True), incarnation=LIFE)
         self.take(self.book.session(1, LOW))
         self.take(self.book.hears(1, Digest(self.book.replica.store.digest.root)))
-        self.asks(lambda request: AttachAsked(request, "c1", "ethwe", "/run/netns/c1", (), True, (f"web.{DOMAIN}",)))
+        self.asks(
+            lambda request: AttachRequested(request, "c1", "ethwe", "/run/netns/c1", (), True, (f"web.{DOMAIN}",))
+        )
         self.says(ServiceSet("web", "export", "80", (), (), ""))
         self.says(ServiceSet("api", "export", "81", (), ("api:80",), ""))
         ring = self.book.replica.allocator.ring
@@ -56,12 +58,12 @@ class BusyHost(Driven):
             self.take(self.book.happens(EndpointsChecked(results, ())))
 
     def says(self, command: Command) -> str:
-        return self.asks(lambda request: Commanded(request, command))
+        return self.asks(lambda request: CommandReceived(request, command))
 
     def runs(self, container: str, *names: str) -> str:
         """Attach a container; return the answer."""
         path = f"/run/netns/{container[-8:]}"
-        return self.asks(lambda request: AttachAsked(request, container, "ethwe", path, (), True, names))
+        return self.asks(lambda request: AttachRequested(request, container, "ethwe", path, (), True, names))
 
     def hears(self, origin: Origin, changes: Sequence[Change]) -> None:
         """Let another host write a fact; `{ring}` in keys stands for the present ring."""
@@ -85,5 +87,5 @@ class BusyHost(Driven):
         self.says(ServiceBind("api", ("c1:80",)))
         self.says(ServiceRemove("api"))
         self.says(ServiceSet("api", "export", "81", (), ("api:80",), ""))
-        self.asks(lambda request: AttachAsked(request, f"c{request}", "ethwe", f"/run/netns/c{request}", (), True))
+        self.asks(lambda request: AttachRequested(request, f"c{request}", "ethwe", f"/run/netns/c{request}", (), True))
         self.take(self.book.happens(ContainerGone(f"c{self._requests}", is_removed=True)))

@@ -46,7 +46,7 @@ class Driven:
     def carry_out(self, effect: Effect) -> None:
         if isinstance(effect, DumpKernel):
             part = effect.part if isinstance(effect, LookAtKernel) and effect.part.has_policy else None
-            found = self.kernel.observe() if part is None else self.kernel.observe_part(part)
+            found = self.kernel.observe() if part is None else self.kernel.observe_scope(part)
             self.take(self.book.happens(KernelDumped(found, part)))
         elif isinstance(effect, Execute):
             self.take(self.book.happens(OpsDone(tuple((op, self.kernel.execute(op)) for op in effect.ops))))

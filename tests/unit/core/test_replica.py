@@ -10,7 +10,7 @@ from core.effects import Answer, Dial, Ok, Persist, Refusal
 from core.events import (
     Allocate,
     Claim,
-    Commanded,
+    CommandReceived,
     Connect,
     DialFailed,
     Forget,
@@ -33,14 +33,14 @@ from tests.unit.core.playbook import HIGH, ME, Playbook, config, of, sent
 
 
 def ask(book: Playbook, number: int, command: object) -> list[Answer]:
-    return of(book.happens(Commanded(RequestId(number), command)), Answer)  # type: ignore[arg-type]  # commands
+    return of(book.happens(CommandReceived(RequestId(number), command)), Answer)  # type: ignore[arg-type]  # commands
 
 
 def test_a_request_is_answered_only_when_its_fact_is_durable() -> None:
     book = Playbook()
     book.start()
     book.is_disk_well = False
-    effects = book.happens(Commanded(RequestId(1), Allocate("c1", "")))
+    effects = book.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
     assert not of(effects, Answer)
     (persist,) = of(effects, Persist)
     assert persist.sync
@@ -54,7 +54,7 @@ def test_neighbours_hear_of_a_fact_only_when_it_is_durable() -> None:
     book.session(1, HIGH)
     book.fires("mesh/announce")
     book.is_disk_well = False
-    persist = of(book.happens(Commanded(RequestId(1), Allocate("c1", ""))), Persist)[-1]
+    persist = of(book.happens(CommandReceived(RequestId(1), Allocate("c1", ""))), Persist)[-1]
     assert not sent(book.fires("mesh/digest"), Have)
     book.happens(Persisted(persist.ticket))
     (have,) = sent(book.fires("mesh/announce"), Have)
@@ -104,14 +104,14 @@ def test_a_full_disk_refuses_with_advice_and_later_saves_only_what_was_announced
     book = Playbook()
     book.start()
     book.is_disk_well = False
-    (persist,) = of(book.happens(Commanded(RequestId(1), Allocate("c1", ""))), Persist)
+    (persist,) = of(book.happens(CommandReceived(RequestId(1), Allocate("c1", ""))), Persist)
     (answer,) = of(book.happens(PersistFailed(persist.ticket, "no space left on device; free some")), Answer)
     assert isinstance(answer.reply, Refusal)
     assert answer.reply.why == (
         "not saved yet: no space left on device; free some; it is done as soon as the journal works again, see "
         "'weave status'"
     )
-    effects = book.happens(Commanded(RequestId(2), Allocate("c2", "")))
+    effects = book.happens(CommandReceived(RequestId(2), Allocate("c2", "")))
     assert not of(effects, Persist), "it is not hammered"
     assert [answer.reply for answer in of(effects, Answer)] == [
         Refusal("cannot save: no space left on device; free some; then ask again")
@@ -129,10 +129,10 @@ def test_a_removal_or_reset_refused_for_want_of_disk_never_takes_effect() -> Non
     book = Playbook()
     book.start()
     book.is_disk_well = False
-    (persist,) = of(book.happens(Commanded(RequestId(1), Allocate("c1", ""))), Persist)
+    (persist,) = of(book.happens(CommandReceived(RequestId(1), Allocate("c1", ""))), Persist)
     book.happens(PersistFailed(persist.ticket, "no space left on device"))
     for number, command in ((2, RemovePeers((HIGH,), True)), (3, Leave())):
-        (answer,) = of(book.happens(Commanded(RequestId(number), command)), Answer)
+        (answer,) = of(book.happens(CommandReceived(RequestId(number), command)), Answer)
         assert answer.reply == Refusal("cannot save: no space left on device; then ask again")
     book.passes(5_000)
     (again,) = of(book.fires("disk"), Persist)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
-from core.kernel.objects import Association
+from core.kernel.objects import EspAssociation
 from datapath.devices import interfaces
 from datapath.ipsec import xfrm
 from datapath.ipsec.esp import Esp
 from datapath.ipsec.xfrm import SecurityAssociation
 
 SESSION, PORT = "0123456789abcdef", 6784
-INBOUND = Association("2001:db8::9", True, 0x1234, PORT, SESSION, 0, from_dialler=True)
+INBOUND = EspAssociation("2001:db8::9", True, 0x1234, PORT, SESSION, 0, from_dialler=True)
 
 
 class Kernel:
@@ -29,7 +29,7 @@ class Kernel:
 
 @pytest.mark.parametrize(("known", "served"), [("2001:db8::1", "2001:db8::1"), ("", "2001:db8::2")])
 def test_it_is_the_one_that_the_neighbour_knows(monkeypatch: pytest.MonkeyPatch, known: str, served: str) -> None:
-    monkeypatch.setattr(interfaces, "way_to", lambda _: (1, "2001:db8::2"))
+    monkeypatch.setattr(interfaces, "route_to", lambda _: (1, "2001:db8::2"))
     kernel = Kernel()
     monkeypatch.setattr(xfrm, "add_association", kernel.add_association)
     monkeypatch.setattr(xfrm, "associations", kernel.associations)

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from core.kernel.objects import Again, Bridge, Endpoint, KernelObject, Op, OpResult, Refused, Verb
+from core.kernel.objects import Bridge, Endpoint, KernelObject, Op, OpResult, Refused, RetryLater, Verb
 from datapath.driver import KernelDriver, Operations
 from datapath.kernel_errors import HINT, HINTS, PASSING
 
@@ -45,7 +45,7 @@ def result_of(error: Exception, item: KernelObject = BRIDGE, verb: Verb = Verb.C
 def test_every_error_of_the_kernel_is_the_result_of_one_operation(number: int, verb: Verb) -> None:
     result = result_of(OSError(number, "said"), verb=verb)
     if number in PASSING:
-        assert isinstance(result, Again)
+        assert isinstance(result, RetryLater)
     else:
         assert isinstance(result, Refused)
         assert result.hint == HINTS.get(number, HINT)
@@ -56,7 +56,7 @@ def test_every_error_of_the_kernel_is_the_result_of_one_operation(number: int, v
 @pytest.mark.parametrize("error", STRANGE, ids=lambda error: type(error).__name__)
 def test_every_error_caused_by_a_strange_answer_is_the_result_of_one_operation(error: Exception) -> None:
     result = result_of(error)
-    assert isinstance(result, Again | Refused)
+    assert isinstance(result, RetryLater | Refused)
     assert str(error).strip("'") in result.why
 
 

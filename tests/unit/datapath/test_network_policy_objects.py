@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from core.kernel.policy_objects import PolicyGate
+from core.kernel.policy_objects import EgressFirewall
 from datapath.bpf import network_policy
 from datapath.firewall import policy_gate
 
@@ -26,7 +26,7 @@ def test_the_routing_rule_goes_with_a_table_that_nobody_has_used(monkeypatch: py
     monkeypatch.setattr(policy_gate, "ensure", lambda *_: rules.append("rule"))
     monkeypatch.setattr(policy_gate, "remove", lambda: True)
     monkeypatch.setattr(policy_gate, "remove_routing_rule", rules.clear)
-    gate = PolicyGate((), (), ())
+    gate = EgressFirewall((), (), ())
     maps: Any = Maps()  # a fake
     network_policy.ensure(gate, "weave", maps)
     assert rules

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from sim import actions
-from sim.action import Action, Tone, hints_of
+from sim.action import Action, ActionCategory, field_types
 from sim.actions import ACTIONS, Cut, Heal, HostIndex, Kill, Relaunch, RemovePeers, Split, StepClock, Take
 from sim.report.result_text import summary
 from sim.scenario import HostSpec, Scenario, Step
@@ -35,7 +35,7 @@ class Novelty(Action):
 def any_of(kind: type[Any]) -> Any:
     """Make an action of a kind."""
     made: dict[str, Any] = {}
-    for name, hint in hints_of(kind).items():
+    for name, hint in field_types(kind).items():
         plain = getattr(hint, "__supertype__", hint)
         made[name] = {int: 1, bool: True, str: "word"}.get(plain)
         if made[name] is None:
@@ -53,18 +53,18 @@ def test_every_action_has_a_caption_of_a_few_words(kind: type[Any]) -> None:
 @pytest.mark.parametrize(
     ("action", "text", "tone"),
     [
-        (Cut(A, B), "cut ash → birch", Tone.FAULT),
-        (Split((A, C)), "split birch | ash cedar", Tone.FAULT),
-        (Heal(), "heal", Tone.REPAIR),
-        (RemovePeers(A, (B, C), False), "rmpeer birch cedar", Tone.USE),
-        (StepClock(A, -3_600_000), "clock -3600 s", Tone.FAULT),
-        (Relaunch(A, "10.9.0.0/24", "seed", (A, B)), "launch range 10.9.0.0/24, seed of ash birch", Tone.USE),
-        (Relaunch(A), "launch as at first", Tone.USE),
-        (Take(A, ("a", "b", "c")), "take a, b, c", Tone.USE),
-        (Take(A, ("a", "b", "c", "d")), "take a, b and 2 more", Tone.USE),
+        (Cut(A, B), "cut ash → birch", ActionCategory.FAULT),
+        (Split((A, C)), "split birch | ash cedar", ActionCategory.FAULT),
+        (Heal(), "heal", ActionCategory.REPAIR),
+        (RemovePeers(A, (B, C), False), "rmpeer birch cedar", ActionCategory.USE),
+        (StepClock(A, -3_600_000), "clock -3600 s", ActionCategory.FAULT),
+        (Relaunch(A, "10.9.0.0/24", "seed", (A, B)), "launch range 10.9.0.0/24, seed of ash birch", ActionCategory.USE),
+        (Relaunch(A), "launch as at first", ActionCategory.USE),
+        (Take(A, ("a", "b", "c")), "take a, b, c", ActionCategory.USE),
+        (Take(A, ("a", "b", "c", "d")), "take a, b and 2 more", ActionCategory.USE),
     ],
 )
-def test_captions_read_well(action: Any, text: str, tone: Tone) -> None:
+def test_captions_read_well(action: Any, text: str, tone: ActionCategory) -> None:
     assert (action.caption(NAMES), action.tone) == (text, tone)
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core.events import UnderlaySeen
+from core.events import UnderlayChanged
 from core.kernel.objects import Endpoint
-from core.mesh.underlay import RISE_MS
+from core.mesh.underlay import MTU_RAISE_DELAY_MS
 from sim.actions import Attach, Kill, Start
 from tests.unit.sim.watched import THREE, A, B, C, Watched
 
@@ -24,9 +24,9 @@ def test_all_hosts_follow_the_narrowest_link() -> None:
     for index, mtu_max in ((A, 1376), (B, 1376), (C, 1156)):
         hosts[index].config = replace(hosts[index].config, learns_mtu=True)
         watched.perform(Kill(index), Start(index))
-        watched.world.apply(hosts[index], UnderlaySeen((), mtu_max))
+        watched.world.apply(hosts[index], UnderlayChanged((), mtu_max))
     assert mtus_after(20_000) == [1156, 1156]
     watched.perform(Kill(C))
-    assert mtus_after(RISE_MS // 2) == [1156, 1156]
-    assert mtus_after(3 * RISE_MS) == [1376, 1376]
+    assert mtus_after(MTU_RAISE_DELAY_MS // 2) == [1156, 1156]
+    assert mtus_after(3 * MTU_RAISE_DELAY_MS) == [1376, 1376]
     watched.settle()

@@ -12,8 +12,8 @@ import pytest
 from core.config import Recovered
 from core.effects import DumpKernel, Effect, Execute, Note, SetTimer
 from core.events import (
-    AttachAsked,
-    Commanded,
+    AttachRequested,
+    CommandReceived,
     Connect,
     Event,
     KernelDumped,
@@ -25,7 +25,7 @@ from core.events import (
     Started,
     TimerFired,
 )
-from core.formats.recording import MAGIC, Begun, Ended, Failed, Found, Told, _bodies, decisions_of, encode
+from core.formats.recording import MAGIC, Begun, Ended, Failed, Found, Told, _bodies, effect_digests, encode
 from core.kernel.reconciler import RUN_TIMER
 from core.log_level import LogLevel
 from core.replica import Replica
@@ -41,11 +41,11 @@ STREAM = Stream.empty(Origin(LOW, 4)).append([Change("k", "k", b"1")]).delta(0)
 EVENTS: tuple[Event, ...] = (
     Started(),
     Persisted(Ticket(1)),
-    Commanded(RequestId(1), Connect(("10.0.0.9",), replace=False)),
+    CommandReceived(RequestId(1), Connect(("10.0.0.9",), replace=False)),
     Persisted(Ticket(2)),
     LinkUp(LinkId(1), True, HostPort("10.0.0.9", 6783), "10.0.0.9"),
     Received(LinkId(1), hello(LOW)),
-    Commanded(RequestId(2), Lookup("c", "")),
+    CommandReceived(RequestId(2), Lookup("c", "")),
 )
 
 
@@ -53,7 +53,7 @@ class Buggy(Replica):
     """Fails on a question."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        if isinstance(event, Commanded):
+        if isinstance(event, CommandReceived):
             raise RuntimeError("a planted bug")
         return super().apply(event, at)
 
@@ -88,7 +88,7 @@ ATTACHED: tuple[Event, ...] = (
     Persisted(Ticket(1)),
     KernelDumped(()),
     OpsDone(()),
-    AttachAsked(RequestId(1), "c1", "ethwe", "/run/netns/c1", ("10.2.1.7/24",), multicast_route=True),
+    AttachRequested(RequestId(1), "c1", "ethwe", "/run/netns/c1", ("10.2.1.7/24",), multicast_route=True),
     Persisted(Ticket(2)),
     TimerFired(RUN_TIMER),
     OpsDone(()),
@@ -106,7 +106,7 @@ def lived(make: type[Replica] = Replica, events: tuple[Event, ...] = EVENTS, **c
         at = Instant(7_000 + 100 * number, WALL_MS)
         data += encode(Told(at, event))
         try:
-            data += encode(decisions_of(replica.apply(event, at)))
+            data += encode(effect_digests(replica.apply(event, at)))
         except RuntimeError as error:
             return data + encode(Failed(repr(error)))
     return data
@@ -181,7 +181,7 @@ def test_a_recording_of_another_version_is_shown_to_its_end(tmp_path: Path, unkn
         data += len(new).to_bytes(4, "big") + zlib.crc32(new).to_bytes(4, "big") + new
     assert replay_recording(file_of(tmp_path, data), None, out) == 1
     *_, event, last = out.getvalue().splitlines()
-    assert event.startswith("     0.600 s  Commanded(")
+    assert event.startswith("     0.600 s  CommandReceived(")
     assert last.startswith("only weave 0.3.0 replays all of this recording")
     assert out.getvalue().count(" s  Started()") == 1
 
@@ -226,7 +226,9 @@ def test_the_story_is_told(tmp_path: Path) -> None:
     assert first == f"{ME}(me), life 1, 1 streams found in the journal; weave {VERSION} on Python 3.0"
     assert second == "time counts from 2023/11/14 22:13:20.123000 UTC"
     assert third.startswith("     0.000 s  Started() -> ")
-    assert any(line.startswith("     0.200 s  Commanded(") and "Dial(target='10.0.0.9')" in line for line in lines)
+    assert any(
+        line.startswith("     0.200 s  CommandReceived(") and "Dial(target='10.0.0.9')" in line for line in lines
+    )
     assert lines[-1] == "identical: 7 events in 0.600 s; the end: the agent was stopped"
 
 

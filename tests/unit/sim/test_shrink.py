@@ -9,7 +9,7 @@ import pytest
 from sim.actions import Attach, CutPower, Heal, HostIndex, Kill, Split, StepClock, Take
 from sim.scenario import Expectation, HostSpec, Scenario, Step
 from sim.scenario_file import check
-from sim.shrink import NothingFails, Shrunk, kind_of, shrink
+from sim.shrink import NoViolationError, Shrunk, kind_of, shrink
 from sim.shrink_candidates import is_consistent
 
 HOSTS = tuple(HostSpec(f"host{index}", tuple(HostIndex(other) for other in range(index))) for index in range(5))
@@ -88,7 +88,7 @@ def test_what_people_should_see_meanwhile_is_left_out_first() -> None:
 
 
 def test_a_story_that_does_not_show_what_it_should_is_not_made_smaller() -> None:
-    with pytest.raises(NothingFails, match="it keeps every promise, and does not show"):
+    with pytest.raises(NoViolationError, match="it keeps every promise, and does not show"):
         shrink(SCENARIO, lambda _: "story: at 7 ms a should show 'x'")
 
 
@@ -115,7 +115,7 @@ def test_what_fails_in_another_way_does_not_count() -> None:
 
 
 def test_what_does_not_fail_cannot_be_shrunk() -> None:
-    with pytest.raises(NothingFails):
+    with pytest.raises(NoViolationError):
         shrink(SCENARIO, lambda _: "")
 
 

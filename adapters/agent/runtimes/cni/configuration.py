@@ -31,7 +31,7 @@ Json = Mapping[str, Any]  # unvalidated user input
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class RequestedInterface:
     """The requested settings of a container's interface."""
 
     addresses: tuple[str, ...]
@@ -52,7 +52,7 @@ class Wanted:
     """The DNS names to register for the container."""
 
 
-def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> Wanted:
+def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInterface:
     """Parse the settings of an ADD request.
 
     `bridge` is the name of the network's bridge, and `subnets` are its default subnets. Raises: CniError.
@@ -82,7 +82,7 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> Wanted:
     mtu = config.get("mtu") or 0
     if not isinstance(mtu, int) or isinstance(mtu, bool) or not 0 <= mtu <= NUMBER_MAX:
         raise CniError(BAD_CONFIGURATION, f"mtu is {mtu!r}, and no number of bytes")
-    return Wanted(
+    return RequestedInterface(
         addresses=addresses or ((f"net:{subnet}",) if subnet else ()),
         gateway=gateway,
         routes=routes,
@@ -93,7 +93,7 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> Wanted:
     )
 
 
-def names_addresses(call: Call) -> bool:
+def has_static_addresses(call: Call) -> bool:
     """Return whether a request specifies static addresses; False if it is malformed."""
     try:
         return any(_addresses(call, part(call.config, "runtimeConfig"), part(call.config, "ipam")))

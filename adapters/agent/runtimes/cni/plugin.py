@@ -18,7 +18,7 @@ from aiohttp import web
 
 from adapters.agent.part import AgentPart, Audience, Route
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
-from adapters.agent.runtimes.cni.configuration import names_addresses, part, wanted
+from adapters.agent.runtimes.cni.configuration import has_static_addresses, part, wanted
 from adapters.agent.runtimes.cni.install import InstallError, mark_ready
 from adapters.agent.runtimes.cni.request import (
     BAD_CONFIGURATION,
@@ -37,7 +37,7 @@ from adapters.agent.runtimes.cni.request import (
 from adapters.agent.runtimes.cni.versions import FIRST_WITH, NEWEST, SUPPORTED, error_text, is_known, result_text
 from adapters.agent.runtimes.connector import Ask, Connector
 from core.effects import Refusal
-from core.events import Commanded, Prime, WorkloadIs
+from core.events import CommandReceived, Prime, SetWorkload
 from core.kernel.plan import AttachmentId
 
 STATUS_TIMEOUT_S = 2.0
@@ -47,7 +47,7 @@ STATUS_TIMEOUT_S = 2.0
 class Pods(Protocol):
     """Looks up the pods of this node."""
 
-    async def workload(self, namespace: str, name: str, uid: str) -> WorkloadIs:
+    async def workload(self, namespace: str, name: str, uid: str) -> SetWorkload:
         """Return a pod's identity for network policies, without the container ID. Raises: Exception."""
 
 
@@ -104,7 +104,7 @@ class CniPlugin(AgentPart):
                 raise
         return result_text(result, call.version, before)
 
-    async def _workload(self, call: Call) -> WorkloadIs | None:
+    async def _workload(self, call: Call) -> SetWorkload | None:
         """Return a container's identity for network policies; None if it is not a pod. Raises: CniError."""
         namespace, name, uid = (call.arguments.get(f"K8S_POD_{what}", "") for what in ("NAMESPACE", "NAME", "UID"))
         # Podman passes its container name as the pod name, without a namespace.
@@ -117,7 +117,7 @@ class CniPlugin(AgentPart):
             raise CniError(TRY_AGAIN, str(error)) from error
 
     async def _delete(self, call: Call) -> None:
-        await self._connector.remove((call.container, call.ifname), is_chosen=names_addresses(call))
+        await self._connector.remove((call.container, call.ifname), is_chosen=has_static_addresses(call))
 
     async def _check(self, call: Call) -> None:
         attachment, netns = (call.container, call.ifname), call.netns
@@ -138,7 +138,7 @@ class CniPlugin(AgentPart):
     async def _status(self, _call: Call) -> None:
         try:
             async with asyncio.timeout(STATUS_TIMEOUT_S):
-                reply = await self._ask(lambda number: Commanded(number, Prime()))
+                reply = await self._ask(lambda number: CommandReceived(number, Prime()))
         except TimeoutError:
             reply = Refusal("the hosts have not agreed on who gives which addresses; see 'weave status ipam'")
         if isinstance(reply, Refusal):

@@ -14,12 +14,12 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, Wanted, part
+from adapters.agent.runtimes.cni.configuration import DEFAULT_ROUTES, RequestedInterface, part
 from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, CniError
 from adapters.shared.docker.dns_names import dns_names
 from core.attach.interface_settings import NUMBER_MAX
 from core.config import Config
-from core.ipam.universe import why_out_of
+from core.ipam.universe import unusable_subnet_reason
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
 
 MTU, NO_DEFAULT_ROUTE, DNS, RUNTIME = "mtu", "no_default_route", "dns", "weaveRuntimeDir"
@@ -51,7 +51,11 @@ def created(network: Json, config: Config) -> dict[str, Any]:
             raise _wrong("--ip-range is not supported: take a smaller --subnet")
     subnets = _subnets(network)
     for subnet in subnets:
-        why = "addresses are off: --ipalloc-range" if config.universe is None else why_out_of(config.universe, subnet)
+        why = (
+            "addresses are off: --ipalloc-range"
+            if config.universe is None
+            else unusable_subnet_reason(config.universe, subnet)
+        )
         if why:
             raise _wrong(f"--subnet {subnet}: {why}")
     has_ipv6 = any(not is_v4(subnet.lo) for subnet in subnets or config.subnets)
@@ -63,12 +67,12 @@ def created(network: Json, config: Config) -> dict[str, Any]:
     return {**network, "options": options, "ipam_options": NO_IPAM, "ipv6_enabled": has_ipv6}
 
 
-def wanted(given: Json, config: Config) -> Wanted:
+def wanted(given: Json, config: Config) -> RequestedInterface:
     """Return what a container is to get. Raises: CniError."""
     network, own = part(given, "network"), part(given, "network_options")
     options = {**_options(network), **_options(own)}
     subnets = _subnets(network)
-    return Wanted(
+    return RequestedInterface(
         addresses=_addresses(own, subnets, config.subnets),
         gateway="",
         routes=_routes(network, options, subnets or config.subnets),
@@ -76,11 +80,11 @@ def wanted(given: Json, config: Config) -> Wanted:
         mtu=_mtu(options),
         limits=(),
         dns={},
-        names=_names(given, config.domain) if has_names(given) else (),
+        names=_names(given, config.domain) if uses_dns(given) else (),
     )
 
 
-def has_names(given: Json) -> bool:
+def uses_dns(given: Json) -> bool:
     """Say whether a container is to have names, and to ask weavenet's name server. Raises: CniError."""
     return _is_true({**_options(part(given, "network")), **_options(part(given, "network_options"))}, DNS, usual=True)
 

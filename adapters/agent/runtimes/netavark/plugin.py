@@ -18,21 +18,21 @@ from typing import Any, NamedTuple
 
 from aiohttp import web
 
-from adapters.agent.dns.process import NameServer
+from adapters.agent.dns.process import DnsServerProcess
 from adapters.agent.part import AgentPart, Audience, Route
 from adapters.agent.runtimes.attachment_reader import AttachmentReader
 from adapters.agent.runtimes.cni.configuration import part
 from adapters.agent.runtimes.cni.request import BAD_VARIABLE, CniError, read_object, response, split
 from adapters.agent.runtimes.cni.versions import Result
 from adapters.agent.runtimes.connector import Connector
-from adapters.agent.runtimes.netavark.configuration import RUNTIME, Json, created, has_names, wanted
+from adapters.agent.runtimes.netavark.configuration import RUNTIME, Json, created, uses_dns, wanted
 from adapters.agent.runtimes.netavark.podman_dns import user_dns_servers
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.container_resolv_conf import name_servers
 from adapters.shared.options.settings import Settings
 from core.defaults import RUNTIME_DIRECTORY
-from core.kernel.desired import name_server_for
+from core.kernel.desired import dns_server_for
 from core.kernel.plan import AttachmentId
 from core.types import address_text, cidr_of, subnet_of
 
@@ -58,7 +58,7 @@ class NetavarkPlugin(AgentPart):
         connector: Connector,
         state: AttachmentReader,
         ports: PublishedPorts,
-        name_server: NameServer | None = None,
+        name_server: DnsServerProcess | None = None,
     ) -> None:
         self._name_server = name_server
         self._connector = connector
@@ -104,7 +104,7 @@ class NetavarkPlugin(AgentPart):
         # No network of CNI can have this name, so its GC leaves these containers alone.
         name = f"netavark/{part(given, 'network').get('name')}"
         if self._name_server is not None:
-            await self._name_server.wait_until_answering()
+            await self._name_server.wait_until_serving()
         async with self._connector.turns.at(*attachment):
             try:
                 result = await self._connector.connect(attachment, call.netns, name, asked)
@@ -112,11 +112,11 @@ class NetavarkPlugin(AgentPart):
             except BaseException:
                 await self._connector.undo(attachment)
                 raise
-        is_served = self._state.config.dns and has_names(given) and not part(given, "network").get("internal")
+        is_served = self._state.config.dns and uses_dns(given) and not part(given, "network").get("internal")
         servers = []
         if is_served:
             users = await asyncio.to_thread(user_dns_servers, call.pid, attachment[0])
-            servers = name_servers(users, name_server_for(cidr for cidr, _ in result.addresses))
+            servers = name_servers(users, dns_server_for(cidr for cidr, _ in result.addresses))
         return {
             "interfaces": {attachment[1]: _interface(result)},
             "dns_server_ips": servers,
@@ -140,9 +140,9 @@ class NetavarkPlugin(AgentPart):
         """Tidy now and then."""
         while True:
             await asyncio.sleep(TIDY_S)
-            await self.tidy()
+            await self.unpublish_stale()
 
-    async def tidy(self) -> None:
+    async def unpublish_stale(self) -> None:
         """Unpublish the ports of containers that have ended without a call, and see that the kernel has the others."""
         with contextlib.suppress(CniError):
             # The next call tries again.

@@ -21,7 +21,7 @@ def test_findings_are_printed_without_signs_that_do_something(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(
-        "adapters.agent.main.examine", lambda _settings: [Finding(WRONG, "names", "\x1b[31mred\x07", "do so")]
+        "adapters.agent.main.diagnose_host", lambda _settings: [Finding(WRONG, "names", "\x1b[31mred\x07", "do so")]
     )
     assert main(["doctor"]) == 1
     assert capsys.readouterr().out == "wrong  names: ?[31mred?\n       → do so\n0 checks are ok\n"

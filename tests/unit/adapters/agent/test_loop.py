@@ -39,7 +39,7 @@ from core.effects import (
 from core.events import (
     AddressesProbed,
     Allocate,
-    Commanded,
+    CommandReceived,
     DialFailed,
     Event,
     KernelChanged,
@@ -56,7 +56,7 @@ from core.events import (
     TimerFired,
 )
 from core.ipam.universe import universe_of
-from core.kernel.objects import Again, Bridge, Done, Identity, KernelObject, Op, OpResult, Verb
+from core.kernel.objects import Bridge, Done, Identity, KernelObject, Op, OpResult, RetryLater, Verb
 from core.log_level import LogLevel
 from core.protocol.messages import Heartbeat
 from core.replica import Replica
@@ -113,7 +113,7 @@ class Driver:
         assert not self.is_broken, "a bug in the driver"
         self.threads[threading.get_ident()] = None
         self.done.append(op)
-        return Done() if op.object == BRIDGE else Again(100, "busy")
+        return Done() if op.object == BRIDGE else RetryLater(100, "busy")
 
     def close(self) -> None:
         self.is_closed = True
@@ -152,7 +152,7 @@ class Stage(AgentPart):
         """Ask the replica something and wait for the answer."""
         request = RequestId(len(self.answers) + 1)
         self.answers[request] = asyncio.get_running_loop().create_future()
-        self.loop.report(Commanded(request, command))
+        self.loop.report(CommandReceived(request, command))
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             return await self.answers[request]
 
@@ -316,7 +316,7 @@ def test_the_kernel_is_worked_on_in_order_by_one_other_thread(tmp_path: Path) ->
             await replica.until(lambda: len(replica.events) == 4)
             assert replica.events[1:] == [
                 KernelDumped(()),
-                OpsDone(((OPS[0], Done()), (OPS[1], Again(100, "busy")))),
+                OpsDone(((OPS[0], Done()), (OPS[1], RetryLater(100, "busy")))),
                 KernelDumped((BRIDGE, Identity(ShortId(7)))),
             ]
             assert stage.driver.announced == (ME, ("10.32.0.1/12",))

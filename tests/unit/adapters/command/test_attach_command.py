@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.attach import _read, attach, detach, expose, hide, in_order
-from adapters.command.common import Misuse
+from adapters.command.common import UsageError
 from adapters.shared.host_network import overlap
 
 ROUTES = """Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT
@@ -33,9 +33,9 @@ def test_options_stand_before_the_container() -> None:
     "typed", ["", "a b", "--foo a", "--add-host", "--add-host a:b c", "--add-host :1.2.3.4 c", "--add-host=a c", "-x"]
 )
 def test_the_rest_makes_no_sense(typed: str) -> None:
-    with pytest.raises(Misuse):
+    with pytest.raises(UsageError):
         _read(typed.split())
-    with pytest.raises(Misuse):
+    with pytest.raises(UsageError):
         _read(["--add-host", "a\nb:10.0.0.1", "c"])
 
 
@@ -58,7 +58,7 @@ def test_the_rest_makes_no_sense(typed: str) -> None:
     ],
 )
 def test_what_is_wrong_with_an_address_is_said(verb: Callable[[list[str]], str], typed: str, why: str) -> None:
-    with pytest.raises(Misuse, match=why):
+    with pytest.raises(UsageError, match=why):
         verb(typed.split())
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from adapters.command import progress
-from adapters.command.progress import OTHERWISE, SayingWhatFor, reason
+from adapters.command.progress import OTHERWISE, WaitReporter, reason
 from adapters.shared.agent_client import NotRunning
 
 WAIT = {"PendingReasons": [{"Ident": "web", "Why": "no ring"}], "InSync": True}
@@ -43,7 +43,7 @@ def test_each_reason_is_said_once_and_nothing_after_the_answer(
             raise NotRunning("weave is not running")
         return found
 
-    with SayingWhatFor("web", query=query):
+    with WaitReporter("web", query=query):
         assert asked_all.wait(10)
     lines = capsys.readouterr().err.splitlines()
     assert lines[0] == "web waits: for an address: no ring (Ctrl-C gives up)"

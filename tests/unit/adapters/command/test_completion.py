@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command import cli, completion
-from adapters.command.common import Misuse
+from adapters.command.common import UsageError
 from adapters.command.completion import candidates, run
 
 ROOT = Path(__file__).parents[4]
@@ -62,7 +62,7 @@ def test_what_may_follow_comes_from_the_table_of_the_help(typed: str, words: str
 
 def test_there_are_scripts_for_three_shells() -> None:
     assert all("weave completion --words" in run([shell]) for shell in ("bash", "zsh", "fish"))
-    with pytest.raises(Misuse):
+    with pytest.raises(UsageError):
         run(["csh"])
 
 

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from adapters.command import container_names, ipam
-from adapters.command.ipam import Verdict, gc, judge, look_for
+from adapters.command.ipam import Verdict, find_holder, gc, judge
 from adapters.shared.command_line import Failure
 
 GONE, STOPPED, MADE, BROKEN = ("a" * 64, "b" * 64, "c" * 64, "d" * 64)
@@ -82,18 +82,18 @@ def test_what_has_just_been_given_or_is_freed_anyway_is_kept() -> None:
 def test_a_process_is_looked_for() -> None:
     child = subprocess.Popen(["true"])
     child.wait()
-    assert look_for(f"pid-{child.pid}").is_gone
-    assert look_for(str(child.pid)).is_gone
-    assert not look_for(f"pid-{os.getpid()}").is_gone
+    assert find_holder(f"pid-{child.pid}").is_gone
+    assert find_holder(str(child.pid)).is_gone
+    assert not find_holder(f"pid-{os.getpid()}").is_gone
 
 
 def test_docker_is_asked_and_only_a_clear_no_counts(docker: _Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ipam, "control_groups", lambda: ["0::/system.slice"])
-    assert [look_for(ident).is_gone for ident in (GONE, STOPPED, MADE, BROKEN)] == [True, True, False, False]
+    assert [find_holder(ident).is_gone for ident in (GONE, STOPPED, MADE, BROKEN)] == [True, True, False, False]
     monkeypatch.setattr(ipam, "control_groups", lambda: [f"0::/kubepods/cri-containerd-{GONE}.scope"])
-    assert not look_for(GONE).is_gone
+    assert not find_holder(GONE).is_gone
     monkeypatch.setenv("DOCKER_HOST", "unix:///nowhere/docker.sock")
-    assert not look_for(STOPPED).is_gone
+    assert not find_holder(STOPPED).is_gone
 
 
 def test_a_container_is_called_by_its_name_beside_its_id(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -40,7 +40,7 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
     }
     for module in (ls, inspect):
         monkeypatch.setattr(module, "ask_raw", lambda _method, path: answers[path])
-    for name in ("ask_troubles", "containers_off_network"):
+    for name in ("fetch_problems", "unattached_containers"):
         monkeypatch.setattr(ls, name, lambda _: [])
 
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.common import Misuse
+from adapters.command.common import UsageError
 from adapters.command.migration import command, finish, gateway, iptables_rules
 from adapters.command.migration.router_options import RouterOptions, identity_options
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import parse
 from adapters.shared.weave_net.report import parse_report
-from core.membership.migration import RETAIN_MS, OldPeer, RetainedRecords, remaining, usurpers
+from core.membership.migration import RETAIN_MS, OldPeer, RetainedRecords, conflicting_routers, remaining
 from core.types import address_of
 
 RECORDED = Path(__file__).parents[3] / "docker" / "weave_net"
@@ -103,9 +103,9 @@ def test_a_host_remains_until_it_has_claimed_a_range() -> None:
     running = OldPeer("r", "running", True, ((20, 30),))
     free = [(10, 31)]
     assert remaining((moved, dead, observer, running), free) == (dead, observer, running)
-    assert not usurpers((moved, dead, observer, running), free)
+    assert not conflicting_routers((moved, dead, observer, running), free)
     after_rmpeer = replace(running, ranges=((0, 10), (20, 31)))
-    assert usurpers((dead, after_rmpeer), free) == (after_rmpeer,)
+    assert conflicting_routers((dead, after_rmpeer), free) == (after_rmpeer,)
 
 
 def test_finishing_needs_each_unreachable_owner_to_be_named() -> None:
@@ -142,5 +142,5 @@ def test_docker_is_asked_directly(env: dict[str, str], expected: dict[str, str])
 
 @pytest.mark.parametrize("words", ["one", "--first --finish", "--finish host3", "--clean --dead a", "--revert --dead"])
 def test_words_that_name_no_step_are_a_misuse(words: str) -> None:
-    with pytest.raises(Misuse):
+    with pytest.raises(UsageError):
         command.run(words.split())

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.children.handover import NAMES, ChildProcess, LastingProcess, command_of
+from adapters.agent.children.handover import NAMES, ChildProcess, PersistentProcess, module_command
 from adapters.command.launch.daemon import launch
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.options.dns import ServerOptions
@@ -38,8 +38,8 @@ def test_an_agent_is_our_own(tmp_path: Path, marker: Path) -> None:
 
 def test_a_name_server_is_our_own(tmp_path: Path, marker: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PYTHONPATH")
-    command = command_of("adapters.dns_server", ServerOptions(host="127.0.0.1", port=0).to_text())
-    process = LastingProcess(NAMES, command, tmp_path, alone_s=1.0)
+    command = module_command("adapters.dns_server", ServerOptions(host="127.0.0.1", port=0).to_text())
+    process = PersistentProcess(NAMES, command, tmp_path, alone_s=1.0)
     with process.connect({}) as connection:
         assert select.select([connection], [], [], UNIT_TIMEOUT_S)[0]
         assert connection.recv(1), "it reports its status"
@@ -48,7 +48,7 @@ def test_a_name_server_is_our_own(tmp_path: Path, marker: Path, monkeypatch: pyt
 
 
 def test_a_sleeve_is_our_own(tmp_path: Path, marker: Path) -> None:
-    sleeve = Sleeve(ChildProcess(command_of("datapath.sleeve")), tmp_path)
+    sleeve = Sleeve(ChildProcess(module_command("datapath.sleeve")), tmp_path)
     sleeve.start(NO_DEVICE, 0, "127.0.0.1")
     pid = sleeve.pid
     assert pid is not None

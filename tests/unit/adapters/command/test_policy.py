@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command import policy
-from adapters.command.common import Misuse
+from adapters.command.common import UsageError
 from adapters.command.inspect import why
 from adapters.shared.command_line import Failure
 
@@ -23,7 +23,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> Asked:
         found.append((method, path, form or []))
         return "done\n"
 
-    monkeypatch.setattr(policy, "ask_or_fail", ask)
+    monkeypatch.setattr(policy, "request_or_fail", ask)
     monkeypatch.setenv("SUDO_USER", "anna")
     return found
 
@@ -56,7 +56,7 @@ def test_policies_are_listed_and_removed(asked: Asked) -> None:
     assert asked[1][:2] == ("POST", "/policies/remove")
     assert asked[1][2][:2] == [("name", "shop/web"), ("name", "closed")]
     for words in ([], ["ls", "x"], ["rm"], ["apply"], ["up"]):
-        with pytest.raises(Misuse):
+        with pytest.raises(UsageError):
             policy.policy(words)
 
 
@@ -67,7 +67,7 @@ def test_why_explains_who_reaches_whom(asked: Asked) -> None:
         "/policies/why?from=web&to=db&port=5432",
         "/policies/why?from=shop%2Fweb&to=%5Bfd00%3A%3A7%5D&port=53%2Fudp",
     ]
-    with pytest.raises(Misuse):
+    with pytest.raises(UsageError):
         why(["web", "db"])
 
 

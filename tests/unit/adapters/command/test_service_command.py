@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from adapters.command import services
-from adapters.command.common import Container, Misuse
+from adapters.command.common import Container, UsageError
 from adapters.command.services import service
 from adapters.shared.command_line import Failure
 from core.dns.records import EXPORTED
-from core.events import Command, Commanded, EndpointsChecked, NameAdd, ServiceBind, ServiceSet
+from core.events import Command, CommandReceived, EndpointsChecked, NameAdd, ServiceBind, ServiceSet
 from core.types import RequestId
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 from tests.unit.core.playbook import ME, Playbook, config
@@ -42,7 +42,7 @@ def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], tupl
             NameAdd("c1", "app.weave.local", ("10.32.0.7",)),
         )
     ):
-        book.happens(Commanded(RequestId(number), command))
+        book.happens(CommandReceived(RequestId(number), command))
     book.happens(EndpointsChecked((), ()))
 
     def said(words: str) -> tuple[str, list[Command]]:
@@ -53,7 +53,7 @@ def say(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], tupl
             answer = await asyncio.to_thread(service, words.split())
 
         asked = with_server(tmp_path, (), look, book)
-        return answer, [event.command for event in asked if isinstance(event, Commanded)]
+        return answer, [event.command for event in asked if isinstance(event, CommandReceived)]
 
     return said
 
@@ -99,7 +99,7 @@ def test_of_several_that_are_to_go_each_is_tried(monkeypatch: pytest.MonkeyPatch
             raise Failure("there is no service 'gone'")
         return ""
 
-    monkeypatch.setattr(services, "ask_or_fail", ask)
+    monkeypatch.setattr(services, "request_or_fail", ask)
     with pytest.raises(Failure, match="there is no service 'gone'"):
         service(["rm", "web", "gone", "db"])
     assert asked == ["DELETE /services/web", "DELETE /services/gone", "DELETE /services/db"]
@@ -139,7 +139,7 @@ def test_what_is_not_there_is_said(say: Say, words: str, why: str) -> None:
     ["", "x", "export web", "export web 80 --port 1", "import db", "bind web", "rm", "ls a b", "export a 1 --on"],
 )
 def test_words_that_make_no_sense_show_how_it_is_called(words: str) -> None:
-    with pytest.raises(Misuse):
+    with pytest.raises(UsageError):
         service(words.split())
 
 
@@ -149,5 +149,5 @@ def test_names_that_services_give_containers_are_not_taken_for_their_own() -> No
 
 def test_an_empty_word_is_no_service() -> None:
     for words in (["export", "", "80"], ["rm", ""], ["bind", "web", ""]):
-        with pytest.raises(Misuse, match="a word is empty"):
+        with pytest.raises(UsageError, match="a word is empty"):
             service(words)

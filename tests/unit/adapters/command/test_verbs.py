@@ -47,14 +47,14 @@ def nobody_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     # It would end these tests without a word.
-    monkeypatch.setattr(os, "execve", become)
+    monkeypatch.setattr(os, "execve", exec_program)
 
 
 class Became(Exception):
     """The words after the interpreter's with which a command goes on as another program."""
 
 
-def become(_path: str, words: tuple[str, ...], _env: object) -> None:
+def exec_program(_path: str, words: tuple[str, ...], _env: object) -> None:
     raise Became(*words[1:])
 
 
@@ -169,7 +169,7 @@ def test_bytes_that_are_no_text_are_an_error_in_words(capfd: pytest.CaptureFixtu
         assert "\\xff" in err
 
 
-@pytest.mark.parametrize("verb", [*cli.FOR_ROOT, "launch"])
+@pytest.mark.parametrize("verb", [*cli.ROOT_COMMANDS, "launch"])
 def test_who_is_not_root_is_told_so(
     monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], verb: str
 ) -> None:
@@ -287,7 +287,7 @@ def test_pods_are_shown_by_name_and_found_by_name_and_identity(
     pod, other = "ab" * 32, "cd" * 32
     text = "weave:expose 02:00:00:00:00:05\n"
     text += f"{pod} 02:00:00:00:00:01 10.32.0.1/12\n{other} 02:00:00:00:00:02 10.32.0.2/12\n"
-    monkeypatch.setattr("adapters.command.inspect.ask_or_fail", lambda *_: text)
+    monkeypatch.setattr("adapters.command.inspect.request_or_fail", lambda *_: text)
     monkeypatch.setattr("adapters.command.container_names.workload_names", lambda: {pod: "default/web-0"})
     said = {}
     for typed in ("ps", "ps default/web-0", f"ps {pod}", "ps --json"):

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from dnslib import DNSRecord
 
-from adapters.agent.dns.process import messages_of
+from adapters.agent.dns.process import encode_effect
 from adapters.shared.dns.control import packed, send_sockets
 from adapters.shared.dns.resolv_conf import ResolvConf
 from adapters.shared.dns.sockets import open_sockets, socket_names
@@ -38,7 +38,7 @@ class Server:
 
     def serve(self, *names: NameAnswers, is_whole: bool = False) -> None:
         """Have it answer names; a query that is sent later meets them, or comes a moment too soon."""
-        for message in messages_of(ServeNames(tuple(names), is_whole)):
+        for message in encode_effect(ServeNames(tuple(names), is_whole)):
             self.control.sendall(message)
 
     def ask(self, query: bytes, *, timeout_s: float = UNIT_TIMEOUT_S) -> bytes:

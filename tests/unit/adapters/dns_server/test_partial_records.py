@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 from dnslib import EDNS0, QTYPE, RCODE, DNSRecord
 
-from adapters.agent.dns.process import messages_of
+from adapters.agent.dns.process import encode_effect
 from core.effects import ServeNames
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.dns_server.server import Server, ask_tcp, host_answers, running
@@ -17,7 +17,7 @@ WEB, DB = host_answers("web.weave.local.", ["10.32.0.1"]), host_answers("db.weav
 
 
 def send(server: Server, effect: ServeNames) -> None:
-    server.control.sendall(b"".join(messages_of(effect)))
+    server.control.sendall(b"".join(encode_effect(effect)))
 
 
 def query(name: str) -> bytes:

@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 from dnslib import DNSRecord
 
-from adapters.agent.children.handover import end_processes
+from adapters.agent.children.handover import stop_processes
 from adapters.agent.dns import process
 from adapters.agent.dns.listeners import Listeners
-from adapters.agent.dns.process import NameServer, NameServerError, check_address
+from adapters.agent.dns.process import DnsServerError, DnsServerProcess, check_address
 from adapters.shared.agent_process import is_alive
 from adapters.shared.options.dns import ServerOptions
 from core.effects import ServeNames
-from core.events import NamesAsked
+from core.events import DnsServerStarted
 from core.log_level import LogLevel
 from datapath.devices.dns_port import Namespace
 from tests.support.timeouts import UNIT_TIMEOUT_S
@@ -73,7 +73,7 @@ class Agent:
         self.names = names
         self.tells = True
         """Names are told as soon as they are asked for."""
-        self.server = NameServer(
+        self.server = DnsServerProcess(
             options, folder, Listeners(options, (), Namespace(), NoRules()), report=self._asked, note=self._note
         )
         self._running = asyncio.get_running_loop().create_task(self._run())
@@ -82,8 +82,8 @@ class Agent:
         await self.server.start()
         await self.server.run()
 
-    def _asked(self, event: NamesAsked) -> None:
-        assert event == NamesAsked()
+    def _asked(self, event: DnsServerStarted) -> None:
+        assert event == DnsServerStarted()
         self.asked += 1
         if self.tells:
             asyncio.get_running_loop().call_soon(self.tell)
@@ -130,7 +130,7 @@ def test_a_worker_that_dies_is_followed_by_another_that_asks_for_all_names(tmp_p
 async def hold_starts(folder: Path) -> None:
     agent = Agent(folder, free_options())
     agent.tells = False
-    start = asyncio.ensure_future(agent.server.wait_until_answering())
+    start = asyncio.ensure_future(agent.server.wait_until_serving())
     await until(lambda: agent.asked == 1 and not agent.server.status.trouble)
     assert not start.done(), "the worker has no records yet"
     agent.tell()
@@ -140,7 +140,7 @@ async def hold_starts(folder: Path) -> None:
         patch.setattr(process, "START_HOLD_S", 0.0)
         os.kill(agent.server.pid, signal.SIGKILL)
         await until(lambda: agent.asked == 2)
-    second = asyncio.ensure_future(agent.server.wait_until_answering())
+    second = asyncio.ensure_future(agent.server.wait_until_serving())
     await until(second.done)
     await agent.end(is_over=True)
 
@@ -222,7 +222,7 @@ async def check_while_it_serves(folder: Path) -> None:
     await agent.server.ready()
     await agent.end()
     await asyncio.to_thread(check_address, options, folder)
-    await asyncio.to_thread(end_processes, folder)
+    await asyncio.to_thread(stop_processes, folder)
     assert not list(folder.iterdir())
 
 
@@ -236,7 +236,7 @@ def test_an_address_that_was_asked_for_must_be_free(tmp_path: Path, monkeypatch:
     check_address(options, tmp_path)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as holder:
         holder.bind((options.host, options.port))
-        with pytest.raises(NameServerError, match=r"Unable to start dns server: listen 127.*: Address already in use"):
+        with pytest.raises(DnsServerError, match=r"Unable to start dns server: listen 127.*: Address already in use"):
             check_address(options, tmp_path)
     check_address(ServerOptions(host="", port=options.port), tmp_path)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from adapters.dns_server.upstream import SILENT_MS, TRY_MS, Silence
+from adapters.dns_server.upstream import SILENT_MS, UNRESPONSIVE_RETRY_MS, Silence
 
 FIRST, SECOND, THIRD = ((f"192.0.2.{number}", 53) for number in (1, 2, 3))
 ALL = ((FIRST, False), (SECOND, False), (THIRD, False))
@@ -26,9 +26,9 @@ def test_silent_servers_come_last_and_now_and_then_one_comes_first() -> None:
     silence.note_query(ALL[0], 0)
     silence.note_query(ALL[1], 100)
     assert silence.ordered(ALL, 100 + SILENT_MS) == [ALL[2], ALL[0], ALL[1]]
-    assert silence.ordered(ALL, TRY_MS) == [ALL[0], ALL[2], ALL[1]]
-    silence.note_query(ALL[0], TRY_MS)
-    assert silence.ordered(ALL, TRY_MS) == [ALL[2], ALL[1], ALL[0]]
+    assert silence.ordered(ALL, UNRESPONSIVE_RETRY_MS) == [ALL[0], ALL[2], ALL[1]]
+    silence.note_query(ALL[0], UNRESPONSIVE_RETRY_MS)
+    assert silence.ordered(ALL, UNRESPONSIVE_RETRY_MS) == [ALL[2], ALL[1], ALL[0]]
     silence.note_response(ALL[0])
     silence.note_response(ALL[1])
-    assert silence.ordered(ALL, 2 * TRY_MS) == list(ALL)
+    assert silence.ordered(ALL, 2 * UNRESPONSIVE_RETRY_MS) == list(ALL)

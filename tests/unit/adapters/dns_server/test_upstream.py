@@ -13,7 +13,7 @@ from pathlib import Path
 from dnslib import RR, A, DNSRecord
 
 from adapters.dns_server.tcp_server import WAITING_MAX
-from adapters.dns_server.upstream import IN_FLIGHT_MAX, SAME_MAX
+from adapters.dns_server.upstream import DUPLICATES_MAX, IN_FLIGHT_MAX
 from adapters.dns_server.wire import REFUSED, SERVFAIL, UDP_SIZE_MIN, failure
 from tests.unit.adapters.dns_server.server import Server, ask_tcp, host_answers, running
 
@@ -176,11 +176,11 @@ def test_a_flood_of_one_question_is_cut_short(tmp_path: Path) -> None:
     with world(tmp_path, silent) as (server, (upstream,)), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asker:
         asker.settimeout(20)
         asker.connect((server.host, server.port))
-        for _ in range(SAME_MAX + 20):
+        for _ in range(DUPLICATES_MAX + 20):
             asker.send(QUERY)
         for _ in range(20):
             assert asker.recv(512)[3] & 0x0F == SERVFAIL
-        assert len(upstream.queries) <= SAME_MAX
+        assert len(upstream.queries) <= DUPLICATES_MAX
 
 
 def test_many_queries_at_once_are_all_answered_in_time(tmp_path: Path) -> None:

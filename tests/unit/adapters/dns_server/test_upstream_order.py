@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import pytest
 from dnslib import RR, A, DNSRecord
 
-from adapters.dns_server.upstream import ASKED_MAX, NEXT_MS, SILENT_MS, TRY_MS, Upstream
+from adapters.dns_server.upstream import FAILOVER_MS, SERVERS_PER_QUERY_MAX, SILENT_MS, UNRESPONSIVE_RETRY_MS, Upstream
 from adapters.dns_server.wire import FORMERR, NXDOMAIN, SERVFAIL, failure
 
 QUERY = bytes(DNSRecord.question("eXample.com").pack())
@@ -78,7 +78,7 @@ def said(asker: Asker) -> list[str]:
 
 def test_the_next_server_is_asked_when_one_says_nothing_and_either_may_answer(world: World) -> None:
     asker = world.ask()
-    world.wait(NEXT_MS - 1)
+    world.wait(FAILOVER_MS - 1)
     assert world.asked() == [0]
     world.wait(1)
     assert world.asked() == [0, 1]
@@ -89,7 +89,7 @@ def test_the_next_server_is_asked_when_one_says_nothing_and_either_may_answer(wo
 
 def test_a_silent_server_is_not_waited_for_until_it_answers_again(world: World) -> None:
     asker = world.ask()
-    world.wait(NEXT_MS)
+    world.wait(FAILOVER_MS)
     world.say(1)
     assert said(asker) == ["192.0.2.1"]
     world.servers[0].recv(512)
@@ -97,7 +97,7 @@ def test_a_silent_server_is_not_waited_for_until_it_answers_again(world: World) 
     asker = world.ask()
     assert world.asked() == [1]
     world.say(1)
-    world.wait(TRY_MS)
+    world.wait(UNRESPONSIVE_RETRY_MS)
     asker = world.ask()
     assert world.asked() == [0, 1], "both at once"
     world.say(1)
@@ -110,7 +110,7 @@ def test_a_silent_server_is_not_waited_for_until_it_answers_again(world: World) 
 
 def test_that_there_is_no_such_name_counts_from_the_first_server(world: World) -> None:
     asker = world.ask()
-    world.wait(NEXT_MS)
+    world.wait(FAILOVER_MS)
     world.say(1, NXDOMAIN)
     assert asker.answers == []
     world.say(0)
@@ -119,9 +119,9 @@ def test_that_there_is_no_such_name_counts_from_the_first_server(world: World) -
 
 def test_that_there_is_no_such_name_counts_from_another_when_the_first_stays_quiet(world: World) -> None:
     asker = world.ask()
-    world.wait(NEXT_MS)
+    world.wait(FAILOVER_MS)
     world.say(1, NXDOMAIN)
-    world.wait(SILENT_MS - NEXT_MS)
+    world.wait(SILENT_MS - FAILOVER_MS)
     assert [answer[3] & 0x0F for answer in asker.answers] == [NXDOMAIN]
 
 
@@ -136,7 +136,7 @@ def test_after_an_error_the_next_server_is_asked_at_once_and_a_format_error_is_p
 def test_when_all_are_silent_all_are_asked_at_once_and_none_twice(world: World) -> None:
     world.ask()
     for _ in range(3):
-        world.wait(NEXT_MS)
+        world.wait(FAILOVER_MS)
     world.wait(TIMEOUT_MS)
     for server in world.servers:
         server.recv(512)
@@ -151,10 +151,10 @@ def test_when_all_are_silent_all_are_asked_at_once_and_none_twice(world: World) 
 
 
 def test_a_query_goes_to_a_few_of_many_servers() -> None:
-    world = World(ASKED_MAX + 2)
+    world = World(SERVERS_PER_QUERY_MAX + 2)
     world.ask()
-    for _ in range(ASKED_MAX + 2):
-        world.wait(NEXT_MS)
-    assert world.asked() == list(range(ASKED_MAX))
+    for _ in range(SERVERS_PER_QUERY_MAX + 2):
+        world.wait(FAILOVER_MS)
+    assert world.asked() == list(range(SERVERS_PER_QUERY_MAX))
     for server in world.servers:
         server.close()

@@ -26,7 +26,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_settings_become_options_of_the_agent() -> None:
     env = {"LOG_LEVEL": "warning", "IPALLOC_RANGE": "10.99.0.0/16", "EXTRA_ARGS": "--name ::1 --port 7000 'a b'"}
-    settings = parse_agent(managed_plugin.agent_words(env), {"WEAVE_MTU": "1400"})
+    settings = parse_agent(managed_plugin.agent_args(env), {"WEAVE_MTU": "1400"})
     assert settings.level == "warning"
     assert str(settings.config.universe) == "10.99.0.0/16"
     assert (settings.config.peer, settings.config.port, settings.config.mtu) == ("00:00:00:00:00:01", 7000, 1400)
@@ -39,20 +39,20 @@ def test_settings_become_options_of_the_agent() -> None:
 
 def test_settings_that_are_empty_count_as_none() -> None:
     env = {"LOG_LEVEL": "", "IPALLOC_RANGE": "", "EXTRA_ARGS": "", "WEAVE_MULTICAST": ""}
-    settings = parse_agent(managed_plugin.agent_words(env), {})
+    settings = parse_agent(managed_plugin.agent_args(env), {})
     assert settings.level == "info"
     assert settings.range_is_default
     assert not managed_plugin.driver_options(env, 3).multicast
     with pytest.raises(SettingsError):
-        parse_agent(managed_plugin.agent_words({"LOG_LEVEL": "loud"}), {})
+        parse_agent(managed_plugin.agent_args({"LOG_LEVEL": "loud"}), {})
     assert managed_plugin.driver_options({"LOG_LEVEL": "loud"}, 3).log_level == "info"
 
 
 def test_the_peer_name_comes_from_the_files_of_the_host(tmp_path: Path) -> None:
-    words = managed_plugin.agent_words({})
+    words = managed_plugin.agent_args({})
     name = words[words.index("--name") + 1]
     (tmp_path / "etc/machine-id").write_text("another\n")
-    assert name not in managed_plugin.agent_words({})
+    assert name not in managed_plugin.agent_args({})
 
 
 def test_the_driver_finds_peers_and_asks_the_host_s_docker() -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.children.docker_plugin import DockerPlugin
-from adapters.agent.children.handover import ROOT, end_processes, find_processes
+from adapters.agent.children.handover import ROOT, find_processes, stop_processes
 from adapters.agent.part import StartError
 from adapters.shared.agent_process import is_alive
 from adapters.shared.docker.plugin_listener import open_listener
@@ -93,8 +93,8 @@ def test_processes_of_earlier_agents_are_ended(tmp_path: Path) -> None:
         await process.ready()
         await process.close(is_over=False)
         (pid,) = await asyncio.to_thread(pids, tmp_path)
-        await asyncio.to_thread(end_processes, tmp_path)
-        await asyncio.to_thread(end_processes, tmp_path)
+        await asyncio.to_thread(stop_processes, tmp_path)
+        await asyncio.to_thread(stop_processes, tmp_path)
         await gone(pid)
         assert not list((tmp_path / "p").iterdir())
 

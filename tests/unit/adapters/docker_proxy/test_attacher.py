@@ -13,9 +13,9 @@ import pytest
 from adapters.docker_proxy import attacher as attacher_module
 from adapters.docker_proxy import watch as watch_module
 from adapters.docker_proxy.attacher import Attacher, AttachError
-from adapters.docker_proxy.named_addresses import NamedAddresses
+from adapters.docker_proxy.named_addresses import StaticAddresses
 from adapters.docker_proxy.watch import Watch
-from adapters.shared.agent_client import AgentError, Kept
+from adapters.shared.agent_client import AgentError, SavedAttachment
 from adapters.shared.docker import events as events_module
 from adapters.shared.docker import stuck
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
@@ -61,7 +61,7 @@ class Host:
         self.before_attach: Callable[[], Awaitable[None]] | None = None
         self.ends = 0
         self.environment: list[str] = []
-        self.kept_by_hand: Kept | None = None
+        self.kept_by_hand: SavedAttachment | None = None
         self.taken: dict[str, str] = {}
 
     async def container(self, name: str) -> Mapping[str, Any]:
@@ -113,7 +113,7 @@ class Host:
         self.on_network[container] = netns
         return "10.32.0.1/12"
 
-    async def kept(self, container: str, netns: str) -> Kept | None:
+    async def kept(self, container: str, netns: str) -> SavedAttachment | None:
         await asyncio.sleep(0)
         return self.kept_by_hand
 
@@ -251,7 +251,7 @@ def test_a_container_without_the_shim_or_not_running_is_left_alone() -> None:
 def test_a_container_gets_back_what_people_gave_it_whoever_attached_it(program: str) -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.entrypoint = 7, [program]
-        host.kept_by_hand = Kept("", True, ("10.9.9.1/24", "fd00::1/64"))
+        host.kept_by_hand = SavedAttachment("", True, ("10.9.9.1/24", "fd00::1/64"))
         await attacher.ensure(ID)
         await attacher.ensure(ID)
         netns = "/proc/7/ns/net"
@@ -264,7 +264,7 @@ def test_a_container_gets_back_what_people_gave_it_whoever_attached_it(program: 
 def test_who_cannot_have_an_address_back_gets_another_one_of_its_subnet_and_goes_on() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid, host.taken = 7, {"10.32.7.7/12": "somebody has it"}
-        host.kept_by_hand = Kept("", True, ("10.32.7.7/12", "10.9.9.1/24"))
+        host.kept_by_hand = SavedAttachment("", True, ("10.32.7.7/12", "10.9.9.1/24"))
         assert await attacher.ensure(ID) == ("10.32.0.1/12",)
         given = [call.split()[2] for call in host.calls if call.startswith("give back")]
         assert given == ["10.32.7.7/12", "net:10.32.0.0/12", "10.9.9.1/24"]
@@ -361,13 +361,13 @@ def test_what_a_container_waits_for_is_what_it_gets_whatever_the_agent_is_told_n
 def test_programs_wait_only_for_a_network_that_is_still_to_come() -> None:
     async def test(host: Host, attacher: Attacher) -> None:
         host.pid = 7
-        assert attacher.is_to_wait(await host.container(ID))
+        assert attacher.must_wait(await host.container(ID))
         await attacher.ensure(ID)
-        assert not attacher.is_to_wait(await host.container(ID))
+        assert not attacher.must_wait(await host.container(ID))
         host.pid = 8
-        assert attacher.is_to_wait(await host.container(ID)), "it was started anew"
+        assert attacher.must_wait(await host.container(ID)), "it was started anew"
         host.mount = ""
-        assert not attacher.is_to_wait(await host.container(ID)), "there is nothing to wait with"
+        assert not attacher.must_wait(await host.container(ID)), "there is nothing to wait with"
 
     run(test)
 
@@ -412,7 +412,7 @@ class Lists(Host):
 
 
 def watch_of(host: Any, path: Path = Path("/nowhere/named.json")) -> Watch:
-    attacher, named = Attacher(host, host, OPTIONS, lambda *_: None), NamedAddresses(host, path, lambda *_: None)
+    attacher, named = Attacher(host, host, OPTIONS, lambda *_: None), StaticAddresses(host, path, lambda *_: None)
     return Watch(host, host, attacher, named, lambda *_: None)
 
 
@@ -426,10 +426,10 @@ def test_the_agent_hears_of_fixed_addresses_and_of_docker_s_absence(tmp_path: Pa
         await watch.look()
         await watch.settle()
         assert host.seen == (named, True)
-        watch.on_docker_away()
+        watch.on_docker_down()
         await watch.settle()
         assert host.seen == (named, False)
-        assert NamedAddresses(None, path, print).all() == named, "known at boot"  # type: ignore[arg-type]
+        assert StaticAddresses(None, path, print).all() == named, "known at boot"  # type: ignore[arg-type]
         host.is_there = False
         watch.on_event(DockerEvent("container", "destroy", ID, {}))
         await watch.settle()

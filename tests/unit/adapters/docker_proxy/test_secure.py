@@ -47,7 +47,7 @@ def run(
         server = SecureStream(there, context)
         client = SecureStream(here, tls.client_context(), "127.0.0.1")
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            await asyncio.gather(server.shake_hands(), client.shake_hands())
+            await asyncio.gather(server.handshake_tls(), client.handshake_tls())
             await test(client, server)
         server.close()
         client.close()
@@ -107,7 +107,7 @@ def test_a_server_with_a_certificate_of_strangers_is_refused(files: tuple[str, s
         async def serve(connection: socket.socket) -> None:
             stream = SecureStream(connection, Tls(files, is_verifying=False).server_context())
             with pytest.raises(ssl.SSLError):
-                await stream.shake_hands()
+                await stream.handshake_tls()
             stream.close()
 
         loop = asyncio.get_running_loop()

@@ -16,7 +16,7 @@ class Holders:
     def __init__(self, *, is_stopped: bool) -> None:
         self._is_stopped = is_stopped
 
-    def is_as_before(self) -> bool:
+    def is_holder_unchanged(self) -> bool:
         return False
 
     def is_daemon_stopped(self) -> bool:

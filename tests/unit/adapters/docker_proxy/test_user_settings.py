@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from adapters.docker_proxy.create import HostSettings
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
-from adapters.docker_proxy.user_settings import own_resolver, take_back
+from adapters.docker_proxy.user_settings import own_resolver, strip_from_request
 from adapters.shared.dns.container_resolv_conf import pointed, restored
 from adapters.shared.docker.workload import CHANGES
 from tests.unit.adapters.docker_proxy.test_create import MOUNT, created
@@ -22,7 +22,7 @@ DOMAIN = "weave.local."
 def taken_back(body: object) -> Any:
     """Return a request without our settings, and without empty members."""
     document = JsonEdit(json.dumps(body))
-    take_back(document, DOMAIN)
+    strip_from_request(document, DOMAIN)
     return json.loads(str(document), object_hook=lambda found: {key: value for key, value in found.items() if value})
 
 

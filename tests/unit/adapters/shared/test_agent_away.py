@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
-from adapters.shared.agent_client import Agent, NotRunning, Patience, Refused
+from adapters.shared.agent_client import Agent, AgentTimeouts, NotRunning, Refused
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
@@ -27,7 +27,7 @@ def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, away_s: floa
 
     async def main() -> str:
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            asking = asyncio.ensure_future(Agent(str(path), Patience(away_s, UNIT_TIMEOUT_S, None)).name_server())
+            asking = asyncio.ensure_future(Agent(str(path), AgentTimeouts(away_s, UNIT_TIMEOUT_S, None)).name_server())
             await while_asking()
             return await asking
 

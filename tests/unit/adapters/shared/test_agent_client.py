@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.shared.agent_client import NotRunning, NotThere, Refused, ask
+from adapters.shared.agent_client import NotRunning, Refused, RouteNotFound, ask
 
 
 def answered(folder: Path, answer: bytes, *question: str, form: tuple[tuple[str, str], ...] = ()) -> tuple[str, bytes]:
@@ -52,9 +52,17 @@ def test_a_form_travels_in_the_body(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("answer", "error", "text"),
     [
-        (b"HTTP/1.1 404 Not Found\r\n\r\n404: Not Found|", NotThere, "404: Not Found"),
-        (b"HTTP/1.1 404 No\r\n\r\n404: Not Found|HTTP/1.1 200 OK\r\n\r\n0.1.0", NotThere, "still 0.1.0: run 'weave up"),
-        (b"HTTP/1.1 404 No\r\n\r\n404: Not Found|" * 2 + b"HTTP/1.1 200 OK\r\n\r\n0.1.0", NotThere, "still 0.1.0: run"),
+        (b"HTTP/1.1 404 Not Found\r\n\r\n404: Not Found|", RouteNotFound, "404: Not Found"),
+        (
+            b"HTTP/1.1 404 No\r\n\r\n404: Not Found|HTTP/1.1 200 OK\r\n\r\n0.1.0",
+            RouteNotFound,
+            "still 0.1.0: run 'weave up",
+        ),
+        (
+            b"HTTP/1.1 404 No\r\n\r\n404: Not Found|" * 2 + b"HTTP/1.1 200 OK\r\n\r\n0.1.0",
+            RouteNotFound,
+            "still 0.1.0: run",
+        ),
         (b"HTTP/1.1 400 Bad Request\r\n\r\nno such host\n", Refused, "no such host"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", NotRunning, "the answer broke off"),
         (b"", NotRunning, "no answer"),

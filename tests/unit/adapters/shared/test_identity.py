@@ -9,10 +9,10 @@ from adapters.shared.identity import (
     JOURNAL_FILE,
     MACHINE_FILE,
     NAME_FILE,
-    forget_name,
+    delete_peer_name,
     keep_name,
-    kept_name,
-    why_renamed,
+    rename_warning,
+    stored_peer_name,
 )
 from adapters.shared.options.settings import parse
 from core.effects import Persist
@@ -41,18 +41,18 @@ def test_what_an_earlier_version_wrote_counts_more_than_the_machine(tmp_path: Pa
     write_journal(tmp_path, NAME)
     assert derived != launched(tmp_path) == NAME
     assert launched(tmp_path, "--name", OTHER) == OTHER, "people decide"
-    assert why_renamed(tmp_path, NAME) == ""
-    assert why_renamed(tmp_path, OTHER).startswith(f"this host was {NAME} until now and is {OTHER} from now on")
+    assert rename_warning(tmp_path, NAME) == ""
+    assert rename_warning(tmp_path, OTHER).startswith(f"this host was {NAME} until now and is {OTHER} from now on")
 
 
 def test_the_name_outlives_the_journal_and_ends_with_a_reset(tmp_path: Path) -> None:
-    assert kept_name(tmp_path) == ""
+    assert stored_peer_name(tmp_path) == ""
     assert keep_name(tmp_path, NAME, machine="one") == ()
     assert keep_name(tmp_path, NAME, machine="one") == ()
     assert launched(tmp_path) == NAME
-    forget_name(tmp_path)
-    forget_name(tmp_path)
-    assert kept_name(tmp_path) == ""
+    delete_peer_name(tmp_path)
+    delete_peer_name(tmp_path)
+    assert stored_peer_name(tmp_path) == ""
     assert list(tmp_path.iterdir()) == []
 
 

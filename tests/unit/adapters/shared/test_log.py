@@ -9,7 +9,7 @@ from typing import TextIO
 
 import pytest
 
-from adapters.shared.log import LEVELS, LINES_MAX, REPEAT_S, SIZE_MAX, ChildLog, Log, level_asked
+from adapters.shared.log import LEVELS, LINES_MAX, REPEAT_S, SIZE_MAX, ChildLog, Log, selected_level
 from core.log_level import LogLevel
 
 
@@ -107,8 +107,8 @@ def test_only_lines_of_the_level_that_was_asked_for_are_written(
 
 
 def test_the_option_counts_more_than_the_environment() -> None:
-    assert [level_asked(None, {}), level_asked(None, {"WEAVE_DEBUG": "1"})] == ["info", "debug"]
-    assert level_asked("warning", {"WEAVE_DEBUG": "1"}) == "warning"
+    assert [selected_level(None, {}), selected_level(None, {"WEAVE_DEBUG": "1"})] == ["info", "debug"]
+    assert selected_level("warning", {"WEAVE_DEBUG": "1"}) == "warning"
 
 
 def test_a_name_with_line_breaks_stays_on_its_line(path: Path, out: TextIO) -> None:

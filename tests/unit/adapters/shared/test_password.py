@@ -96,7 +96,7 @@ def test_a_line_end_is_named_and_stays_part_of_the_password(end: str, name: str,
     assert password.warnings_about(f"hunter{end}2") == []
     (tmp_path / "key").write_bytes(stretched(f"hunter2{end}"))
     kept = password.from_key_file(str(tmp_path / "key"))
-    assert password.has_line_end(kept)
+    assert password.has_trailing_newline(kept)
     assert not kept.startswith(stretched("hunter2"))
 
 

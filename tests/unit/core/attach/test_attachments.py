@@ -10,10 +10,10 @@ from core.effects import Answer, DumpKernel, Effect, Execute, Ok, Persist, Refus
 from core.events import (
     AddressesProbed,
     Allocate,
-    AttachAsked,
-    Commanded,
+    AttachRequested,
+    CommandReceived,
     ContainerGone,
-    DetachAsked,
+    DetachRequested,
     KernelDumped,
     Leave,
     OpsDone,
@@ -24,7 +24,7 @@ from core.events import (
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord
 from core.kernel.desired import host_ifname
-from core.kernel.objects import Again, Endpoint, EndpointAddress, EndpointUp, KernelObject, Op, Refused, Verb
+from core.kernel.objects import Endpoint, EndpointAddress, EndpointUp, KernelObject, Op, Refused, RetryLater, Verb
 from core.kernel.plan import attachment_of
 from core.types import Instant, RequestId, address_of
 from sim.world.kernel import FakeKernel
@@ -59,12 +59,12 @@ class Bench:
         self.take(self.book.fires("reconcile"))
 
     def attach(self, *addresses: str, number: int = 1, container: str = "c1", netns: str = NETNS) -> None:
-        asked = AttachAsked(RequestId(number), container, "ethwe", netns, addresses, multicast_route=True)
+        asked = AttachRequested(RequestId(number), container, "ethwe", netns, addresses, multicast_route=True)
         self.take(self.book.happens(asked))
         self.settle()
 
     def detach(self, *addresses: str, number: int = 2) -> None:
-        self.take(self.book.happens(DetachAsked(RequestId(number), "c1", "ethwe", addresses)))
+        self.take(self.book.happens(DetachRequested(RequestId(number), "c1", "ethwe", addresses)))
         self.settle()
 
     @property
@@ -93,7 +93,7 @@ def test_a_request_is_answered_once_its_interface_is_up_with_an_address() -> Non
 
 def test_a_request_is_not_answered_before_the_kernel_is_done() -> None:
     bench = Bench()
-    asked = AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
+    asked = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
     effects = bench.book.happens(asked)
     assert of(effects, Answer) == []
     bench.take(effects)
@@ -103,7 +103,7 @@ def test_a_request_is_not_answered_before_the_kernel_is_done() -> None:
 def test_the_announcement_of_a_new_interface_is_not_taken_for_a_foreign_address() -> None:
     """A neighbour advertisement looks like an answer to a probe, and arrives before the next dump of the kernel."""
     bench = Bench()
-    bench.book.happens(AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True))
+    bench.book.happens(AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True))
     assert bench.record is not None
     for mac, expected in ((bench.record.mac, 0), ("02:de:ad:00:00:01", 1)):
         bench.book.happens(AddressesProbed(1, ((address_of("10.32.0.1"), mac),)))
@@ -114,7 +114,7 @@ def test_the_announcement_of_a_new_interface_is_not_taken_for_a_foreign_address(
 
 def test_a_pair_is_made_while_its_address_is_saved_and_the_rest_follows_without_delay() -> None:
     bench = Bench()
-    effects = bench.book.happens(AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True))
+    effects = bench.book.happens(AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True))
     (execute,) = of(effects, Execute)
     assert [type(op.object) for op in execute.ops] == [Endpoint], "it has no address, and stays down"
     bench.take(effects)
@@ -125,7 +125,7 @@ def test_a_pair_is_made_while_its_address_is_saved_and_the_rest_follows_without_
 def test_a_pair_whose_request_fails_before_it_has_an_address_is_removed() -> None:
     bench = Bench()
     bench.book.is_disk_well = False
-    bench.take(bench.book.happens(AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)))
+    bench.take(bench.book.happens(AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)))
     assert without_endpoints(bench.kernel) != bench.kernel.observe()
     bench.take(bench.book.happens(RequestCancelled(RequestId(1))))
     bench.settle()
@@ -172,7 +172,7 @@ def test_detaching_the_last_address_removes_the_interface() -> None:
 def test_an_address_is_freed_only_when_the_kernel_has_removed_it() -> None:
     bench = Bench()
     bench.attach()
-    bench.take(bench.book.happens(DetachAsked(RequestId(2), "c1", "ethwe", ())))
+    bench.take(bench.book.happens(DetachRequested(RequestId(2), "c1", "ethwe", ())))
     assert bench.held() == ["10.32.0.1/24"]
     bench.settle()
     assert bench.held() == []
@@ -199,7 +199,7 @@ def test_a_failure_of_an_earlier_namespace_does_not_refuse_the_next_request(is_t
     refused = OpsDone(tuple((op, refusal) for op in lost.ops))
     effects = bench.book.happens(refused) if is_told_before else []
     effects += bench.book.happens(ContainerGone("c1"))
-    effects += bench.book.happens(AttachAsked(RequestId(2), "c1", "ethwe", "/run/netns/anew", (), True))
+    effects += bench.book.happens(AttachRequested(RequestId(2), "c1", "ethwe", "/run/netns/anew", (), True))
     effects += [] if is_told_before else bench.book.happens(refused)
     bench.take(effects)
     bench.settle()
@@ -214,7 +214,7 @@ def test_two_requests_refused_at_once_are_both_undone() -> None:
         Refused("endpoint: no such file", "start it") if "endpoint" in op.object.key else None
     )
     for number, container in ((1, "c1"), (2, "c2")):
-        asked = AttachAsked(RequestId(number), container, "ethwe", f"/run/netns/{container}", (), True)
+        asked = AttachRequested(RequestId(number), container, "ethwe", f"/run/netns/{container}", (), True)
         bench.take(bench.book.happens(asked))
     bench.settle()
     assert replies(bench) == ["no: endpoint: no such file; start it"] * 2
@@ -226,19 +226,19 @@ def test_an_interface_that_is_being_recreated_does_not_count_as_removed() -> Non
     bench.attach()
     lost = bench.book.happens(KernelDumped(()))
     assert of(lost, Execute), "the agent makes it again"
-    asked = bench.book.happens(DetachAsked(RequestId(2), "c1", "ethwe", ()))
+    asked = bench.book.happens(DetachRequested(RequestId(2), "c1", "ethwe", ()))
     assert of(asked, Answer) == []
     assert bench.held() == ["10.32.0.1/24"], "it is about to be on the interface"
 
 
 def test_the_kernel_is_dumped_after_a_failure() -> None:
     bench = Bench()
-    asked = AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), True)
+    asked = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), True)
     (execute,) = of(bench.book.happens(asked), Execute)
     ops = execute.ops
     for op in ops:
         bench.kernel.execute(op)
-    results = tuple((op, Again(100, "no buffer space available")) for op in ops)
+    results = tuple((op, RetryLater(100, "no buffer space available")) for op in ops)
     effects = bench.book.happens(OpsDone(results))
     assert of(effects, Answer) == []
     assert of(effects, DumpKernel), "it may have been done all the same"
@@ -249,7 +249,7 @@ def test_the_kernel_is_dumped_after_a_failure() -> None:
 def test_a_full_disk_refuses_a_request_at_once_and_leaves_nothing_behind() -> None:
     bench = Bench()
     bench.book.is_disk_well = False
-    asked = AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
+    asked = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
     effects = bench.book.happens(asked)
     bench.take(effects)
     (persist,) = of(effects, Persist)
@@ -271,7 +271,7 @@ def test_a_cancelled_request_leaves_nothing_behind() -> None:
     bench.attach("net:10.32.0.0/30", number=7, container="c0")
     for number in range(8, 10):
         bench.attach("net:10.32.0.0/30", number=number, container=f"c{number}")
-    waiting = AttachAsked(RequestId(1), "c1", "ethwe", NETNS, ("net:10.32.0.0/30",), multicast_route=True)
+    waiting = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, ("net:10.32.0.0/30",), multicast_route=True)
     bench.take(bench.book.happens(waiting))
     bench.take(bench.book.happens(RequestCancelled(RequestId(1))))
     bench.settle()
@@ -315,7 +315,7 @@ def test_a_request_before_the_first_dump_does_not_remove_an_existing_interface(i
     bench = Bench()
     stray(bench, "10.32.0.7/24")
     effects = bench.book.start()
-    asked = AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
+    asked = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True)
     effects += bench.book.happens(asked)
     if is_cancelled:
         effects += bench.book.happens(RequestCancelled(RequestId(1)))
@@ -344,7 +344,7 @@ def test_the_addresses_of_a_removed_container_are_freed_when_the_kernel_has_remo
 
 def test_addresses_of_a_removed_container_without_an_interface_are_freed_at_once() -> None:
     bench = Bench()
-    bench.take(bench.book.happens(Commanded(RequestId(1), Allocate("c1", ""))))
+    bench.take(bench.book.happens(CommandReceived(RequestId(1), Allocate("c1", ""))))
     assert bench.held() == ["10.32.0.1/24"]
     bench.take(bench.book.happens(ContainerGone("c1", is_removed=True)))
     assert bench.held() == []
@@ -386,7 +386,7 @@ def test_a_container_that_restarts_at_once_waits_for_its_new_record() -> None:
     bench.book.is_disk_well = False
     persists = of(bench.book.happens(ContainerGone("c1")), Persist)
     bench.settle()
-    asked = AttachAsked(RequestId(2), "c1", "ethwe", NETNS, (), multicast_route=True)
+    asked = AttachRequested(RequestId(2), "c1", "ethwe", NETNS, (), multicast_route=True)
     effects = bench.book.happens(asked)
     bench.take(effects)
     persists += of(effects, Persist)
@@ -412,7 +412,7 @@ def test_a_detached_address_does_not_come_back_while_the_disk_is_slow() -> None:
 
 
 def leave(bench: Bench, number: int = 7) -> None:
-    bench.take(bench.book.happens(Commanded(RequestId(number), Leave())))
+    bench.take(bench.book.happens(CommandReceived(RequestId(number), Leave())))
 
 
 def farewell(bench: Bench) -> None:
@@ -438,7 +438,7 @@ def test_a_reset_removes_all_interfaces_before_it_frees_their_addresses() -> Non
 def test_a_reset_waits_for_the_kernel_and_says_so() -> None:
     bench = Bench()
     bench.attach()
-    bench.kernel.fail = lambda _: Again(100, "busy")
+    bench.kernel.fail = lambda _: RetryLater(100, "busy")
     leave(bench)
     bench.settle()
     farewell(bench)
@@ -450,7 +450,7 @@ def test_a_reset_waits_for_the_kernel_and_says_so() -> None:
 def test_a_reset_refuses_requests_under_way_and_later_ones() -> None:
     bench = Bench()
     bench.attach()
-    asked = AttachAsked(RequestId(3), "c3", "ethwe", "/run/netns/c3", (), multicast_route=True)
+    asked = AttachRequested(RequestId(3), "c3", "ethwe", "/run/netns/c3", (), multicast_route=True)
     bench.book.happens(asked)
     leave(bench)
     bench.take(bench.book.happens(replace(asked, request=RequestId(4))))

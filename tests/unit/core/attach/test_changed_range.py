@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.events import AttachAsked, DetachAsked, NodesListed
+from core.events import AttachRequested, DetachRequested, NodesListed
 from core.ipam.universe import universe_of
 from sim.world.kernel import FakeKernel
 from tests.unit.core.attach.test_exposure import Bench
@@ -32,10 +32,10 @@ def test_the_address_from_the_old_range_goes_and_one_given_by_hand_stays(has_reb
 def test_the_old_address_stays_while_a_container_has_it_as_its_gateway() -> None:
     before = Bench()
     before.expose()
-    before.asks(lambda request: AttachAsked(request, "old", "ethwe", NETNS, (), False))
+    before.asks(lambda request: AttachRequested(request, "old", "ethwe", NETNS, (), False))
     after = relaunched(before, "10.200.0.0/24")
     assert after.addresses() == ["10.32.0.1/24"]
-    after.asks(lambda request: DetachAsked(request, "old", "ethwe", ("net:10.32.0.0/24",)))
+    after.asks(lambda request: DetachRequested(request, "old", "ethwe", ("net:10.32.0.0/24",)))
     assert (after.addresses(), after.edge()) == ([], None)
 
 

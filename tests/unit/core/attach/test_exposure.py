@@ -6,10 +6,10 @@ import pytest
 
 from core.attach.exposure import HOST_NETNS
 from core.effects import Answer
-from core.events import AttachAsked, Commanded, DetachAsked, KernelChanged, Leave, TimerFired
+from core.events import AttachRequested, CommandReceived, DetachRequested, KernelChanged, Leave, TimerFired
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, NameRecord, UnmaskedRecord
-from core.kernel.nat_objects import BridgeAddress, Edge
+from core.kernel.nat_objects import BridgeAddress, NatRules
 from core.kernel.objects import Op, OpResult, Refused, Verb
 from core.kernel.plan import EXPOSED, plan
 from core.protocol.messages import Buckets, Deltas, Have
@@ -29,17 +29,19 @@ class Bench(Driven):
     def expose(self, *addresses: str, name: str = "", masquerade: bool = True) -> str:
         names = (name,) if name else ()
         return self.asks(
-            lambda request: AttachAsked(request, *EXPOSED, HOST_NETNS, addresses, False, names, masquerade=masquerade)
+            lambda request: AttachRequested(
+                request, *EXPOSED, HOST_NETNS, addresses, False, names, masquerade=masquerade
+            )
         )
 
     def hide(self, *addresses: str) -> str:
-        return self.asks(lambda request: DetachAsked(request, *EXPOSED, addresses))
+        return self.asks(lambda request: DetachRequested(request, *EXPOSED, addresses))
 
     def addresses(self) -> list[str]:
         return [item.cidr for item in self.kernel.observe() if isinstance(item, BridgeAddress)]
 
-    def edge(self) -> Edge | None:
-        return next((item for item in self.kernel.observe() if isinstance(item, Edge)), None)
+    def edge(self) -> NatRules | None:
+        return next((item for item in self.kernel.observe() if isinstance(item, NatRules)), None)
 
     def names(self) -> list[tuple[str, str]]:
         records = self.book.replica.facts.of(ME, NameRecord)
@@ -57,13 +59,13 @@ def test_the_host_gets_an_address_and_rules_and_keeps_them_when_asked_again() ->
     assert bench.expose() == "10.32.0.1/24"
     assert bench.expose() == "10.32.0.1/24"
     assert bench.addresses() == ["10.32.0.1/24"]
-    assert bench.edge() == Edge("weave", ("10.32.0.0/24",), ("10.32.0.0/24",))
+    assert bench.edge() == NatRules("weave", ("10.32.0.0/24",), ("10.32.0.0/24",))
     assert bench.held() == ["10.32.0.1/24"]
 
 
 def test_a_request_is_not_answered_before_the_kernel_is_done() -> None:
     bench = Bench()
-    effects = bench.book.happens(AttachAsked(RequestId(1), *EXPOSED, HOST_NETNS, (), False))
+    effects = bench.book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, (), False))
     assert of(effects, Answer) == []
     bench.take(effects)
     assert bench.answers == ["10.32.0.1/24"]
@@ -73,18 +75,18 @@ def test_rules_come_before_the_first_address_and_go_after_the_last() -> None:
     bench = Bench()
     bench.expose()
     wanted = bench.book.replica.desired()
-    kinds = [op.object for op in plan(wanted, (), may_remove=True) if isinstance(op.object, Edge | BridgeAddress)]
-    assert [type(item) for item in kinds] == [Edge, BridgeAddress]
+    kinds = [op.object for op in plan(wanted, (), may_remove=True) if isinstance(op.object, NatRules | BridgeAddress)]
+    assert [type(item) for item in kinds] == [NatRules, BridgeAddress]
     ops = plan((), wanted, may_remove=True)
-    kinds = [op.object for op in ops if isinstance(op.object, Edge | BridgeAddress)]
-    assert [type(item) for item in kinds] == [BridgeAddress, Edge]
+    kinds = [op.object for op in ops if isinstance(op.object, NatRules | BridgeAddress)]
+    assert [type(item) for item in kinds] == [BridgeAddress, NatRules]
 
 
 def test_each_exposed_subnet_has_its_own_masquerading_and_the_latest_request_counts() -> None:
     bench = Bench()
     bench.expose("10.2.1.5/24", masquerade=False)
     bench.expose("net:default", "192.168.7.7/24")
-    assert bench.edge() == Edge(
+    assert bench.edge() == NatRules(
         "weave", ("10.2.1.0/24", "10.32.0.0/24", "192.168.7.0/24"), ("10.32.0.0/24", "192.168.7.0/24")
     )
     assert bench.unmasked() == ["10.2.1.0/24"]
@@ -142,8 +144,8 @@ def test_a_restarted_agent_finds_its_host_exposed_and_changes_nothing() -> None:
 
     bench.kernel.fail = note
     again = Bench((stream.delta(0),), bench.kernel)
-    assert [op for op in touched if isinstance(op.object, Edge | BridgeAddress)] == []
-    assert again.edge() == Edge("weave", ("10.32.0.0/24",), ())
+    assert [op for op in touched if isinstance(op.object, NatRules | BridgeAddress)] == []
+    assert again.edge() == NatRules("weave", ("10.32.0.0/24",), ())
     assert again.hide() == "10.32.0.1/24"
     assert again.edge() is None
 
@@ -166,7 +168,7 @@ def test_addresses_exposed_by_an_previous_incarnation_stay_when_more_are_exposed
     assert stream is not None
     book = Playbook(config(datapath=True, targets=("b",)), incarnation=2)
     book.start()
-    book.happens(AttachAsked(RequestId(1), *EXPOSED, HOST_NETNS, ("192.168.7.7/24",), False))
+    book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, ("192.168.7.7/24",), False))
     book.session(1, LOW)
     book.hears(1, Buckets((0,) * 64, False))
     book.hears(1, Have(((stream.origin, stream.head.seq),)))
@@ -179,7 +181,7 @@ def test_addresses_exposed_by_an_previous_incarnation_stay_when_more_are_exposed
 def test_if_the_rules_cannot_be_created_the_address_is_not_added_and_the_request_is_undone() -> None:
     bench = Bench()
     refusal = Refused("edge weave: nft is not installed", "install the package nftables")
-    bench.kernel.fail = lambda op: refusal if isinstance(op.object, Edge) and op.verb is not Verb.REMOVE else None
+    bench.kernel.fail = lambda op: refusal if isinstance(op.object, NatRules) and op.verb is not Verb.REMOVE else None
     assert bench.expose() == "no: edge weave: nft is not installed; install the package nftables"
     assert (bench.addresses(), bench.held()) == ([], [])
     assert bench.book.replica.facts.get(ME, attachment_key(*EXPOSED), AttachmentRecord) is None
@@ -196,7 +198,7 @@ def test_the_rules_contain_our_own_ranges_if_source_addresses_are_to_be_kept() -
 def test_a_reset_hides_the_host() -> None:
     bench = Bench()
     bench.expose()
-    bench.take(bench.book.happens(Commanded(RequestId(99), Leave())))
+    bench.take(bench.book.happens(CommandReceived(RequestId(99), Leave())))
     bench.settle()
     assert (bench.addresses(), bench.edge()) == ([], None)
 
@@ -204,5 +206,5 @@ def test_a_reset_hides_the_host() -> None:
 @pytest.mark.parametrize(("ifname", "netns"), [("ethwe", HOST_NETNS), ("weave", "/run/netns/x")])
 def test_no_container_can_be_attached_under_the_identity_of_the_host(ifname: str, netns: str) -> None:
     bench = Bench()
-    bench.take(bench.book.happens(AttachAsked(RequestId(1), EXPOSED[0], ifname, netns, (), True)))
+    bench.take(bench.book.happens(AttachRequested(RequestId(1), EXPOSED[0], ifname, netns, (), True)))
     assert bench.answers == ["no: weave:expose is this host, and no container; see 'weave expose'"]

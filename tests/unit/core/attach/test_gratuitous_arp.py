@@ -7,11 +7,11 @@ import random
 from core.attach.gratuitous_arp import AGAIN_MS, ATTACHMENTS_MAX, BURST_MAX, BURST_MS, CACHED_MS, TIMER, GratuitousArp
 from core.context import Context, FixedNetwork
 from core.effects import Announce, Effect, SetTimer
-from core.events import AttachAsked, DetachAsked, OpsDone, PathUp, TimerFired
+from core.events import AttachRequested, DetachRequested, OpsDone, PathUp, TimerFired
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key, link_key
 from core.facts.types import AttachmentRecord, LinkRecord, put
-from core.kernel.objects import Again, Done, EndpointAddress, Op, OpResult, Verb, VxlanPort
+from core.kernel.objects import Done, EndpointAddress, Op, OpResult, RetryLater, Verb, VxlanPort
 from core.kernel.plan import AttachmentId
 from core.types import Instant, PeerName
 from crdt.fact import Fact, Origin
@@ -39,7 +39,7 @@ class Host(Driven):
 
     def attach(self, container: str, *addresses: str) -> None:
         path = f"/run/netns/{container}"
-        answer = self.asks(lambda request: AttachAsked(request, container, "ethwe", path, addresses, True))
+        answer = self.asks(lambda request: AttachRequested(request, container, "ethwe", path, addresses, True))
         assert not answer.startswith("no"), answer
 
     def wait(self, name: str) -> None:
@@ -57,7 +57,7 @@ def test_an_address_that_comes_to_an_interface_which_is_up_is_announced() -> Non
     assert host.told() == [], "the driver announces what comes with a new interface"
     host.attach("new", *BOTH)
     assert host.told() == [("new", BOTH)]
-    host.asks(lambda request: DetachAsked(request, "new", "ethwe", BOTH[:1]))
+    host.asks(lambda request: DetachRequested(request, "new", "ethwe", BOTH[:1]))
     assert host.told() == []
     host.attach("new", BOTH[0])
     assert host.told() == [("new", BOTH[:1])]
@@ -173,7 +173,7 @@ def test_a_host_that_was_cut_off_from_its_bridge_has_the_others_announce_again()
     assert not alone.context.changes, "there is nobody else"
     link = put(link_key(LOW), LinkRecord("10.0.0.9:6783", True, True, "fastdp"))
     alone.context.facts.absorb(Origin(ME, 1), (Fact(1, link.key, link.kind, link.body),))
-    alone.gratuitous_arp.ops_done(OpsDone(((Op(Verb.CHANGE, port), Again(1, "no bridge")),)))
+    alone.gratuitous_arp.ops_done(OpsDone(((Op(Verb.CHANGE, port), RetryLater(1, "no bridge")),)))
     assert not alone.context.changes
     alone.comes("web", "10.2.1.9/24")
     alone.told()
@@ -238,7 +238,7 @@ def test_an_address_that_came_despite_a_reported_failure_is_announced_once_it_is
 
     def deny(op: Op) -> OpResult:
         result = execute(op)
-        return Again(100, "no buffer space available") if isinstance(op.object, EndpointAddress) else result
+        return RetryLater(100, "no buffer space available") if isinstance(op.object, EndpointAddress) else result
 
     host.kernel.execute = deny  # type: ignore[method-assign]  # for this test
     host.attach("web", *BOTH)

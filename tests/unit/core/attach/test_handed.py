@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from core.events import AttachAsked, Commanded, ContainerGone, DetachAsked, KernelDumped, Leave
-from core.kernel.objects import HandedPair
+from core.events import AttachRequested, CommandReceived, ContainerGone, DetachRequested, KernelDumped, Leave
+from core.kernel.objects import LibnetworkVeth
 from core.types import RequestId
 from tests.unit.core.attach.test_attachments import Bench, replies
 
@@ -13,13 +13,13 @@ MAC = "02:57:0a:20:00:05"
 
 
 def ask(bench: Bench, *addresses: str, number: int = 1, mac: str = MAC, container: str = "e1") -> None:
-    asked = AttachAsked(RequestId(number), container, "ethwe", "", addresses, multicast_route=True, mac=mac)
+    asked = AttachRequested(RequestId(number), container, "ethwe", "", addresses, multicast_route=True, mac=mac)
     bench.take(bench.book.happens(asked))
     bench.settle()
 
 
-def pairs(bench: Bench) -> list[HandedPair]:
-    return [item for item in bench.kernel.observe() if isinstance(item, HandedPair)]
+def pairs(bench: Bench) -> list[LibnetworkVeth]:
+    return [item for item in bench.kernel.observe() if isinstance(item, LibnetworkVeth)]
 
 
 @pytest.mark.parametrize("addresses", [("10.32.0.5/24",), ("192.168.1.5/24",), ()])
@@ -57,7 +57,7 @@ def test_a_pair_cannot_be_detached_by_hand_nor_attached_twice() -> None:
     bench = Bench()
     ask(bench, "10.32.0.5/24")
     ask(bench, "10.32.0.5/24", number=2)
-    bench.take(bench.book.happens(DetachAsked(RequestId(3), "e1", "ethwe", ("10.32.0.5/24",))))
+    bench.take(bench.book.happens(DetachRequested(RequestId(3), "e1", "ethwe", ("10.32.0.5/24",))))
     bench.settle()
     assert "already" in replies(bench)[1]
     assert "docker network disconnect" in replies(bench)[2]
@@ -67,7 +67,7 @@ def test_a_pair_cannot_be_detached_by_hand_nor_attached_twice() -> None:
 def test_a_reset_removes_the_pair() -> None:
     bench = Bench()
     ask(bench)
-    bench.take(bench.book.happens(Commanded(RequestId(2), Leave())))
+    bench.take(bench.book.happens(CommandReceived(RequestId(2), Leave())))
     bench.settle()
     assert not pairs(bench)
 
@@ -84,7 +84,7 @@ def test_a_change_of_mtu_keeps_the_pair() -> None:
     bench = Bench()
     ask(bench, "10.32.0.5/24")
     (pair,) = pairs(bench)
-    other = HandedPair(pair.container, pair.ifname, pair.host_ifname, pair.inner_ifname, pair.mac, 900, ())
+    other = LibnetworkVeth(pair.container, pair.ifname, pair.host_ifname, pair.inner_ifname, pair.mac, 900, ())
     bench.kernel.lose(pair)
     bench.kernel.leave_behind((other,))
     bench.take(bench.book.happens(KernelDumped(bench.kernel.observe())))

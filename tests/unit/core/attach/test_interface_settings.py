@@ -8,7 +8,7 @@ import pytest
 
 from core.attach.interface_settings import ROUTES_MAX
 from core.effects import Ok, Refusal
-from core.events import AttachAsked, DetachAsked
+from core.events import AttachRequested, DetachRequested
 from core.facts.keys import interface_key
 from core.facts.types import InterfaceRecord
 from core.ipam.delayed_release import RELEASE_DELAY_MS, TIMER
@@ -19,10 +19,10 @@ from tests.unit.core.playbook import ME
 
 ROUTE = "0.0.0.0/0 10.32.0.1"
 SETTINGS = InterfaceRecord("pods", (ROUTE,), 1300, (8_000_000, 64_000, 0, 0))
-ASKED = AttachAsked(RequestId(1), "c1", "eth0", NETNS, (), multicast_route=False, settings=SETTINGS)
+ASKED = AttachRequested(RequestId(1), "c1", "eth0", NETNS, (), multicast_route=False, settings=SETTINGS)
 
 
-def asks(bench: Bench, event: AttachAsked | DetachAsked) -> Ok | Refusal:
+def asks(bench: Bench, event: AttachRequested | DetachRequested) -> Ok | Refusal:
     """Return the answer to a request."""
     bench.take(bench.book.happens(event))
     bench.settle()
@@ -52,7 +52,7 @@ def test_the_mtu_of_the_network_is_the_largest() -> None:
 def test_a_detached_interface_leaves_no_settings() -> None:
     bench = Bench()
     asks(bench, ASKED)
-    assert isinstance(asks(bench, DetachAsked(RequestId(2), "c1", "eth0", ())), Ok)
+    assert isinstance(asks(bench, DetachRequested(RequestId(2), "c1", "eth0", ())), Ok)
     assert fact(bench) is None
 
 
@@ -80,7 +80,7 @@ def test_an_mtu_that_no_host_need_accept_is_refused() -> None:
 def test_nobody_gets_the_address_of_a_container_that_has_just_ended() -> None:
     bench = Bench()
     first = asks(bench, ASKED)
-    assert isinstance(asks(bench, DetachAsked(RequestId(2), "c1", "eth0", (), is_ended=True)), Ok)
+    assert isinstance(asks(bench, DetachRequested(RequestId(2), "c1", "eth0", (), is_ended=True)), Ok)
     second = asks(bench, replace(ASKED, request=RequestId(3), container="c2", netns="/run/netns/c2"))
     assert isinstance(first, Ok)
     assert isinstance(second, Ok)

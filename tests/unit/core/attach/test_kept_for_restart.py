@@ -9,18 +9,18 @@ import pytest
 from core.attach.kept_for_restart import ENDED_MAX
 from core.effects import Answer, Ok
 from core.events import (
-    AttachAsked,
+    AttachRequested,
     Command,
-    Commanded,
+    CommandReceived,
     ContainerGone,
-    DetachAsked,
-    KeptLookup,
+    DetachRequested,
     Leave,
+    LookupSavedSettings,
     NameAdd,
     NameLookup,
     NameRemove,
-    NamesBack,
     RequestCancelled,
+    RestoreNames,
 )
 from core.facts.types import KeptRecord
 from core.types import Instant, RequestId
@@ -39,7 +39,7 @@ class Host(Playbook):
 
     def ask(self, command: Command) -> str:
         self._last += 1
-        return self._answered(Commanded(RequestId(self._last), command))
+        return self._answered(CommandReceived(RequestId(self._last), command))
 
     def attach(
         self,
@@ -52,22 +52,22 @@ class Host(Playbook):
         self._last += 1
         netns = f"/run/{self._last}"
         request = RequestId(self._last)
-        asked = AttachAsked(request, container, "ethwe", netns, addresses, True, names, mac)
+        asked = AttachRequested(request, container, "ethwe", netns, addresses, True, names, mac)
         return self._answered(replace(asked, is_by_hand=is_by_hand))
 
     def detach(self, *addresses: str) -> str:
         self._last += 1
-        return self._answered(DetachAsked(RequestId(self._last), WEB, "ethwe", addresses))
+        return self._answered(DetachRequested(RequestId(self._last), WEB, "ethwe", addresses))
 
     def ends(self, container: str = WEB, *, is_removed: bool = False) -> None:
         self.wall_ms += 1
         self.happens(ContainerGone(container, is_removed))
 
     def kept(self, container: str = WEB) -> str:
-        return self.ask(KeptLookup(container, "/run/next"))
+        return self.ask(LookupSavedSettings(container, "/run/next"))
 
     def back(self, container: str = WEB) -> None:
-        self.ask(NamesBack(container, ()))
+        self.ask(RestoreNames(container, ()))
 
     def kept_addresses(self) -> tuple[str, ...]:
         """Return the effects although the disk may be full."""
@@ -77,7 +77,7 @@ class Host(Playbook):
     def facts(self) -> int:
         return len(self.replica.facts.of(ME, KeptRecord))
 
-    def _answered(self, event: Commanded | AttachAsked | DetachAsked) -> str:
+    def _answered(self, event: CommandReceived | AttachRequested | DetachRequested) -> str:
         (answer,) = of(self.happens(event), Answer)
         return answer.reply.text if isinstance(answer.reply, Ok) else f"refused: {answer.reply.why}"
 
@@ -171,7 +171,7 @@ def test_a_failed_request_does_not_change_what_is_kept() -> None:
     host.ends()
     host.is_disk_well = False
     for ending in (RequestCancelled(RequestId(99)), ContainerGone(WEB)):
-        host.happens(AttachAsked(RequestId(99), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
+        host.happens(AttachRequested(RequestId(99), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
         assert host.kept_addresses() == ("10.9.9.1/24", "10.9.7.1/24")
         host.happens(ending)
         assert host.kept_addresses() == ("10.9.9.1/24",)
@@ -190,8 +190,8 @@ def test_a_removed_container_and_a_reset_leave_nothing() -> None:
     assert host.facts() == 0
     host.attach("10.9.9.1/24")
     host.is_disk_well = False
-    host.happens(AttachAsked(RequestId(98), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
-    host.happens(Commanded(RequestId(99), Leave()))
+    host.happens(AttachRequested(RequestId(98), WEB, "ethwe", "/run/x", ("10.9.7.1/24",), True, is_by_hand=True))
+    host.happens(CommandReceived(RequestId(99), Leave()))
     assert host.facts() == 0, "nor does a request under way"
 
 
@@ -241,8 +241,8 @@ def test_an_address_that_another_container_has_meanwhile_is_not_asked_for_again(
 def test_nothing_is_missing_in_a_namespace_that_has_all_addresses() -> None:
     host = Host()
     host.attach("10.9.9.1/24")
-    assert host.ask(KeptLookup(WEB, "/run/1")) == ""
-    assert host.ask(KeptLookup(WEB, "/run/2")) == "- true 10.9.9.1/24", "nobody saw that it was started again"
+    assert host.ask(LookupSavedSettings(WEB, "/run/1")) == ""
+    assert host.ask(LookupSavedSettings(WEB, "/run/2")) == "- true 10.9.9.1/24", "nobody saw that it was started again"
 
 
 def test_a_name_of_an_address_from_a_network_of_docker_s_comes_back_only_with_that() -> None:
@@ -250,5 +250,5 @@ def test_a_name_of_an_address_from_a_network_of_docker_s_comes_back_only_with_th
     host.ask(NameAdd(WEB, "www", ("10.32.0.9",)))
     for addresses, found in (((), ""), (("10.32.0.8",), ""), (("172.17.0.2", "10.32.0.9"), "10.32.0.9")):
         host.ends()
-        host.ask(NamesBack(WEB, addresses))
+        host.ask(RestoreNames(WEB, addresses))
         assert host.ask(NameLookup("www")) == found

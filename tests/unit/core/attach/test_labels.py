@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.effects import Persist
-from core.events import AttachAsked, Commanded, Event, RequestCancelled, WorkloadIs
+from core.events import AttachRequested, CommandReceived, Event, RequestCancelled, SetWorkload
 from core.facts.keys import attachment_key, workload_key
 from core.facts.types import WorkloadRecord
 from core.kernel.objects import EndpointAddress, EndpointUp, Op, OpResult, Refused, Verb
@@ -15,8 +15,8 @@ from core.types import RequestId
 from tests.unit.core.attach.test_attachments import NETNS, Bench, replies
 from tests.unit.core.playbook import ME, of
 
-POD = WorkloadIs("", "default", "web-0", "u1", ("app=web",))
-ASKED = AttachAsked(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True, workload=POD)
+POD = SetWorkload("", "default", "web-0", "u1", ("app=web",))
+ASKED = AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True, workload=POD)
 FULL = "net:10.32.0.0/30"
 
 
@@ -57,7 +57,7 @@ def test_a_request_with_labels_that_are_refused_attaches_nothing() -> None:
 
 def test_labels_that_change_while_a_request_waits_for_an_address_count() -> None:
     bench = waiting()
-    happens(bench, Commanded(RequestId(2), replace(POD, labels=("app=api",))))
+    happens(bench, CommandReceived(RequestId(2), replace(POD, labels=("app=api",))))
     assert labels(bench) == ("app=api",)
 
 

@@ -14,7 +14,7 @@ from core.events import ContainerGone, KernelDumped, Persisted
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key, interface_key
 from core.facts.types import AttachmentRecord, InterfaceRecord
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, EndpointUp, HandedPair, KernelObject
+from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, EndpointUp, KernelObject, LibnetworkVeth
 from core.kernel.plan import AttachmentId
 from core.types import Cidr, PeerName, Ticket, cidr_of
 from crdt.fact import Origin
@@ -154,7 +154,7 @@ def test_without_a_kernel_there_is_nothing_to_wait_for() -> None:
 
 
 def test_an_orphan_that_libnetwork_has_taken_is_adopted_without_a_claim() -> None:
-    pair = HandedPair("e1", "ethwe", "vethwepl1", "vethwepg1", "02:57:0a:20:00:01", 1376, ("10.32.0.1/12",))
+    pair = LibnetworkVeth("e1", "ethwe", "vethwepl1", "vethwepg1", "02:57:0a:20:00:01", 1376, ("10.32.0.1/12",))
     bare = replace(pair, container="e2", host_ifname="vethwepl2", addresses=())
     story = Story("known")
     story.dumped((pair, bare, replace(pair, container="known", host_ifname="vethwepl3")))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.attach.exposure import HOST_NETNS
-from core.events import AttachAsked
+from core.events import AttachRequested
 from core.facts.keys import attachment_key, retired_key
 from core.facts.types import AttachmentRecord, RetiredRecord, put
 from core.kernel.nat_objects import BridgeAddress
@@ -20,7 +20,7 @@ from tests.unit.core.playbook import LOW, ME, config
 @pytest.mark.parametrize("has_rebooted", [True, False])
 def test_a_removed_host_stays_exposed_only_if_its_kernel_still_has_the_address(has_rebooted: bool) -> None:
     before = Driven(config(datapath=True))
-    before.asks(lambda request: AttachAsked(request, *EXPOSED, HOST_NETNS, (), False))
+    before.asks(lambda request: AttachRequested(request, *EXPOSED, HOST_NETNS, (), False))
     stream = before.book.replica.store.stream(before.book.replica.facts.me)
     assert stream is not None
     removed = RetiredRecord(stream.origin.incarnation, stream.head.seq, 0, ())

@@ -7,13 +7,13 @@ import random
 from core.attach.subnet_isolation import SubnetIsolation
 from core.config import Config
 from core.context import Context
-from core.events import AttachAsked
+from core.events import AttachRequested
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, gone, put
 from core.ipam.universe import Universe
 from core.kernel.plan import AttachmentId
-from core.kernel.subnets import Membership, Territory, membership
+from core.kernel.subnets import IsolatedSubnet, Membership, membership
 from core.types import PeerName, subnet_of
 from crdt.fact import Change, Fact, Origin
 from crdt.store import Store
@@ -91,9 +91,9 @@ def test_a_container_in_the_default_subnet_reaches_addresses_that_are_in_no_subn
 
 def test_a_subnet_of_all_addresses_is_ignored() -> None:
     host = BusyHost()
-    answer = host.asks(lambda request: AttachAsked(request, "c9", "ethwe", "/run/netns/c9", ("10.32.0.9/0",), True))
+    answer = host.asks(lambda request: AttachRequested(request, "c9", "ethwe", "/run/netns/c9", ("10.32.0.9/0",), True))
     assert "matches every address" in answer
     record = AttachmentRecord("02:00:00:00:00:33", ("10.32.0.9/0", "fd00::9/0"), "/run/netns/c9", True, "attach", 1)
     host.hears(Origin(LOW, 1), [put(attachment_key("c9", "ethwe"), record)])
-    found = [item.subnet for item in host.kernel.observe() if isinstance(item, Territory)]
+    found = [item.subnet for item in host.kernel.observe() if isinstance(item, IsolatedSubnet)]
     assert found == ["10.32.0.0/24"], "else no container of any host would reach the outside any more"

@@ -6,10 +6,10 @@ from core.attach.exposure import HOST_NETNS
 from core.attach.waiting_requests import WAITING_MAX
 from core.effects import Answer, Refusal
 from core.events import (
-    AttachAsked,
-    Commanded,
+    AttachRequested,
+    CommandReceived,
     ContainerGone,
-    DetachAsked,
+    DetachRequested,
     Event,
     Leave,
     RequestCancelled,
@@ -21,13 +21,13 @@ from tests.unit.core.attach.test_attachments import NETNS, Bench, replies
 from tests.unit.core.playbook import Playbook, config, of
 
 
-def attach(number: int, *addresses: str, container: str = "c1") -> AttachAsked:
+def attach(number: int, *addresses: str, container: str = "c1") -> AttachRequested:
     netns = NETNS.replace("c1", container)
-    return AttachAsked(RequestId(number), container, "ethwe", netns, addresses, multicast_route=True)
+    return AttachRequested(RequestId(number), container, "ethwe", netns, addresses, multicast_route=True)
 
 
-def detach(number: int, *addresses: str) -> DetachAsked:
-    return DetachAsked(RequestId(number), "c1", "ethwe", addresses)
+def detach(number: int, *addresses: str) -> DetachRequested:
+    return DetachRequested(RequestId(number), "c1", "ethwe", addresses)
 
 
 def all_at_once(*events: Event) -> Bench:
@@ -55,8 +55,8 @@ def test_a_request_does_not_wait_for_another_interface() -> None:
 
 def test_a_host_is_exposed_while_it_gets_an_address_for_a_service() -> None:
     service = ServiceSet("web", "export", "80", (), ("10.32.0.7:8000",))
-    expose = AttachAsked(RequestId(2), *EXPOSED, HOST_NETNS, (), False)
-    bench = all_at_once(Commanded(RequestId(1), service), expose)
+    expose = AttachRequested(RequestId(2), *EXPOSED, HOST_NETNS, (), False)
+    bench = all_at_once(CommandReceived(RequestId(1), service), expose)
     assert replies(bench) == ["", "10.32.0.1/24"]
 
 
@@ -73,7 +73,7 @@ def test_requests_for_a_container_that_ends_are_answered() -> None:
 
 
 def test_a_reset_refuses_those_who_wait() -> None:
-    bench = all_at_once(attach(1), attach(2), Commanded(RequestId(3), Leave()))
+    bench = all_at_once(attach(1), attach(2), CommandReceived(RequestId(3), Leave()))
     assert replies(bench)[:2] == ["no: this host is being reset"] * 2
 
 

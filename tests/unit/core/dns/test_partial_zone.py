@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from core.effects import ServeNames
-from core.events import NamesAsked, TimerFired
+from core.events import DnsServerStarted, TimerFired
 from core.mesh.mesh import ALONE
 from tests.unit.core.playbook import Playbook, config, of
 
@@ -11,6 +11,6 @@ from tests.unit.core.playbook import Playbook, config, of
 def test_records_are_partial_until_the_host_is_in_sync() -> None:
     book = Playbook(config(targets=("192.0.2.1",)))
     book.start()
-    assert of(book.happens(NamesAsked()), ServeNames) == [ServeNames((), is_whole=True, is_partial=True)]
+    assert of(book.happens(DnsServerStarted()), ServeNames) == [ServeNames((), is_whole=True, is_partial=True)]
     assert of(book.happens(TimerFired(ALONE)), ServeNames) == [ServeNames(())]
-    assert of(book.happens(NamesAsked()), ServeNames) == [ServeNames((), is_whole=True)]
+    assert of(book.happens(DnsServerStarted()), ServeNames) == [ServeNames((), is_whole=True)]

@@ -9,17 +9,17 @@ from core.dns.registry import NAMES_MAX, NOTHING_REMOVED
 from core.effects import Answer, Effect, Ok, Persist, Refusal, ServeNames
 from core.events import (
     Allocate,
-    AttachAsked,
-    Commanded,
+    AttachRequested,
+    CommandReceived,
     ContainerGone,
-    DetachAsked,
+    DetachRequested,
+    DnsServerStarted,
     Leave,
     NameAdd,
     NameLookup,
     NameRemove,
-    NamesAre,
-    NamesAsked,
     RequestCancelled,
+    SetNames,
 )
 from core.facts.keys import name_key
 from core.facts.types import NameRecord
@@ -41,12 +41,12 @@ class Names(Playbook):
     def __init__(self, **changes: object) -> None:
         super().__init__(config(**changes))
         self.start()
-        self.happens(NamesAsked())
+        self.happens(DnsServerStarted())
         self._last = 0
 
-    def ask(self, command: NameAdd | NameRemove | NamesAre | NameLookup) -> tuple[Ok | Refusal, dict[str, NameAnswers]]:
+    def ask(self, command: NameAdd | NameRemove | SetNames | NameLookup) -> tuple[Ok | Refusal, dict[str, NameAnswers]]:
         self._last += 1
-        effects = self.happens(Commanded(RequestId(self._last), command))
+        effects = self.happens(CommandReceived(RequestId(self._last), command))
         (answer,) = of(effects, Answer)
         return answer.reply, told(effects)
 
@@ -64,7 +64,7 @@ def test_a_name_is_sent_to_the_name_server_and_found() -> None:
 def test_no_name_is_answered_before_it_is_on_disk() -> None:
     names = Names()
     names.is_disk_well = False
-    effects = names.happens(Commanded(RequestId(9), NameAdd("c1", "web", ("10.32.0.1",))))
+    effects = names.happens(CommandReceived(RequestId(9), NameAdd("c1", "web", ("10.32.0.1",))))
     assert not of(effects, Answer)
 
 
@@ -151,38 +151,38 @@ def test_who_removes_names_that_were_not_there_is_told_so() -> None:
 def test_an_attached_container_has_its_names_until_it_ends() -> None:
     names = Names()
     wanted = ("c1.weave.local", "elsewhere.example.com", "shared.weave.local")
-    effects = names.happens(AttachAsked(RequestId(1), "c1", "ethwe", "/n", (), True, wanted))
+    effects = names.happens(AttachRequested(RequestId(1), "c1", "ethwe", "/n", (), True, wanted))
     assert sorted(told(effects)) == ["c1.weave.local.", "shared.weave.local."]
     effects = names.happens(ContainerGone("c1"))
     assert told(effects) == {key: NameAnswers(key) for key in ("c1.weave.local.", "shared.weave.local.")}
-    names.happens(AttachAsked(RequestId(2), "c1", "ethwe", "/n", (), True, wanted))
+    names.happens(AttachRequested(RequestId(2), "c1", "ethwe", "/n", (), True, wanted))
     assert names.ask(NameLookup("c1"))[0] == Ok("10.32.0.1"), "back with the same address, once"
 
 
 def test_a_renamed_container_has_its_new_names_only_and_those_given_by_hand() -> None:
     names = Names()
-    names.happens(AttachAsked(RequestId(1), "c1", "ethwe", "/n", (), True, ("old.weave.local", "both")))
+    names.happens(AttachRequested(RequestId(1), "c1", "ethwe", "/n", (), True, ("old.weave.local", "both")))
     names.ask(NameAdd("c1", "hand", ("10.32.0.1",)))
     names.ask(NameAdd("c2", "old", ("10.32.0.9",)))
-    wanted = NamesAre("c1", ("new", "both", "on.example.com"))
+    wanted = SetNames("c1", ("new", "both", "on.example.com"))
     reply, news = names.ask(wanted)
     assert reply == Ok("")
     assert sorted(news) == ["new.weave.local.", "old.weave.local."], "in one go"
     found = {name: names.ask(NameLookup(name))[0] for name in ("old", "new", "both", "hand")}
     assert found["old"] == Ok("10.32.0.9"), "another container's stays"
     assert found["new"] == found["both"] == found["hand"] == Ok("10.32.0.1")
-    assert of(names.happens(Commanded(RequestId(99), wanted)), Persist) == [], "nothing new is said"
-    names.ask(NamesAre("c1", ()))
+    assert of(names.happens(CommandReceived(RequestId(99), wanted)), Persist) == [], "nothing new is said"
+    names.ask(SetNames("c1", ()))
     assert names.ask(NameLookup("hand"))[0] == Ok("10.32.0.1")
     assert names.ask(NameLookup("both"))[0] == Ok("")
-    names.ask(NamesAre("nobody", ("web",)))
+    names.ask(SetNames("nobody", ("web",)))
     assert names.ask(NameLookup("web"))[0] == Ok(""), "without an interface there is nothing to find"
 
 
 def test_a_detached_address_has_no_name() -> None:
     names = Names()
-    names.happens(AttachAsked(RequestId(1), "c1", "ethwe", "/n", ("10.5.0.1/24", "10.6.0.1/24"), True, ("web",)))
-    effects = names.happens(DetachAsked(RequestId(2), "c1", "ethwe", ("10.5.0.1/24",)))
+    names.happens(AttachRequested(RequestId(1), "c1", "ethwe", "/n", ("10.5.0.1/24", "10.6.0.1/24"), True, ("web",)))
+    effects = names.happens(DetachRequested(RequestId(2), "c1", "ethwe", ("10.5.0.1/24",)))
     (left,) = told(effects)[WEB].hosts
     assert left.address == address_of("10.6.0.1")
 
@@ -190,11 +190,11 @@ def test_a_detached_address_has_no_name() -> None:
 def test_a_new_name_server_gets_everything_and_an_absent_one_nothing() -> None:
     names = Names()
     names.ask(NameAdd("c1", "web", ("10.32.0.1",)))
-    (serve,) = of(names.happens(NamesAsked()), ServeNames)
+    (serve,) = of(names.happens(DnsServerStarted()), ServeNames)
     assert serve == ServeNames((NameAnswers(WEB, (HostAnswer(WEB, A, 1, 0),)),), is_whole=True)
     silent = Names(dns=False)
     assert silent.ask(NameAdd("c1", "web", ("10.32.0.1",)))[1] == {}
-    assert not of(silent.happens(NamesAsked()), ServeNames)
+    assert not of(silent.happens(DnsServerStarted()), ServeNames)
 
 
 def test_a_key_of_any_length_fits() -> None:
@@ -209,23 +209,23 @@ def test_a_key_of_any_length_fits() -> None:
 def test_ports_and_texts_are_removed_with_the_last_interface() -> None:
     names = Names()
     for number, ifname in enumerate(("ethwe", "eth1"), start=1):
-        asked = AttachAsked(RequestId(number), "c1", ifname, "/n", (f"10.5.0.{number}/24",), True, ("web",))
+        asked = AttachRequested(RequestId(number), "c1", ifname, "/n", (f"10.5.0.{number}/24",), True, ("web",))
         names.happens(asked)
     names.ask(NameAdd("c1", "web", (), -1, ("_http._tcp=80",), ("t",)))
     service = f"_http._tcp.{WEB}"
-    names.happens(DetachAsked(RequestId(3), "c1", "ethwe", ("10.5.0.1/24",)))
+    names.happens(DetachRequested(RequestId(3), "c1", "ethwe", ("10.5.0.1/24",)))
     left = names.replica.zone.answers(WEB)
     assert left is not None
     assert [host.address for host in left.hosts] == [address_of("10.5.0.2")]
     assert left.texts
     assert names.replica.zone.answers(service) is not None, "one interface is left"
-    news = told(names.happens(DetachAsked(RequestId(4), "c1", "eth1", ("10.5.0.2/24",))))
+    news = told(names.happens(DetachRequested(RequestId(4), "c1", "eth1", ("10.5.0.2/24",))))
     assert news == {key: NameAnswers(key) for key in (WEB, service)}
 
 
 def test_names_are_in_the_same_commit_as_their_attachment() -> None:
     names = Names()
-    effects = names.happens(AttachAsked(RequestId(1), "c1", "ethwe", "/n", ("10.5.0.1/24",), True, ("web",)))
+    effects = names.happens(AttachRequested(RequestId(1), "c1", "ethwe", "/n", ("10.5.0.1/24",), True, ("web",)))
     (persist,) = of(effects, Persist)
     kinds = [fact.kind.partition(".")[0] for delta in persist.deltas for fact in delta.facts]
     assert kinds == ["att", "dns"]
@@ -234,7 +234,7 @@ def test_names_are_in_the_same_commit_as_their_attachment() -> None:
 def test_an_attachment_that_fails_leaves_the_names_as_they_were() -> None:
     names = Names(datapath=True)
     names.ask(NameAdd("c1", "api", ("10.5.0.1",), 30))
-    asked = AttachAsked(RequestId(90), "c1", "ethwe", "/n", ("10.5.0.1/24",), True, ("web", "api"))
+    asked = AttachRequested(RequestId(90), "c1", "ethwe", "/n", ("10.5.0.1/24",), True, ("web", "api"))
     assert WEB in told(names.happens(asked)), "the kernel is still at it"
     news = told(names.happens(RequestCancelled(RequestId(90))))
     assert news == {WEB: NameAnswers(WEB)}
@@ -243,11 +243,11 @@ def test_an_attachment_that_fails_leaves_the_names_as_they_were() -> None:
 
 def test_a_reset_that_is_refused_leaves_the_names() -> None:
     before = Names()
-    before.happens(Commanded(RequestId(70), Allocate("c1", "")))
+    before.happens(CommandReceived(RequestId(70), Allocate("c1", "")))
     before.ask(NameAdd("c1", "web", ("10.32.0.1",)))
     stream = before.replica.store.delta_for(before.replica.facts.me, 0)
     book = Playbook(config(targets=("10.0.0.9",)), (stream,))
     book.start()
-    (answer,) = of(book.happens(Commanded(RequestId(80), Leave())), Answer)
+    (answer,) = of(book.happens(CommandReceived(RequestId(80), Leave())), Answer)
     assert isinstance(answer.reply, Refusal)
     assert book.replica.zone.answers(WEB) is not None

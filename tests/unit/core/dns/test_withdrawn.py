@@ -5,7 +5,7 @@ from __future__ import annotations
 from core.dns.records import Selection
 from core.dns.withdrawn import SELECTIONS_MAX, Withdrawn
 from core.effects import Answer, Effect, Ok
-from core.events import Commanded, ContainerGone, NameAdd, NameRemove, Received, RequestCancelled
+from core.events import CommandReceived, ContainerGone, NameAdd, NameRemove, Received, RequestCancelled
 from core.facts.causes import reason_of
 from core.facts.keys import name_key, peer_key, text_key
 from core.facts.types import NameRecord, PeerRecord, TextRecord, put
@@ -39,7 +39,7 @@ class Reborn(Playbook):
         self.happens(Received(LinkId(1), hello(HIGH)))
 
     def asks(self, number: int, command: NameRemove | NameAdd) -> list[Answer]:
-        return of(self.happens(Commanded(RequestId(number), command)), Answer)
+        return of(self.happens(CommandReceived(RequestId(number), command)), Answer)
 
     def learns(self) -> list[Effect]:
         """Receive all facts of the first incarnation, and catch up."""

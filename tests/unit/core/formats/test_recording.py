@@ -22,7 +22,7 @@ from core.formats.recording import (
     Recording,
     RecordingError,
     Told,
-    decisions_of,
+    effect_digests,
     encode,
 )
 from core.log_level import LogLevel
@@ -108,14 +108,14 @@ def test_texts_of_the_operating_system_need_not_be_text() -> None:
     told = Told(Instant(1, 2), LinkDown(LinkId(1), "no such file: \udcff"))
     (entry,) = Recording(file_of(begun(), told)).entries()
     assert entry.told == told
-    assert decisions_of([Hangup(LinkId(1), "\udcff")]) != decisions_of([Hangup(LinkId(1), "\udcfe")])
+    assert effect_digests([Hangup(LinkId(1), "\udcff")]) != effect_digests([Hangup(LinkId(1), "\udcfe")])
 
 
 def test_log_notes_are_not_recorded_as_decisions() -> None:
-    assert decisions_of([DumpKernel(), Note(LogLevel.INFO, "x")]) == decisions_of(
+    assert effect_digests([DumpKernel(), Note(LogLevel.INFO, "x")]) == effect_digests(
         [Note(LogLevel.WARNING, "y"), DumpKernel()]
     )
-    assert decisions_of([Note(LogLevel.INFO, "x")]) == NOTHING
+    assert effect_digests([Note(LogLevel.INFO, "x")]) == NOTHING
 
 
 def test_an_event_takes_few_bytes() -> None:

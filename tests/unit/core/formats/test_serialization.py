@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from core.config import Config
-from core.events import Commanded, LinkUp, OpsDone, Received
+from core.events import CommandReceived, LinkUp, OpsDone, Received
 from core.formats.serialization import SECRET, PlainError, codec_of
 from core.ipam.universe import universe_of
 from core.types import Instant, PeerName
@@ -116,9 +116,9 @@ def test_what_has_no_plain_form_is_refused_when_the_codec_is_made(kind: Any) -> 
             {"link": 1, "outbound": True, "remote": {"host": "h"}, "target": None},
             "remote: lacks the field 'port'",
         ),
-        (Commanded, {"request": 1, "command": ["Dance", {}]}, "command: of the unknown type 'Dance'"),
-        (Commanded, {"request": 1, "command": ["Prime"]}, "command: a list of 1, not a pair of type and value"),
-        (Commanded, {"request": 1, "command": ["Forget", {"peers": ["a", 2]}]}, "command.Forget.peers.1: no str"),
+        (CommandReceived, {"request": 1, "command": ["Dance", {}]}, "command: of the unknown type 'Dance'"),
+        (CommandReceived, {"request": 1, "command": ["Prime"]}, "command: a list of 1, not a pair of type and value"),
+        (CommandReceived, {"request": 1, "command": ["Forget", {"peers": ["a", 2]}]}, "command.Forget.peers.1: no str"),
         (OpsDone, {"results": [[1]]}, "results.0: a list of 1, not of 2"),
         (
             OpsDone,

@@ -6,7 +6,7 @@ import pytest
 
 from core.config import SeedMode
 from core.effects import Answer, Note, Refusal
-from core.events import AttachAsked, Commanded, DetachAsked, Prime
+from core.events import AttachRequested, CommandReceived, DetachRequested, Prime
 from core.protocol.messages import NameTaken
 from core.types import RequestId
 from tests.unit.core.driven import Driven
@@ -24,7 +24,7 @@ def host() -> Driven:
 
 
 def attach(made: Driven, addresses: tuple[str, ...] = ANY) -> None:
-    event = AttachAsked(RequestId(7), "web", "ethwe", "/run/netns/web", addresses, True)
+    event = AttachRequested(RequestId(7), "web", "ethwe", "/run/netns/web", addresses, True)
     made.take(made.book.happens(event))
 
 
@@ -74,7 +74,7 @@ def test_a_name_conflict_that_was_resolved_is_forgotten() -> None:
 def test_a_host_that_is_kept_out_refuses_to_prime_attach_and_detach() -> None:
     made = host()
     made.book.session(1, LOW)
-    made.take(made.book.happens(Commanded(RequestId(8), Prime())))
+    made.take(made.book.happens(CommandReceived(RequestId(8), Prime())))
     attach(made)
     made.take(made.book.hears(1, NameTaken("another host is you")))
     assert patience_ends(made) == ["another host is you"] * 2
@@ -82,9 +82,9 @@ def test_a_host_that_is_kept_out_refuses_to_prime_attach_and_detach() -> None:
 
 def test_a_host_with_a_ring_keeps_allocating_though_another_one_has_its_name() -> None:
     made = Driven(config(datapath=True))
-    made.asks(lambda request: AttachAsked(request, "web", "ethwe", "/run/netns/web", ANY, True))
+    made.asks(lambda request: AttachRequested(request, "web", "ethwe", "/run/netns/web", ANY, True))
     made.book.link(1, target="10.0.0.9")
     made.take(made.book.hears(1, hello(ME, uid=1)))
-    assert made.asks(lambda request: AttachAsked(request, "api", "ethwe", "/run/netns/api", ANY, True)) != ""
-    assert made.asks(lambda request: DetachAsked(request, "web", "ethwe", ANY)) == "10.32.0.1/24"
+    assert made.asks(lambda request: AttachRequested(request, "api", "ethwe", "/run/netns/api", ANY, True)) != ""
+    assert made.asks(lambda request: DetachRequested(request, "web", "ethwe", ANY)) == "10.32.0.1/24"
     assert patience_ends(made) == []

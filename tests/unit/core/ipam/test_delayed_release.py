@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.config import SeedMode
-from core.events import ContainerGone, DockerSeen, FreeIdle, Lookup
+from core.events import ContainerGone, FreeIdle, Lookup, SetDockerState
 from core.facts.keys import attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord, gone, put
 from core.ipam.delayed_release import RELEASE_DELAY_MS
@@ -145,7 +145,7 @@ def test_addresses_left_behind_are_released_with_another_range_or_none(ranges: s
 
 def docker_seen(host: Host, *named: str, is_answering: bool = True) -> None:
     request = host.cluster.new_request()
-    host.do(lambda: host.requests.docker_seen(request, DockerSeen(is_answering, named)))
+    host.do(lambda: host.requests.docker_seen(request, SetDockerState(is_answering, named)))
 
 
 @pytest.mark.parametrize("asker", [0, 1], ids=["same host", "other host"])

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 
 from core.effects import Effect, Execute, LookAtKernel
-from core.events import AttachAsked, DetachAsked, KernelChanged, KernelDumped, OpsDone
+from core.events import AttachRequested, DetachRequested, KernelChanged, KernelDumped, OpsDone
 from core.kernel.desired import host_ifname
 from core.kernel.objects import Bridge, Endpoint, KernelObject, Op, Refused
-from core.kernel.part import EVERYTHING, NOTHING, THE_HOST, Part
+from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.reconciler import DUMP_TIMER, SWEEP_TIMER, KnownObjects, owner_of
 from tests.unit.core.driven import Driven
@@ -37,13 +37,13 @@ class Looked(Driven):
     def carry_out(self, effect: Effect) -> None:
         if isinstance(effect, LookAtKernel):
             self.looks.append(effect.part)
-            self.take(self.book.happens(KernelDumped(self.kernel.observe_part(effect.part), effect.part)))
+            self.take(self.book.happens(KernelDumped(self.kernel.observe_scope(effect.part), effect.part)))
         else:
             super().carry_out(effect)
 
     def attach(self, name: str) -> None:
         assert "10.32" in self.asks(
-            lambda request: AttachAsked(request, name, "ethwe", f"/run/netns/{name}", (), multicast_route=True)
+            lambda request: AttachRequested(request, name, "ethwe", f"/run/netns/{name}", (), multicast_route=True)
         )
 
     def pair_of(self, name: str) -> Endpoint:
@@ -70,7 +70,7 @@ def host() -> Looked:
 
 def test_one_more_container_causes_no_look_at_the_others(host: Looked) -> None:
     host.attach("new")
-    host.asks(lambda request: DetachAsked(request, "new", "ethwe", ()))
+    host.asks(lambda request: DetachRequested(request, "new", "ethwe", ()))
     assert host.looks == []
     assert {owner for owners in host.compared for owner in (("all",) if owners is None else owners)} == {
         ("new", "ethwe")
@@ -87,7 +87,7 @@ def test_an_interface_that_somebody_deletes_is_created_again(host: Looked) -> No
 
 
 def test_a_report_of_an_interface_that_we_removed_causes_no_dump(host: Looked) -> None:
-    host.asks(lambda request: DetachAsked(request, "c3", "ethwe", ()))
+    host.asks(lambda request: DetachRequested(request, "c3", "ethwe", ()))
     host.told(Part((host_ifname("c3", "ethwe"),)))
     assert host.looks == []
 
@@ -96,8 +96,8 @@ def test_lost_objects_of_the_host_are_restored_without_a_look_at_containers(host
     bridge = next(item for item in host.kernel.observe() if isinstance(item, Bridge))
     changed = replace(bridge, mtu=bridge.mtu - 1)
     host.kernel.leave_behind((changed,))
-    host.told(THE_HOST)
-    assert host.looks == [THE_HOST]
+    host.told(HOST_SCOPE)
+    assert host.looks == [HOST_SCOPE]
     assert bridge in host.kernel.observe()
 
 
@@ -138,7 +138,7 @@ def test_parts_add_up() -> None:
     assert one | NOTHING == one
     assert one | EVERYTHING == EVERYTHING | one == EVERYTHING
     assert not NOTHING
-    assert THE_HOST
+    assert HOST_SCOPE
     assert EVERYTHING
 
 

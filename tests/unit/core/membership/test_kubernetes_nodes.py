@@ -8,7 +8,7 @@ import pytest
 
 from core.config import SeedMode
 from core.effects import Dial, Effect, Note
-from core.events import Allocate, ClusterNode, Commanded, Connect, NodesListed
+from core.events import Allocate, ClusterNode, CommandReceived, Connect, NodesListed
 from core.facts.keys import link_key, node_key, peer_key, takeover_key
 from core.facts.types import LinkRecord, NodeRecord, PeerRecord, TakeoverRecord, TargetRecord, put
 from core.membership.kubernetes_nodes import CHECK_MS, CUT_OFF_MS, GATHER_MS, GONE_MS, OLD_MS, TIMER, TURN_MS
@@ -71,7 +71,7 @@ def test_a_node_connects_to_all_others_and_says_which_one_it_is() -> None:
 def test_targets_of_people_stay_when_a_node_of_that_address_goes() -> None:
     host = Node()
     host.happens(LIST)
-    host.happens(Commanded(RequestId(1), Connect(("10.0.0.9:6783",), replace=False)))
+    host.happens(CommandReceived(RequestId(1), Connect(("10.0.0.9:6783",), replace=False)))
     host.happens(WITHOUT_RIGHT)
     assert [record.name for _, record in host.replica.facts.of(ME, TargetRecord)] == ["10.0.0.9:6783"]
     assert "10.0.0.9:6783" in host.replica.mesh.describe().targets
@@ -167,7 +167,7 @@ def test_no_address_is_given_before_the_api_server_has_said_who_shares_them() ->
     nodes, there = host.replica.cluster_nodes, (LOW, ME)
     host.happens(LIST)
     assert nodes.division() == (), "nobody needs it"
-    host.happens(Commanded(RequestId(1), Allocate("c1", "")))
+    host.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
     assert nodes.division() == (), "the third node may come"
     host.waits(GATHER_MS)
     assert nodes.division() == there
@@ -183,7 +183,7 @@ def test_a_node_that_may_be_cut_off_waits_longer_for_the_others() -> None:
     host.start()
     host.happens(LIST)
     host.fires("mesh/alone")
-    host.happens(Commanded(RequestId(1), Allocate("c1", "")))
+    host.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
     host.passes(GATHER_MS)
     host.fires(TIMER)
     assert host.replica.cluster_nodes.division() == ()

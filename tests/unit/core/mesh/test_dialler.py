@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from core.effects import Dial
-from core.events import Commanded, Connect, DialFailed, Forget, LinkUp
+from core.events import CommandReceived, Connect, DialFailed, Forget, LinkUp
 from core.facts.keys import forgotten_key, link_key, peer_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, put
 from core.mesh.dialler import (
-    CALL_EVERY_MS,
-    EARLY_CALL_MS,
+    DIAL_INTERVAL_MS,
+    EARLY_DIAL_MS,
     LOST_MS,
     LOST_WAIT_MS,
     REDIAL_MS,
@@ -98,7 +98,7 @@ def test_a_lost_peer_is_dialled_at_once_when_new_facts_of_it_arrive() -> None:
         next_call_in_ms(book)
         book.happens(DialFailed(PLACE, "connection timed out"))
     far.is_heard_of(book)
-    assert next_call_in_ms(book) <= EARLY_CALL_MS + 50
+    assert next_call_in_ms(book) <= EARLY_DIAL_MS + 50
 
 
 def test_new_facts_do_not_cut_the_wait_short_twice_in_a_row() -> None:
@@ -113,7 +113,7 @@ def test_new_facts_do_not_cut_the_wait_short_twice_in_a_row() -> None:
     assert next_call_in_ms(book) > WAIT_MIN_MS, "it lives, but there is no way to it from here"
     book.happens(DialFailed(PLACE, "connection timed out"))
     far.is_heard_of(book)
-    assert next_call_in_ms(book) <= EARLY_CALL_MS + 50, "after a call at the proper time, news counts again"
+    assert next_call_in_ms(book) <= EARLY_DIAL_MS + 50, "after a call at the proper time, news counts again"
 
 
 def longest_wait_ms(places: int) -> int:
@@ -134,8 +134,8 @@ def longest_wait_ms(places: int) -> int:
 
 
 def test_the_longest_wait_grows_with_the_number_of_lost_targets() -> None:
-    assert longest_wait_ms(1) <= CALL_EVERY_MS * 3 // 2 + 500
-    assert CALL_EVERY_MS * 2 <= longest_wait_ms(4) <= CALL_EVERY_MS * 6 + 500
+    assert longest_wait_ms(1) <= DIAL_INTERVAL_MS * 3 // 2 + 500
+    assert DIAL_INTERVAL_MS * 2 <= longest_wait_ms(4) <= DIAL_INTERVAL_MS * 6 + 500
     assert longest_wait_ms(30) <= WAIT_MAX_MS * 3 // 2 + 500
 
 
@@ -144,7 +144,7 @@ def test_a_call_that_was_begun_before_new_facts_arrived_is_repeated() -> None:
     next_call_in_ms(book)
     book.passes(STALE_MS)
     far.is_heard_of(book)
-    assert next_call_in_ms(book) <= EARLY_CALL_MS + 50
+    assert next_call_in_ms(book) <= EARLY_DIAL_MS + 50
 
 
 def test_a_call_that_has_just_begun_is_not_repeated() -> None:
@@ -248,7 +248,7 @@ def test_all_peers_of_a_lost_part_of_the_network_are_dialled() -> None:
 def test_a_forgotten_part_of_the_network_is_not_dialled_once_it_is_out_of_reach() -> None:
     for changes in ({}, {"discovery": False}):
         book = book_between_two_networks(**changes)
-        book.happens(Commanded(RequestId(1), Forget((PLACE,))))
+        book.happens(CommandReceived(RequestId(1), Forget((PLACE,))))
         assert HIGH in book.replica.mesh.sessions.links, "connections that stand are kept"
         book.loses(1)
         assert called_in_an_hour(book) == set()
@@ -263,8 +263,8 @@ def test_a_network_that_has_forgotten_this_host_is_not_dialled_except_for_named_
 def test_a_peer_that_is_named_again_is_not_forgotten_any_more() -> None:
     for target in (PLACE, f"{PLACE}:6783"):
         book = book_between_two_networks()
-        book.happens(Commanded(RequestId(1), Forget((PLACE,))))
-        book.happens(Commanded(RequestId(2), Connect((target,), replace=False)))
+        book.happens(CommandReceived(RequestId(1), Forget((PLACE,))))
+        book.happens(CommandReceived(RequestId(2), Connect((target,), replace=False)))
         book.loses(1)
         assert called_in_an_hour(book) >= {target, "10.0.0.11:6783"}
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from core.effects import Effect, Send, SetTimer
-from core.events import Allocate, Commanded
+from core.events import Allocate, CommandReceived
 from core.mesh.gossip import ANNOUNCE, ANNOUNCE_MS, ASK, FIRST_MS, ROUND
-from core.mesh.pending_requests import ASK_AGAIN_MS
+from core.mesh.pending_requests import REQUEST_TIMEOUT_MS
 from core.protocol.messages import Deltas, Digest, Have, Need
 from core.protocol.wire import decode, encode
 from core.types import RequestId
@@ -96,11 +96,11 @@ def test_another_neighbour_is_asked_when_no_answer_comes() -> None:
     book, writer = quiet_book(), Writer()
     writer.says("one")
     effects = book.hears(1, Have(((FAR, 1),)))
-    assert SetTimer(ASK, book.now_ms + ASK_AGAIN_MS) in effects
+    assert SetTimer(ASK, book.now_ms + REQUEST_TIMEOUT_MS) in effects
     book.hears(2, Have(((FAR, 1),)))
-    book.passes(ASK_AGAIN_MS)
+    book.passes(REQUEST_TIMEOUT_MS)
     assert to(book.fires(ASK), 2) == [Need(((FAR, 0),))]
-    book.passes(ASK_AGAIN_MS)
+    book.passes(REQUEST_TIMEOUT_MS)
     effects = book.fires(ASK)
     assert sent(effects, Need) == [], "nobody is left; the next digest finds it"
     assert not [timer for timer in of(effects, SetTimer) if timer.name == ASK]
@@ -138,7 +138,7 @@ def test_a_digest_is_sent_to_one_neighbour_now_and_then() -> None:
 
 def test_facts_of_this_host_are_announced_to_all_neighbours() -> None:
     book = quiet_book()
-    book.happens(Commanded(RequestId(1), Allocate("c1", "")))
+    book.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
     effects = book.fires(ANNOUNCE)
     seq = book.replica.store.seq(Origin(ME, 1))
     assert to(effects, 1) == to(effects, 2) == [Have(((Origin(ME, 1), seq),))]

@@ -8,7 +8,7 @@ import pytest
 
 from core.effects import DumpKernel, Effect, Execute, SetTimer
 from core.events import KernelDumped, OpsDone
-from core.kernel.objects import Association, Guard, KernelObject, Refused, Seal, Tunnel, Verb
+from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, Refused, Tunnel, Verb
 from core.kernel.reconciler import RUN_TIMER
 from core.mesh.ipsec_rekey import RENEW_MIN_MS, RETIRE_MS, TIMER
 from core.protocol.messages import EspOffer, EspTaken, Hello
@@ -55,21 +55,21 @@ class Sealed(Frames):
     def holds(self, *kinds: type[KernelObject]) -> list[KernelObject]:
         return [item for item in self.kernel.observe() if isinstance(item, kinds)]
 
-    def associations(self) -> list[Association]:
-        return [item for item in self.kernel.observe() if isinstance(item, Association)]
+    def associations(self) -> list[EspAssociation]:
+        return [item for item in self.kernel.observe() if isinstance(item, EspAssociation)]
 
     def with_load(self, *, is_inbound: bool, size_bytes: int) -> list[KernelObject]:
         """Return what the kernel holds after its associations of one direction have carried this much."""
         return [
             replace(item, size_bytes=size_bytes if item.is_inbound == is_inbound else 0)
-            if isinstance(item, Association)
+            if isinstance(item, EspAssociation)
             else item
             for item in self.kernel.observe()
         ]
 
-    def seal(self) -> Seal:
-        (found,) = self.holds(Seal)
-        assert isinstance(found, Seal)
+    def seal(self) -> EspPolicy:
+        (found,) = self.holds(EspPolicy)
+        assert isinstance(found, EspPolicy)
         return found
 
 
@@ -81,10 +81,10 @@ def test_a_hello_says_whether_the_kernel_has_esp() -> None:
 def test_no_frame_leaves_before_there_are_keys() -> None:
     book = Sealed()
     offer = sent(book.meets(), EspOffer)[0]
-    assert book.holds(Guard) == [Guard(6784)]
-    assert book.seal() == Seal("10.0.0.9", 6784, 0)
+    assert book.holds(OverlayFirewall) == [OverlayFirewall(6784)]
+    assert book.seal() == EspPolicy("10.0.0.9", 6784, 0)
     (inbound,) = book.associations()
-    assert inbound == Association("10.0.0.9", True, offer.spi, 6784, SESSION, 0, from_dialler=True)
+    assert inbound == EspAssociation("10.0.0.9", True, offer.spi, 6784, SESSION, 0, from_dialler=True)
     assert offer.epoch == 0
     assert [item.tries_fastdp for item in book.wants(Tunnel) if isinstance(item, Tunnel)] == [True]
 
@@ -97,7 +97,7 @@ def no_jumps(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_an_association_is_offered_only_once_it_is_installed() -> None:
     book = Sealed()
-    book.kernel.fail = lambda op: Refused("no", "none") if isinstance(op.object, Association) else None
+    book.kernel.fail = lambda op: Refused("no", "none") if isinstance(op.object, EspAssociation) else None
     assert sent(book.meets(), EspOffer) == []
     book.kernel.fail = None
     book.passes(RENEW_MIN_MS)
@@ -111,7 +111,7 @@ def test_an_offered_association_is_used_and_confirmed() -> None:
     effects = book.works(book.hears(1, EspOffer(0, SPI)))
     assert [message.epoch for message in sent(effects, EspTaken)] == [0]
     assert book.seal().spi == SPI
-    out = Association("10.0.0.9", False, SPI, 6784, SESSION, 0, from_dialler=False)
+    out = EspAssociation("10.0.0.9", False, SPI, 6784, SESSION, 0, from_dialler=False)
     assert [item for item in book.associations() if not item.is_inbound] == [out]
     assert not sent(book.works(book.hears(1, EspOffer(0, SPI + 1))), EspTaken), "an epoch is offered once"
     assert book.seal().spi == SPI
@@ -173,7 +173,7 @@ def test_the_neighbours_next_key_is_in_use_before_its_last_one_is_removed() -> N
         (op.verb, op.object.spi)
         for effect in of(effects, Execute)
         for op in effect.ops
-        if isinstance(op.object, Association | Seal)
+        if isinstance(op.object, EspAssociation | EspPolicy)
     ]
     assert steps == [(Verb.CREATE, SPI + 1), (Verb.CHANGE, SPI + 1), (Verb.REMOVE, SPI)]
     assert [message.epoch for message in sent(effects, EspTaken)] == [1]
@@ -228,4 +228,4 @@ def test_unneeded_offers_and_offers_on_other_connections_are_ignored() -> None:
     book.opens(1, is_sealed=True, esp=False)
     book.learns(1)
     book.works(book.hears(1, EspOffer(0, SPI)))
-    assert not book.holds(Seal, Association)
+    assert not book.holds(EspPolicy, EspAssociation)

@@ -8,13 +8,23 @@ from core.effects import Persist, SetTimer
 from core.events import LinkUp
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
-from core.kernel.objects import FASTDP, SLEEVE, STREAM, Guard, Hop, Tap, Tree, Trust, Tunnel
+from core.kernel.objects import (
+    FASTDP,
+    SLEEVE,
+    STREAM,
+    BroadcastTree,
+    NextHop,
+    OverlayFirewall,
+    PlaintextPeer,
+    Tap,
+    Tunnel,
+)
 from core.mesh.link_policy import (
     FASTDP_IPV6,
     FOR_IPV6,
     LINK_LOCAL,
-    NO_ESP_HERE,
-    NO_ESP_THERE,
+    NO_LOCAL_ESP,
+    NO_REMOTE_ESP,
     ONLY_IPV4,
     link_policy_of,
     transports_of,
@@ -90,18 +100,18 @@ def test_a_change_of_transport_changes_hops_and_trees_and_nothing_else() -> None
     book.passes(1000)
     book.fires("mesh/routes")
     graph = book.replica.mesh.topology.graph
-    fast = book.wants(Hop, Tree)
-    assert [item.by for item in fast if isinstance(item, Hop)] == [FASTDP]
+    fast = book.wants(NextHop, BroadcastTree)
+    assert [item.by for item in fast if isinstance(item, NextHop)] == [FASTDP]
     book.goes_up(SLEEVE)
     book.goes_down(FASTDP)
     book.passes(1000)
     book.fires("mesh/routes")
     assert book.replica.mesh.topology.graph is graph
-    slow = book.wants(Hop, Tree)
+    slow = book.wants(NextHop, BroadcastTree)
     assert [item.key for item in slow] == [item.key for item in fast]
-    assert [item.by for item in slow if isinstance(item, Hop)] == [SLEEVE]
-    own = next(item for item in slow if isinstance(item, Tree) and item.parent is None)
-    far = next(item for item in slow if isinstance(item, Tree) and item.parent is not None)
+    assert [item.by for item in slow if isinstance(item, NextHop)] == [SLEEVE]
+    own = next(item for item in slow if isinstance(item, BroadcastTree) and item.parent is None)
+    far = next(item for item in slow if isinstance(item, BroadcastTree) and item.parent is not None)
     assert (own.children, own.sleeved) == (((FAR_ID, "10.0.0.9"),), (FAR_ID,))
     assert (far.parent, far.parent_number) == ("10.0.0.9", FAR_ID)
 
@@ -115,14 +125,14 @@ def test_an_older_neighbour_with_an_ipv6_address_gets_frames_by_the_sleeve_and_n
     ]
     book.goes_up(FASTDP)
     assert book.choice == (False, ""), "nobody has asked for it"
-    assert not book.wants(Hop)
+    assert not book.wants(NextHop)
     book.goes_up(SLEEVE, address="[fd00::9]:6783")
     assert book.choice == (True, SLEEVE)
     assert (book.line.address, book.line.why) == ("[fd00::9]:40000", f"fastdp: {ONLY_IPV4}")
     book.passes(1000)
     book.fires("mesh/routes")
-    assert book.wants(Hop) == [Hop(FAR_ID, FAR_ID, NOWHERE, 6784, SLEEVE)]  # type: ignore[arg-type]  # a number
-    trees = [item for item in book.wants(Tree) if isinstance(item, Tree)]
+    assert book.wants(NextHop) == [NextHop(FAR_ID, FAR_ID, NOWHERE, 6784, SLEEVE)]  # type: ignore[arg-type]  # a number
+    trees = [item for item in book.wants(BroadcastTree) if isinstance(item, BroadcastTree)]
     assert {(item.parent, item.parent_number, item.sleeved) for item in trees} == {
         (None, None, (FAR_ID,)),
         (NOWHERE, FAR_ID, ()),
@@ -138,8 +148,8 @@ def test_a_neighbour_with_an_ipv6_address_gets_vxlan_if_both_ends_can_do_that() 
     assert book.choice == (True, FASTDP)
     book.passes(1000)
     book.fires("mesh/routes")
-    assert book.wants(Hop) == [Hop(FAR_ID, FAR_ID, "fd00::9", 6784, FASTDP)]  # type: ignore[arg-type]  # a number
-    trees = [item for item in book.wants(Tree) if isinstance(item, Tree)]
+    assert book.wants(NextHop) == [NextHop(FAR_ID, FAR_ID, "fd00::9", 6784, FASTDP)]  # type: ignore[arg-type]  # a number
+    trees = [item for item in book.wants(BroadcastTree) if isinstance(item, BroadcastTree)]
     assert {(item.parent, item.children) for item in trees} == {(None, ((FAR_ID, "fd00::9"),)), ("fd00::9", ())}
 
 
@@ -147,10 +157,10 @@ def test_a_neighbour_with_an_ipv6_address_gets_vxlan_if_both_ends_can_do_that() 
     ("here", "there", "host", "why"),
     [
         ({}, {}, "fd00::9", ""),
-        ({}, {"transports": f"fastdp sleeve {FASTDP_IPV6}"}, "fd00::9", NO_ESP_THERE + FOR_IPV6),
-        ({"esp_ipv6": False}, {}, "fd00::9", NO_ESP_HERE + FOR_IPV6),
+        ({}, {"transports": f"fastdp sleeve {FASTDP_IPV6}"}, "fd00::9", NO_REMOTE_ESP + FOR_IPV6),
+        ({"esp_ipv6": False}, {}, "fd00::9", NO_LOCAL_ESP + FOR_IPV6),
         ({"esp_ipv6": False}, {}, "10.0.0.9", ""),
-        ({}, {"esp": False}, "fd00::9", NO_ESP_THERE),
+        ({}, {"esp": False}, "fd00::9", NO_REMOTE_ESP),
         ({}, {"transports": "fastdp sleeve stream"}, "fd00::9", ONLY_IPV4),
         ({"fastdp_ipv6": False}, {}, "fd00::9", ONLY_IPV4),
         ({}, {}, "fe80::9%2", LINK_LOCAL),
@@ -174,7 +184,7 @@ def test_vxlan_is_not_assumed_to_work_for_a_neighbour_that_comes_back_by_ipv6() 
     book.loses(1)
     book.opens(2, NEXT, host="fd00::9")
     assert book.choice == (False, "")
-    assert not book.wants(Hop)
+    assert not book.wants(NextHop)
 
 
 def test_a_link_that_comes_back_keeps_its_transport_until_the_prober_reports_on_it() -> None:
@@ -303,16 +313,16 @@ def test_with_a_password_frames_are_encrypted_unless_both_ends_are_in_trusted_su
     book = Frames(config(**trusting))
     greeting = sent(book.happens(LinkUp(LinkId(9), False, HostPort("10.0.0.1", 1), None, NEXT, True)), Hello)[0]
     assert greeting.trusts
-    assert book.wants(Guard) == [Guard(6784)]
+    assert book.wants(OverlayFirewall) == [OverlayFirewall(6784)]
     book.opens(1, is_sealed=True, trusts=True)
     book.learns(1)
-    assert book.wants(Trust) == [Trust("10.0.0.9")]
+    assert book.wants(PlaintextPeer) == [PlaintextPeer("10.0.0.9")]
     assert [item.is_sealed for item in book.wants(Tunnel) if isinstance(item, Tunnel)] == [False]
 
     book = Frames(config(**trusting))
     book.opens(1, is_sealed=True, trusts=False)
     book.learns(1)
-    assert not book.wants(Trust)
+    assert not book.wants(PlaintextPeer)
     assert [item.is_sealed for item in book.wants(Tunnel) if isinstance(item, Tunnel)] == [True]
     book.goes_up(FASTDP)
     assert book.choice == (False, ""), "no plain VXLAN"
@@ -331,7 +341,7 @@ def test_no_frames_are_sent_if_the_connection_should_be_encrypted_and_is_not() -
     book.learns(1)
     book.goes_up(SLEEVE)
     assert book.choice == (False, "")
-    assert not book.wants(Tunnel, Trust)
+    assert not book.wants(Tunnel, PlaintextPeer)
 
 
 def test_a_restarted_agent_keeps_the_transports_in_its_link_facts() -> None:
@@ -343,7 +353,7 @@ def test_a_restarted_agent_keeps_the_transports_in_its_link_facts() -> None:
     streams = tuple(store.delta_for(origin, 0) for origin in store.origins())
     again = Frames(streams=streams)
     assert again.choice == (True, SLEEVE)
-    assert [item.by for item in again.wants(Hop) if isinstance(item, Hop)] == [SLEEVE]
+    assert [item.by for item in again.wants(NextHop) if isinstance(item, NextHop)] == [SLEEVE]
     again.opens(1, NEXT)
     assert again.choice == (True, SLEEVE)
     again.goes_up(FASTDP, NEXT)
@@ -363,7 +373,9 @@ def test_a_stream_is_the_last_choice_and_given_up_as_soon_as_another_transport_i
         "fastdp: no VXLAN; sleeve: no UDP",
     )
     book.fires("mesh/routes")
-    assert [item.by for item in book.wants(Hop) if isinstance(item, Hop)] == [SLEEVE], "the same process carries it"
+    assert [item.by for item in book.wants(NextHop) if isinstance(item, NextHop)] == [SLEEVE], (
+        "the same process carries it"
+    )
     book.goes_up(SLEEVE)
     assert book.choice == (True, SLEEVE)
     assert book.line.why == "fastdp: no VXLAN"

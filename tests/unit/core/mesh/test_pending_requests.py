@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.mesh.pending_requests import ASK_AGAIN_MS, PendingRequests
+from core.mesh.pending_requests import REQUEST_TIMEOUT_MS, PendingRequests
 from core.types import LinkId
 from crdt.fact import Origin
 
@@ -54,17 +54,17 @@ def test_a_neighbour_that_does_not_answer_in_time_is_passed_over() -> None:
     asked = PendingRequests()
     asked.offered(A, 5, ONE, 0)
     asked.offered(A, 5, TWO, 1)
-    assert asked.overdue(ASK_AGAIN_MS - 1) == ()
-    assert asked.overdue(ASK_AGAIN_MS) == ((A, TWO),)
-    assert asked.overdue(2 * ASK_AGAIN_MS) == ((A, None),)
+    assert asked.overdue(REQUEST_TIMEOUT_MS - 1) == ()
+    assert asked.overdue(REQUEST_TIMEOUT_MS) == ((A, TWO),)
+    assert asked.overdue(2 * REQUEST_TIMEOUT_MS) == ((A, None),)
     assert not asked
 
 
 def test_a_neighbour_with_a_new_announcement_is_asked_when_the_first_one_is_late() -> None:
     asked = PendingRequests()
     asked.offered(A, 5, ONE, 0)
-    assert asked.offered(A, 5, TWO, ASK_AGAIN_MS)
-    assert not asked.offered(A, 5, THREE, ASK_AGAIN_MS + 1)
+    assert asked.offered(A, 5, TWO, REQUEST_TIMEOUT_MS)
+    assert not asked.offered(A, 5, THREE, REQUEST_TIMEOUT_MS + 1)
 
 
 def test_a_lost_neighbour_is_replaced_by_another_one() -> None:
@@ -81,9 +81,9 @@ def test_nobody_else_is_asked_while_a_long_answer_is_coming_in() -> None:
     asked = PendingRequests()
     for origin in (A, B):
         asked.offered(origin, 5, ONE, 0)
-    asked.answered(A, 5, ONE, ASK_AGAIN_MS - 1)
-    assert not asked.offered(B, 5, TWO, ASK_AGAIN_MS)
-    assert asked.overdue(ASK_AGAIN_MS) == ()
-    asked.offered(A, 6, ONE, ASK_AGAIN_MS)
-    asked.answered(A, 6, ONE, ASK_AGAIN_MS + 1)
-    assert asked.overdue(ASK_AGAIN_MS + 1) == ((B, TWO),), "it has passed this request over"
+    asked.answered(A, 5, ONE, REQUEST_TIMEOUT_MS - 1)
+    assert not asked.offered(B, 5, TWO, REQUEST_TIMEOUT_MS)
+    assert asked.overdue(REQUEST_TIMEOUT_MS) == ()
+    asked.offered(A, 6, ONE, REQUEST_TIMEOUT_MS)
+    asked.answered(A, 6, ONE, REQUEST_TIMEOUT_MS + 1)
+    assert asked.overdue(REQUEST_TIMEOUT_MS + 1) == ((B, TWO),), "it has passed this request over"

@@ -5,7 +5,15 @@ from __future__ import annotations
 from core.effects import SetTimer
 from core.events import KernelDumped
 from core.kernel.objects import FASTDP, SLEEVE, Tunnel
-from core.mesh.transport_selection import ASSUMED_MS, AWAY_MS, AWAY_TELL_MS, AWAY_TIMER, HANDOVER_MS, PROBER, TIMER
+from core.mesh.transport_selection import (
+    ASSUMED_MS,
+    HANDOVER_MS,
+    PROBER,
+    PROBER_DOWN_NOTICE_MS,
+    PROBER_DOWN_TIMER,
+    PROBER_DOWN_VALID_MS,
+    TIMER,
+)
 from core.protocol.messages import Heartbeat
 from tests.unit.core.frames import NEXT, SESSION, Frames
 from tests.unit.core.playbook import HIGH, of, sent
@@ -114,18 +122,18 @@ def test_neighbours_are_told_when_the_prober_is_away_and_when_it_is_back() -> No
     book.opens(1)
     book.learns(1)
     book.goes_up(FASTDP)
-    assert [message.is_unprobed for message in sent(book.fires(AWAY_TIMER), Heartbeat)] == []
+    assert [message.is_unprobed for message in sent(book.fires(PROBER_DOWN_TIMER), Heartbeat)] == []
     timers = of(book.goes_down(PROBER, "the sleeve's process died"), SetTimer)
-    assert SetTimer(AWAY_TIMER, book.now_ms) in timers
+    assert SetTimer(PROBER_DOWN_TIMER, book.now_ms) in timers
     for _ in range(2):
-        effects = book.fires(AWAY_TIMER)
+        effects = book.fires(PROBER_DOWN_TIMER)
         assert [message.is_unprobed for message in sent(effects, Heartbeat)] == [True]
-        assert SetTimer(AWAY_TIMER, book.now_ms + AWAY_TELL_MS) in of(effects, SetTimer)
-        book.passes(AWAY_TELL_MS)
+        assert SetTimer(PROBER_DOWN_TIMER, book.now_ms + PROBER_DOWN_NOTICE_MS) in of(effects, SetTimer)
+        book.passes(PROBER_DOWN_NOTICE_MS)
     book.goes_up(FASTDP)
-    effects = book.fires(AWAY_TIMER)
+    effects = book.fires(PROBER_DOWN_TIMER)
     assert [message.is_unprobed for message in sent(effects, Heartbeat)] == [False]
-    assert AWAY_TIMER not in [timer.name for timer in of(effects, SetTimer)]
+    assert PROBER_DOWN_TIMER not in [timer.name for timer in of(effects, SetTimer)]
 
 
 def test_the_silence_of_an_absent_prober_is_no_failure() -> None:
@@ -138,7 +146,7 @@ def test_the_silence_of_an_absent_prober_is_no_failure() -> None:
     book.goes_down(FASTDP, "nothing heard")
     assert book.choice == (True, FASTDP)
     for _ in range(20):
-        book.passes(AWAY_TELL_MS)
+        book.passes(PROBER_DOWN_NOTICE_MS)
         book.hears(1, Heartbeat(is_unprobed=True))
         book.fires(TIMER + HIGH)
     assert book.choice == (True, FASTDP)
@@ -158,7 +166,7 @@ def test_the_silence_counts_again_once_the_neighbour_stops_reporting_an_absent_p
     book.passes(2 * ASSUMED_MS)
     book.hears(1, Heartbeat(is_unprobed=True))
     book.goes_down(FASTDP, "nothing heard")
-    book.passes(AWAY_MS)
+    book.passes(PROBER_DOWN_VALID_MS)
     book.fires(TIMER + HIGH)
     assert book.choice == (False, "")
 

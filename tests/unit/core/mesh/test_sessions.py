@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.effects import Dial, Effect, Hangup, Send, SetTimer
-from core.events import DialFailed, LinkDown, Misbehaved
+from core.events import DialFailed, LinkDown, ProtocolViolated
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.mesh.duplicate_peers import DISPUTE_MS, RESERVED_MS
@@ -84,7 +84,7 @@ def test_broken_bytes_close_the_session_and_nothing_else() -> None:
     book.start()
     book.session(1, HIGH)
     book.session(2, LOW)
-    effects = book.happens(Misbehaved(LinkId(1), "a frame of 9 GiB"))
+    effects = book.happens(ProtocolViolated(LinkId(1), "a frame of 9 GiB"))
     assert [hangup.link for hangup in of(effects, Hangup)] == [1]
     assert set(book.replica.mesh.sessions.links) == {LOW}
 

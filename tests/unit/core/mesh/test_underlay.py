@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from core.events import AttachAsked, UnderlaySeen
+from core.events import AttachRequested, UnderlayChanged
 from core.facts.keys import link_key, peer_key, underlay_key
 from core.facts.types import LinkRecord, PeerRecord, UnderlayRecord, put
 from core.kernel.objects import Op, Verb
-from core.mesh.underlay import RISE_TIMER
+from core.mesh.underlay import MTU_RAISE_TIMER
 from crdt.fact import Origin
 from tests.unit.core.busy_host import LIFE, BusyHost
 from tests.unit.core.playbook import LOW, ME, Playbook, config
@@ -16,7 +16,7 @@ LEARNS = config(datapath=True, learns_mtu=True)
 
 class Host(BusyHost):
     def sees(self, mtu_max: int) -> None:
-        self.take(self.book.happens(UnderlaySeen(("192.0.2.1/24",), mtu_max)))
+        self.take(self.book.happens(UnderlayChanged(("192.0.2.1/24",), mtu_max)))
         self.settle()
 
     def is_told(self, mtu_max: int) -> None:
@@ -25,7 +25,7 @@ class Host(BusyHost):
         self.hears(Origin(LOW, 1), [link, peer, put(underlay_key(), UnderlayRecord((), mtu_max, mtu_max))])
 
     def waits(self) -> None:
-        self.take(self.book.fires(RISE_TIMER))
+        self.take(self.book.fires(MTU_RAISE_TIMER))
         self.settle()
 
     def mtus(self) -> set[int]:
@@ -75,5 +75,5 @@ def test_it_never_gets_too_small_for_the_addresses_of_containers() -> None:
     host.sees(1376)
     host.is_told(-5)
     assert host.mtus() == {576}
-    host.asks(lambda request: AttachAsked(request, "c2", "ethwe", "/run/netns/c2", ("fd00::7/64",), True))
+    host.asks(lambda request: AttachRequested(request, "c2", "ethwe", "/run/netns/c2", ("fd00::7/64",), True))
     assert host.mtus() == {1280}

@@ -10,9 +10,9 @@ from core.attach.exposure import HOST_NETNS
 from core.effects import Answer, Ok, Persist, Refusal
 from core.events import (
     Allocate,
-    AttachAsked,
+    AttachRequested,
     Command,
-    Commanded,
+    CommandReceived,
     Connect,
     NameAdd,
     NameRemove,
@@ -38,13 +38,13 @@ class Waiting:
         self._requests = 1
         if not self._is_new:
             self.book.is_disk_well = False
-            (persist,) = of(self.book.happens(Commanded(RequestId(1), Allocate("c1", ""))), Persist)
+            (persist,) = of(self.book.happens(CommandReceived(RequestId(1), Allocate("c1", ""))), Persist)
             self.book.happens(PersistFailed(persist.ticket, "no space left on device"))
 
     def ask(self, command: Command) -> str:
         """Return why a command was refused; empty if it was done or waits."""
         self._requests += 1
-        answers = of(self.book.happens(Commanded(RequestId(self._requests), command)), Answer)
+        answers = of(self.book.happens(CommandReceived(RequestId(self._requests), command)), Answer)
         why = next((answer.reply.why for answer in answers if isinstance(answer.reply, Refusal)), "")
         return "" if why.startswith("not saved yet") else why
 
@@ -110,7 +110,7 @@ def test_a_request_is_answered_even_if_its_name_has_changed_again() -> None:
     book = Playbook(config(targets=("10.0.0.9",)))
     book.start()
     for number in range(1, 6):
-        book.happens(Commanded(RequestId(number), NameAdd("c", "a.weave.local.", ("10.0.0.1",), ttl_s=number)))
+        book.happens(CommandReceived(RequestId(number), NameAdd("c", "a.weave.local.", ("10.0.0.1",), ttl_s=number)))
     book.passes(15_000)
     answers = of(book.fires("mesh/alone"), Answer)
     assert answers == [Answer(RequestId(number), Ok("")) for number in range(1, 6)]
@@ -123,7 +123,7 @@ def test_one_request_that_is_larger_than_a_stream_is_refused() -> None:
     addresses = tuple(f"10.0.{index >> 8}.{index & 255}" for index in range(1, 4_000))
     many = tuple(f"h{index}" for index in range(5_000))
     for command in (NameAdd("c" * 128, name, addresses), Connect(many, replace=True)):
-        (answer,) = of(book.happens(Commanded(RequestId(1), command)), Answer)
+        (answer,) = of(book.happens(CommandReceived(RequestId(1), command)), Answer)
         assert isinstance(answer.reply, Refusal)
     me = book.replica.facts.me.peer
     assert not [*book.replica.facts.of(me, NameRecord), *book.replica.facts.of(me, TargetRecord)]
@@ -133,6 +133,6 @@ def test_a_host_is_exposed_at_no_more_addresses_than_fit_into_one_fact() -> None
     book = Playbook()
     book.start()
     cidrs = tuple(f"10.0.{index >> 8}.{index & 255}/16" for index in range(1, 2_000))
-    (answer,) = of(book.happens(AttachAsked(RequestId(1), *EXPOSED, HOST_NETNS, cidrs, False)), Answer)
+    (answer,) = of(book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, cidrs, False)), Answer)
     assert isinstance(answer.reply, Refusal)
     assert "1999 addresses are more than the 256" in answer.reply.why

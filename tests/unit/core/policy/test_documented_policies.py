@@ -11,7 +11,7 @@ import yaml
 from core.kernel.policy_objects import verdict
 from core.policy.classes import Workload
 from core.policy.model import TCP, UDP
-from core.policy.parse import closed_policy_of, policy_of
+from core.policy.parse import fail_closed_policy_of, policy_of
 from core.policy.reader import PolicyError
 from core.policy.tables import Tables
 from core.types import address_of, subnet_of
@@ -130,7 +130,7 @@ def test_what_a_newer_version_may_say_is_refused_or_closed() -> None:
     )
     with pytest.raises(PolicyError, match="domainNames cannot be enforced"):
         policy_of(yaml.safe_load(text))
-    closed = closed_policy_of(yaml.safe_load(text))
+    closed = fail_closed_policy_of(yaml.safe_load(text))
     accept, passed = closed.egress or ()
     assert accept.peers == ()
     assert (passed.action.value, passed.peers, passed.ports) == ("Deny", None, ())

@@ -9,7 +9,7 @@ import pytest
 
 from core.effects import Effect, Execute
 from core.events import (
-    AttachAsked,
+    AttachRequested,
     ClusterNode,
     ContainerGone,
     NodesListed,
@@ -18,17 +18,17 @@ from core.events import (
     PolicyExplain,
     PolicyRemove,
     PolicySet,
-    WorkloadIs,
+    SetWorkload,
 )
 from core.facts.keys import attachment_key, node_key, policy_key, underlay_key, workload_key
 from core.facts.types import AttachmentRecord, NodeRecord, PolicyRecord, UnderlayRecord, WorkloadRecord, gone, put
-from core.kernel.objects import Again, Endpoint, Op, Refused, Verb
+from core.kernel.objects import Endpoint, Op, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
     ANYBODY,
     NO_SET,
+    EgressFirewall,
     PolicyChange,
     PolicyDrop,
-    PolicyGate,
     PolicyPort,
     PolicyRule,
     SetId,
@@ -65,7 +65,7 @@ class Town(BusyHost):
     """A host with policies, which hears of a container elsewhere."""
 
     def runs_as(self, container: str, *labels: str) -> str:
-        self.says(WorkloadIs(container, "default", container, container, labels))
+        self.says(SetWorkload(container, "default", container, container, labels))
         return self.runs(container)
 
     def hears_of(self, container: str, address: str, *labels: str) -> None:
@@ -187,7 +187,7 @@ def test_without_policies_nothing_is_left_that_decides():
 def test_each_interface_speaks_for_its_own_addresses():
     town = Town()
     town.runs_as("c2", "app=web")
-    town.asks(lambda request: AttachAsked(request, "c2", "eth1", "/run/netns/c2", ("10.32.0.99/24",), True, ()))
+    town.asks(lambda request: AttachRequested(request, "c2", "eth1", "/run/netns/c2", ("10.32.0.99/24",), True, ()))
     town.applies(CLOSED)
     ports = [item for item in town.kernel.observe() if isinstance(item, PolicyPort) and item.container == "c2"]
     assert [port.ifname for port in ports] == ["eth1", "ethwe"]
@@ -221,7 +221,7 @@ def test_tables_that_could_not_be_written_are_read_again():
     town = Town()
     town.runs_as("c2", "app=web")
     town.hears_of("far", "10.32.0.77", "app=api")
-    town.kernel.fail = lambda op: Again(1, "no memory") if isinstance(op.object, PolicyChange) else None
+    town.kernel.fail = lambda op: RetryLater(1, "no memory") if isinstance(op.object, PolicyChange) else None
     town.applies(WEB_FROM_API)
     assert not town.lets_in("c2", "10.32.0.77", 80)
     assert town.book.replica.policy.trouble == "no memory"
@@ -235,12 +235,12 @@ def test_what_containers_send_outside_has_a_gate():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(NO_WAY_OUT)
-    gates = [item for item in town.kernel.observe() if isinstance(item, PolicyGate)]
+    gates = [item for item in town.kernel.observe() if isinstance(item, EgressFirewall)]
     address = town.port("c2").addresses[0]
     assert [source for gate in gates for source, _ in gate.sources] == [address]
     town.take(town.book.happens(ContainerGone("c2", is_removed=True)))
     town.settle()
-    assert not [item for item in town.kernel.observe() if isinstance(item, PolicyGate)]
+    assert not [item for item in town.kernel.observe() if isinstance(item, EgressFirewall)]
 
 
 def test_a_policy_that_cannot_be_enforced_is_refused_whole():
@@ -471,7 +471,7 @@ def test_a_node_that_does_not_copy_policies_forgets_those_that_have_gone():
     town = Town()
     town.take(town.book.happens(PoliciesListed((CLOSED,), is_whole=True)))
     town.take(town.book.happens(PoliciesListed((), (policy_key("default", "closed"),))))
-    assert not town.book.replica.policy.registry.has_to_copy
+    assert not town.book.replica.policy.registry.has_pending_copies
 
 
 def test_a_removed_policy_does_not_come_back_when_many_others_are_removed(monkeypatch):

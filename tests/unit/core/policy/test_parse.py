@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from core.policy.parse import closed_policy_of, policy_of
+from core.policy.parse import fail_closed_policy_of, policy_of
 from core.policy.reader import PolicyError
 
 HEAD = {"kind": "NetworkPolicy", "apiVersion": "networking.k8s.io/v1", "metadata": {"name": "p"}}
@@ -20,7 +20,7 @@ def test_a_list_where_a_word_belongs_is_refused(document: dict[str, Any]) -> Non
 
 
 def test_a_policy_that_exists_with_such_a_list_is_closed() -> None:
-    policy = closed_policy_of({**HEAD, "spec": LIST_OF_PROTOCOLS})
+    policy = fail_closed_policy_of({**HEAD, "spec": LIST_OF_PROTOCOLS})
     assert policy.ingress == ()
     assert "expected TCP, UDP, SCTP, not ['TCP']" in policy.problem
 
@@ -39,7 +39,7 @@ def test_a_port_number_as_text_is_refused_and_closes_no_other_port_of_a_stored_p
     document = with_rule({"ports": [{"port": "5432"}, {"port": 80}]})
     with pytest.raises(PolicyError, match="without quotation marks"):
         policy_of(document)
-    stored = closed_policy_of(document)
+    stored = fail_closed_policy_of(document)
     assert "'5432'" in stored.problem
     assert len(stored.ingress[0].ports) == 2
 
@@ -56,7 +56,7 @@ def test_leading_zeros_mean_nothing(written: str, meant: str) -> None:
 def test_a_rule_that_accepts_an_unknown_peer_matches_nothing() -> None:
     rule = {"action": "Accept", "from": [{"namespaces": {}}, {"serviceAccounts": {}}]}
     spec = {"tier": "Admin", "priority": 1, "subject": {"namespaces": {}}, "ingress": [rule]}
-    assert closed_policy_of({**HEAD, "kind": "ClusterNetworkPolicy", "spec": spec}).ingress[0].peers == ()
+    assert fail_closed_policy_of({**HEAD, "kind": "ClusterNetworkPolicy", "spec": spec}).ingress[0].peers == ()
 
 
 def test_both_versions_of_a_cluster_policy_mean_the_same_and_others_are_refused() -> None:

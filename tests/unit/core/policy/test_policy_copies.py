@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 
 from core.facts.types import PolicyRecord, parse, put
-from core.policy.parse import API_VERSIONS, closed_policy_of
-from core.policy.policy_copies import DOCUMENT_MAX, fits, is_short, packed, unpacked
+from core.policy.parse import API_VERSIONS, fail_closed_policy_of
+from core.policy.policy_copies import DOCUMENT_MAX, fits, is_placeholder, packed, unpacked
 from crdt.fact import FACT_BODY_SIZE_MAX
 
 
@@ -57,8 +57,8 @@ def test_too_large_a_policy_allows_nothing_to_those_whom_it_selects(kind: str, a
     assert change.body is not None
     assert len(change.body) <= FACT_BODY_SIZE_MAX
     document = json.loads(unpacked(parse(change.kind, change.body)).document)
-    found, meant = closed_policy_of(document), closed_policy_of(json.loads(whole.document))
-    assert is_short(document)
+    found, meant = fail_closed_policy_of(document), fail_closed_policy_of(json.loads(whole.document))
+    assert is_placeholder(document)
     assert not found.problem, "version 0.2.0 can enforce it"
     assert (found.subject, found.tier, found.priority) == (meant.subject, meant.tier, meant.priority)
     assert not any(rule.action.value == "Accept" for rule in (*(found.ingress or ()), *(found.egress or ())))

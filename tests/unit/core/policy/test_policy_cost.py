@@ -77,8 +77,8 @@ def test_one_change_at_the_api_server_parses_one_policy(monkeypatch: pytest.Monk
     book = Playbook()
     book.start()
     book.happens(PoliciesListed(tuple(json.dumps(policy(one)) for one in range(50)), is_whole=True))
-    parsed, parse = [], registry.closed_policy_of
-    monkeypatch.setattr(registry, "closed_policy_of", lambda document: parsed.append(document) or parse(document))
+    parsed, parse = [], registry.fail_closed_policy_of
+    monkeypatch.setattr(registry, "fail_closed_policy_of", lambda document: parsed.append(document) or parse(document))
     book.happens(PoliciesListed((json.dumps(policy(50)),), ("policy/default/p0",)))
     assert [document["metadata"]["name"] for document in parsed] == ["p50"]
     assert len(book.replica.policy.registry.known) == 50

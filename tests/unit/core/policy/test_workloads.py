@@ -8,7 +8,7 @@ import pytest
 
 from core.config import Config
 from core.effects import Answer, Ok, Persist, Refusal
-from core.events import Commanded, ContainerGone, WorkloadIs
+from core.events import CommandReceived, ContainerGone, SetWorkload
 from core.facts.keys import workload_key
 from core.facts.pod_names import with_pod_names
 from core.facts.types import WorkloadRecord, put
@@ -19,7 +19,7 @@ from crdt.fact import Origin
 from crdt.stream import Stream
 from tests.unit.core.playbook import LOW, ME, Playbook, config, of
 
-POD = WorkloadIs("c1", "default", "web-0", "u1", ("tier=front", "app=web"), ("http=80/tcp", "dns=53/udp"))
+POD = SetWorkload("c1", "default", "web-0", "u1", ("tier=front", "app=web"), ("http=80/tcp", "dns=53/udp"))
 
 
 class Host(Playbook):
@@ -29,8 +29,8 @@ class Host(Playbook):
         super().__init__(wanted)
         self.start()
 
-    def publishes(self, command: WorkloadIs) -> Ok | Refusal:
-        (answer,) = of(self.happens(Commanded(RequestId(1), command)), Answer)
+    def publishes(self, command: SetWorkload) -> Ok | Refusal:
+        (answer,) = of(self.happens(CommandReceived(RequestId(1), command)), Answer)
         return answer.reply
 
     def published(self) -> WorkloadRecord | None:
@@ -44,7 +44,7 @@ def test_a_pod_is_published_in_order_once_and_again_when_its_labels_change() -> 
         "default", "web-0", "u1", ("app=web", "tier=front"), ("dns=53/udp", "http=80/tcp"), 0
     )
     host.wall_ms = 5
-    again = host.happens(Commanded(RequestId(2), replace(POD, labels=POD.labels[::-1])))
+    again = host.happens(CommandReceived(RequestId(2), replace(POD, labels=POD.labels[::-1])))
     assert of(again, Answer)
     assert not of(again, Persist), "nothing has changed"
     host.publishes(replace(POD, labels=("app=api",)))
@@ -56,7 +56,7 @@ def test_a_pod_is_published_in_order_once_and_again_when_its_labels_change() -> 
 
 def test_containers_of_docker_go_by_their_own_names() -> None:
     host = Host()
-    assert host.publishes(WorkloadIs("c2", "shop", "db", "c2", ("app=db",))) == Ok("")
+    assert host.publishes(SetWorkload("c2", "shop", "db", "c2", ("app=db",))) == Ok("")
     assert workload_names(host.replica.facts) == {}
 
 
@@ -88,8 +88,8 @@ def test_no_pod_passes_for_another_one(other: dict[str, str], container: str) ->
 
 def test_a_container_of_docker_may_get_another_name() -> None:
     host = Host()
-    host.publishes(WorkloadIs("c1", "shop", "db", "c1"))
-    assert host.publishes(WorkloadIs("c1", "shop", "old-db", "c1")) == Ok("")
+    host.publishes(SetWorkload("c1", "shop", "db", "c1"))
+    assert host.publishes(SetWorkload("c1", "shop", "old-db", "c1")) == Ok("")
     found = host.published()
     assert found is not None
     assert found.name == "old-db"
@@ -98,7 +98,7 @@ def test_a_container_of_docker_may_get_another_name() -> None:
 def test_it_is_answered_once_it_is_on_disk() -> None:
     host = Host()
     host.is_disk_well = False
-    assert not of(host.happens(Commanded(RequestId(1), POD)), Answer)
+    assert not of(host.happens(CommandReceived(RequestId(1), POD)), Answer)
 
 
 @pytest.mark.parametrize("is_removed", [True, False])
@@ -127,7 +127,7 @@ def test_what_is_published_goes_with_the_container(is_removed: bool) -> None:
         (replace(POD, name=""), "has no name"),
     ],
 )
-def test_a_workload_that_fits_no_fact_is_refused(wrong: WorkloadIs, says: str) -> None:
+def test_a_workload_that_fits_no_fact_is_refused(wrong: SetWorkload, says: str) -> None:
     host = Host()
     reply = host.publishes(wrong)
     assert isinstance(reply, Refusal)
@@ -150,7 +150,7 @@ def test_a_host_that_lost_its_disk_gets_back_what_runs_in_containers_that_are_st
     assert host.replica.facts.get(ME, workload_key("c1"), WorkloadRecord) == (None if has_gone else record)
 
 
-def large(count: int, value: str = "x") -> WorkloadIs:
+def large(count: int, value: str = "x") -> SetWorkload:
     labels = tuple(f"label{number:05}={value * 60}" for number in range(count))
     return replace(POD, labels=labels, ports=tuple(f"p{number:05}=80/tcp" for number in range(count)))
 

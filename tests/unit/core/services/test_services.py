@@ -9,9 +9,9 @@ import pytest
 from core.dns.records import EXPORTED, IMPORTED
 from core.effects import CheckEndpoints, Effect
 from core.events import (
-    AttachAsked,
+    AttachRequested,
     Command,
-    Commanded,
+    CommandReceived,
     ContainerGone,
     EndpointsChecked,
     NameAdd,
@@ -22,7 +22,7 @@ from core.events import (
 from core.facts.keys import endpoint_key, link_key, service_key
 from core.facts.types import EndpointRecord, LinkRecord, NameRecord, PortRecord, ServiceRecord, put
 from core.ipam.universe import universe_of
-from core.kernel.nat_objects import BridgeAddress, Edge, Listener, Services
+from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import Op, OpResult
 from core.protocol.messages import Deltas
 from core.services.health_checks import Check, CheckResult
@@ -65,12 +65,12 @@ class Bench(Driven):
         self.settle()
 
     def says(self, command: Command) -> str:
-        return self.asks(lambda request: Commanded(request, command))
+        return self.asks(lambda request: CommandReceived(request, command))
 
     def runs(self, container: str, *addresses: str, name: str = "") -> str:
         """Attach a container; return its first bare address."""
         names, path = (name or container,), f"/run/netns/{container}"
-        answer = self.asks(lambda request: AttachAsked(request, container, "ethwe", path, addresses, True, names))
+        answer = self.asks(lambda request: AttachRequested(request, container, "ethwe", path, addresses, True, names))
         return answer.partition("/")[0]
 
     def services(self) -> tuple[ServiceStatus, ...]:
@@ -88,8 +88,8 @@ class Bench(Driven):
         records = self.book.replica.facts.of(ME, NameRecord)
         return [record.name for _, record in records if record.container == container]
 
-    def edge(self) -> Edge | None:
-        return next((item for item in self.kernel.observe() if isinstance(item, Edge)), None)
+    def edge(self) -> NatRules | None:
+        return next((item for item in self.kernel.observe() if isinstance(item, NatRules)), None)
 
 
 def export(name: str, port: str, *targets: str, hosts: tuple[str, ...] = (), check: str = "") -> ServiceSet:
@@ -118,7 +118,7 @@ def test_an_exported_port_leads_to_the_containers_of_that_name_that_answer() -> 
 def test_a_host_that_serves_gets_an_address_that_lets_nobody_in() -> None:
     bench = Bench()
     bench.says(export("web", "80"))
-    assert bench.edge() == Edge("weave", (), (), (), ("10.32.0.0/24",))
+    assert bench.edge() == NatRules("weave", (), (), (), ("10.32.0.0/24",))
     assert [item.cidr for item in bench.kernel.observe() if isinstance(item, BridgeAddress)] == ["10.32.0.1/24"]
     bench.says(ServiceRemove("web"))
     assert bench.edge() is None

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from core.config import WEAVE_NET, SeedMode
-from core.dns.status import ServerStatus
+from core.dns.status import DnsServerStatus
 from core.health.diagnostic import LOOK, WRONG
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
@@ -91,7 +91,7 @@ def test_a_trouble_is_named_once_and_is_an_alarm_if_wrong(
 
 @pytest.mark.parametrize("has_failed", [False, True])
 def test_the_name_server_is_an_alarm_only_if_its_process_fails(has_failed: bool) -> None:
-    status = replace(status_with(), server=ServerStatus((), (), "why", has_failed))
+    status = replace(status_with(), server=DnsServerStatus((), (), "why", has_failed))
     assert [one.result for one in troubles(status)] == ["name server: why"]
     assert bool(alarms(status)) == has_failed
 

@@ -39,14 +39,16 @@ def test_a_program_is_not_loaded_again_for_ever(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.parametrize(
-    ("release", "is_limited"),
+    ("release", "maps_count_as_locked_memory"),
     [
         *(("5.4.0-90-generic", True), ("5.10.0-28-amd64", True), ("5.11", False), ("5.15.0", False)),
         *(("6.1.0", False), ("10.0.1", False), ("unknown", False)),
     ],
 )
-def test_older_kernels_count_maps_against_the_limit_of_locked_memory(release: str, is_limited: bool) -> None:
-    assert syscall.is_limited(release) is is_limited
+def test_older_kernels_count_maps_against_the_limit_of_locked_memory(
+    release: str, maps_count_as_locked_memory: bool
+) -> None:
+    assert syscall.maps_count_as_locked_memory(release) is maps_count_as_locked_memory
 
 
 class Limits:
@@ -70,7 +72,7 @@ def test_the_limit_of_locked_memory_is_raised_as_far_as_permitted(
     monkeypatch: pytest.MonkeyPatch, may_raise: bool, expected: int
 ) -> None:
     limits = Limits(may_raise=may_raise)
-    monkeypatch.setattr(syscall, "is_limited", lambda _: True)
+    monkeypatch.setattr(syscall, "maps_count_as_locked_memory", lambda _: True)
     monkeypatch.setattr(resource, "getrlimit", limits.get)
     monkeypatch.setattr(resource, "setrlimit", limits.set)
     syscall.raise_memory_limit()

@@ -21,7 +21,7 @@ NO_RANGE = (
 
 @pytest.mark.parametrize("rule", [OLD, IPTABLES, IPVS, NFTABLES, NEWEST])
 def test_the_range_of_pods_is_in_the_rules_of_every_mode(rule: str) -> None:
-    assert kube_proxy.ranges_of_pods([*NO_RANGE, rule, rule]) == ("10.244.0.0/16",)
+    assert kube_proxy.cluster_cidrs([*NO_RANGE, rule, rule]) == ("10.244.0.0/16",)
 
 
 def test_another_range_than_that_of_the_network_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,7 +11,7 @@ from datapath.sleeve.control import SetTunnel
 from datapath.sleeve.decoder import Decoder
 from datapath.sleeve.encoder import Encoder
 from datapath.sleeve.neighbour import Neighbour
-from datapath.sleeve.ordinary_frames import OrdinaryFrames
+from datapath.sleeve.ordinary_frames import NativeForwarder
 from datapath.sleeve.streams import Streams
 from datapath.sleeve.tunnels import Tunnels
 from tests.unit.datapath.sleeve.sleeve_pair import SECRET, SESSION, VIA
@@ -47,11 +47,11 @@ class End:
         self.frames: list[bytes] = []
         """What Python has received."""
         self.streams = Streams("", self.poll, self.decoder, lambda what: None)
-        self.compiled: OrdinaryFrames | None = None
+        self.compiled: NativeForwarder | None = None
         library = ordinary_frames.load()
         if library is not None:
             descriptors, count = (self.poll.fileno(), self.tap.fileno()), self.counts.__setitem__
-            self.compiled = OrdinaryFrames(library, descriptors, self.encoder, self.decoder, self.tunnels, count)
+            self.compiled = NativeForwarder(library, descriptors, self.encoder, self.decoder, self.tunnels, count)
 
     def carry(self, number: int | None = None, word: int | None = None) -> tuple[int, int, int, int]:
         assert self.compiled is not None

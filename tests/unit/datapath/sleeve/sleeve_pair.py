@@ -54,9 +54,9 @@ class Pair:
         self.encoder.frame.view[: len(data)] = data
         if frame.gso(memoryview(data)):
             cut = self.encoder.seal_super_frame(self.sending, len(data))
-            return self.cut(*(cut or self.encoder.seal_pieces(self.sending, len(data))))
+            return self.cut(*(cut or self.encoder.seal_fragments(self.sending, len(data))))
         if not self.encoder.fits(self.sending, len(data)):
-            return self.cut(*self.encoder.seal_pieces(self.sending, len(data)))
+            return self.cut(*self.encoder.seal_fragments(self.sending, len(data)))
         assert self.encoder.bundle(self.sending, len(data))
         closed = self.encoder.close()
         assert closed is not None

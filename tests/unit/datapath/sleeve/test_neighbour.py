@@ -64,10 +64,10 @@ class End:
     def send_by_stream(self, neighbour: Neighbour, body: bytes) -> None:
         self.out.append((STREAM, body))
 
-    def ask_for_stream(self, neighbour: Neighbour, now_ms: int) -> None:
+    def request_stream(self, neighbour: Neighbour, now_ms: int) -> None:
         self.asks.append(now_ms)
 
-    def end_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
+    def close_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
         stream = neighbour.stream
         assert stream is not None
         stream.close()

@@ -50,13 +50,13 @@ def test_a_new_tunnel_takes_over_once_it_is_proved_and_the_old_one_lingers() -> 
     goes(tunnels, OLD)
     new, gone = add(tunnels, NEW)
     assert gone == ()
-    assert tunnels.by_number[NUMBER] is tunnels.former_in_use(NEW) is old
+    assert tunnels.by_number[NUMBER] is tunnels.previous_in_use(NEW) is old
     assert tunnels.settle(NOW_MS) == ()
     assert tunnels.by_number[NUMBER] is old
     goes(tunnels, NEW)
     assert tunnels.settle(NOW_MS) == ()
     assert tunnels.by_number[NUMBER] is new
-    assert tunnels.former_in_use(NEW) is None
+    assert tunnels.previous_in_use(NEW) is None
     assert set(tunnels) == {old, new}, "both receive"
     assert tunnels.settle(NOW_MS + LINGER_MS - 1) == ()
     assert tunnels.settle(NOW_MS + LINGER_MS) == (old,)

@@ -19,7 +19,7 @@ from datapath.sleeve.stream import (
     QUEUE_MAX,
     RECORD_MAX,
     Stream,
-    StreamFault,
+    StreamProtocolError,
 )
 from tests.unit.datapath.sleeve.sleeve_pair import Pair, as_received, small_frame, super_frame
 
@@ -46,7 +46,7 @@ class Wire:
         encoder, sending = self.pair.encoder, self.pair.sending
         encoder.frame.view[: len(data)] = data
         cut = encoder.seal_super_frame(sending, len(data)) if data[1] else None
-        cut = cut or encoder.seal_pieces(sending, len(data))
+        cut = cut or encoder.seal_fragments(sending, len(data))
         return self.near.send(encoder.parts(0, cut[0]), *cut)
 
     def hear(self) -> None:
@@ -131,13 +131,13 @@ def test_an_unproved_stream_may_send_only_a_small_record(wire: Wire) -> None:
     wire.far.is_proved = False
     rng = random.Random(3)
     wire.send(small_frame(rng, FIRST_MAX))
-    with pytest.raises(StreamFault, match="a record of"):
+    with pytest.raises(StreamProtocolError, match="a record of"):
         wire.hear()
 
 
 def test_the_end_of_a_connection_is_an_error(wire: Wire) -> None:
     wire.near.close()
-    with pytest.raises(StreamFault, match="closed by the other end"):
+    with pytest.raises(StreamProtocolError, match="closed by the other end"):
         wire.hear()
 
 
@@ -155,7 +155,7 @@ def test_random_bytes_on_a_stream_deliver_nothing(is_proved: bool) -> None:
                 wire.near.connection.send(head + rng.randbytes(size + -size % 8))
                 wire.hear()
                 assert len(wire.far._in) <= HEAD.size + RECORD_MAX + 8
-        except StreamFault:
+        except StreamProtocolError:
             faults += 1
         assert wire.pair.frames == []
         assert wire.pair.messages == []

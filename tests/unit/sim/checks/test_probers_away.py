@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from core.kernel.objects import FASTDP, SLEEVE, Hop
+from core.kernel.objects import FASTDP, SLEEVE, NextHop
 from sim.actions import Attach, Block, EndSleeve, KernelTrouble, Kill, Start
 from tests.unit.sim.watched import TWO, A, B, Watched
 
@@ -18,7 +18,9 @@ def made() -> Watched:
 
 
 def transports(watched: Watched) -> list[str]:
-    return [item.by for host in (A, B) for item in watched.world.hosts[host].kernel.observe() if isinstance(item, Hop)]
+    return [
+        item.by for host in (A, B) for item in watched.world.hosts[host].kernel.observe() if isinstance(item, NextHop)
+    ]
 
 
 def test_frames_go_on_by_vxlan_however_long_a_prober_is_away() -> None:
@@ -49,7 +51,7 @@ def test_the_sleeve_carries_on_while_an_agent_is_away_and_gets_new_keys() -> Non
     watched.wait(5_000)
 
     def carries() -> bool:
-        numbers = [hop.via for hop in watched.world.hosts[A].kernel.observe() if isinstance(hop, Hop)]
+        numbers = [hop.via for hop in watched.world.hosts[A].kernel.observe() if isinstance(hop, NextHop)]
         return [watched.world.tunnels.sleeve(A, number) is not None for number in numbers] == [True]
 
     assert transports(watched) == [SLEEVE, SLEEVE]

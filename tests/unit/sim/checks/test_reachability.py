@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointUp, Hop, Op, Tree, Verb
+from core.kernel.objects import BroadcastTree, Endpoint, EndpointAddress, EndpointUp, NextHop, Op, Verb
 from sim.actions import Attach, HostIndex, LoseObject, Squat
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
@@ -32,7 +32,7 @@ def unreachable(watched: Watched) -> list[str]:
     return watched.run.checks._reachability.unreachable()
 
 
-def own(host: Host, kind: type, **fields: object) -> Hop | Tree:
+def own(host: Host, kind: type, **fields: object) -> NextHop | BroadcastTree:
     """Return an object of a kernel."""
     return next(
         item
@@ -47,7 +47,7 @@ def number(watched: Watched, host: HostIndex) -> int:
 
 def test_a_missing_hop_is_named_with_the_host_that_lacks_it(line: Watched) -> None:
     relay = line.world.hosts[B]
-    relay.kernel.lose(own(relay, Hop, destination=number(line, C)))
+    relay.kernel.lose(own(relay, NextHop, destination=number(line, C)))
     reason = f"db/ethwe on c: dropped at b, no_hop: to number {number(line, C)}"
     assert [problem.partition(" (way")[0] for problem in unreachable(line)] == [
         f"I9: web/ethwe on a does not reach {reason}",
@@ -57,14 +57,14 @@ def test_a_missing_hop_is_named_with_the_host_that_lacks_it(line: Watched) -> No
 
 def test_a_wrong_tree_is_named_with_who_is_missed(line: Watched) -> None:
     relay = line.world.hosts[B]
-    tree = own(relay, Tree, source=number(line, A))
+    tree = own(relay, BroadcastTree, source=number(line, A))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=())))
     assert unreachable(line)[0].startswith("I9: what a sends to everybody does not come to c, db/ethwe on c")
 
 
 def test_copies_that_nobody_takes_are_waste(line: Watched) -> None:
     relay = line.world.hosts[B]
-    tree = own(relay, Tree, source=number(line, A))
+    tree = own(relay, BroadcastTree, source=number(line, A))
     back = (*tree.children, (number(line, A), tree.parent))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=back)))
     assert "sent where nobody takes it: dropped at a, loop" in unreachable(line)[0]
@@ -85,7 +85,7 @@ def test_what_a_nat_keeps_out_is_excused() -> None:
 
 def test_a_frame_that_comes_twice_is_a_violation(line: Watched) -> None:
     relay, far = line.world.hosts[B], line.world.hosts[C]
-    tree = own(relay, Tree, source=number(line, A))
+    tree = own(relay, BroadcastTree, source=number(line, A))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=(*tree.children, *tree.children))))
     assert len(far.kernel.tables().plugs) == 1
     with pytest.raises(Violation, match=r"I5: a frame of .* came to c 2 times, over a>b b>c b>c"):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from sim.explore.campaign import FAILURES_TOLD_MAX, Campaign, Running, explore
+from sim.explore.campaign import FAILURES_SHOWN_MAX, Campaign, Running, explore
 from sim.explore.coverage import Tally
 from sim.explore.results import Finding, Ledger, Lost, Result, find
 from sim.run import run_seed
@@ -81,9 +81,9 @@ def test_what_fails_is_written_with_a_title_and_told_with_commands(tmp_path: Pat
 
 def test_of_very_many_failures_only_the_first_are_written(tmp_path: Path) -> None:
     log = Log()
-    count = FAILURES_TOLD_MAX + 5
+    count = FAILURES_SHOWN_MAX + 5
     campaign = explore(range(count), engine=Oracle(failing=range(count)), folder=tmp_path, watcher=log)
-    assert len(list(tmp_path.iterdir())) == len(log.texts) == FAILURES_TOLD_MAX
+    assert len(list(tmp_path.iterdir())) == len(log.texts) == FAILURES_SHOWN_MAX
     assert len(campaign.failures) == count
     assert "and 5 more seeds failed" in str(campaign)
 

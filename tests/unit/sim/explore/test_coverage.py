@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from core.coverage_marks import MARKS
 from sim.actions import ACTIONS
-from sim.explore.coverage import SCRIPTED, UNHEARD_OF, Tally
+from sim.explore.coverage import FORBIDDEN_MARKS, SCRIPTED, Tally
 from tests.unit.sim.explore.results import bad, good
 
 
@@ -21,10 +21,10 @@ def test_sums_are_over_seeds() -> None:
 def test_what_never_happened_is_listed() -> None:
     tally = Tally()
     tally.add(good(1))
-    assert set(tally.unmarked) == MARKS - {"gossip.asked-again", *UNHEARD_OF}
+    assert set(tally.unmarked) == MARKS - {"gossip.asked-again", *FORBIDDEN_MARKS}
     assert set(tally.undone) == set(ACTIONS) - {"cut", *SCRIPTED}
     text = "\n".join(tally.lines())
-    assert f"Marks: 1 of {len(MARKS) - len(UNHEARD_OF)} passed\n  NEVER PASSED: " in text
+    assert f"Marks: 1 of {len(MARKS) - len(FORBIDDEN_MARKS)} passed\n  NEVER PASSED: " in text
     assert f"Actions: 1 of {len(ACTIONS) - len(SCRIPTED)} kinds took place\n  NEVER TOOK PLACE: " in text
 
 

@@ -21,7 +21,7 @@ from sim.actions import (
     Unblock,
 )
 from sim.faults.generator import GeneratorContext, Schedule
-from sim.faults.injection import AT_BEGIN, GENERATORS
+from sim.faults.injection import GENERATORS, INITIAL_GENERATORS
 from sim.scenario import HostSpec
 from tests.unit.sim.watched import THREE, A, B, Watched, chosen
 
@@ -71,6 +71,6 @@ def test_a_trouble_ends_by_itself(kind: str) -> None:
 def test_every_direction_has_a_length_of_its_own() -> None:
     watched = Watched(THREE)
     context = GeneratorContext(watched.simulation, Schedule(), random.Random(1))
-    drawn = list(AT_BEGIN["distances"](context))
+    drawn = list(INITIAL_GENERATORS["distances"](context))
     assert len(drawn) == len({(item.source, item.target) for item in drawn if isinstance(item, Delay)}) == 6
     assert len({item.least_us for item in drawn if isinstance(item, Delay)}) == 6

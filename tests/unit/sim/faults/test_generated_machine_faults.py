@@ -27,7 +27,7 @@ from sim.actions import (
 )
 from sim.faults.disks import lying_disks
 from sim.faults.generator import GeneratorContext, Schedule
-from sim.faults.injection import AT_BEGIN, GENERATORS
+from sim.faults.injection import GENERATORS, INITIAL_GENERATORS
 from sim.world.names import NEXT, TODAY
 from tests.unit.sim.watched import THREE, Watched, chosen
 
@@ -78,13 +78,13 @@ def test_clocks_jump_by_more_than_an_hour() -> None:
 
 def test_every_clock_has_a_speed_of_its_own() -> None:
     watched = Watched(THREE)
-    drawn = list(AT_BEGIN["drift"](GeneratorContext(watched.simulation, Schedule(), random.Random(1))))
+    drawn = list(INITIAL_GENERATORS["drift"](GeneratorContext(watched.simulation, Schedule(), random.Random(1))))
     assert len({item.ppm for item in drawn if isinstance(item, DriftClock)}) == len(THREE)
 
 
 def test_there_are_copies_to_return_to() -> None:
     watched, schedule = Watched(THREE), Schedule()
-    assert list(AT_BEGIN["rollbacks"](GeneratorContext(watched.simulation, schedule, random.Random(1)))) == []
+    assert list(INITIAL_GENERATORS["rollbacks"](GeneratorContext(watched.simulation, schedule, random.Random(1)))) == []
     assert any(isinstance(action, BackUp) for action in schedule.take())
 
 

@@ -6,7 +6,7 @@ import random
 
 from sim.actions import Action, CutPower, Kill, RemovePeers, Split, Start, Take
 from sim.faults.generator import GeneratorContext, Schedule
-from sim.faults.removals import find_giver, interrupt, removals
+from sim.faults.removals import find_donor, interrupt, removals
 from tests.unit.sim.watched import THREE, A, B, C, Watched
 
 LONELY_MS = 60_000
@@ -19,15 +19,15 @@ def context_of(watched: Watched, seed: int = 5) -> GeneratorContext:
 
 def test_a_giver_is_found_while_its_gift_is_on_its_way() -> None:
     watched = Watched(THREE, kernels=False, universe="10.32.0.0/25")
-    assert find_giver(context_of(watched)) is None, "nobody has given anything"
+    assert find_donor(context_of(watched)) is None, "nobody has given anything"
     watched.perform(Take(A, NAMES))
-    while find_giver(context_of(watched)) is None:
+    while find_donor(context_of(watched)) is None:
         watched.wait(1)
-    found = find_giver(context_of(watched))
+    found = find_donor(context_of(watched))
     assert found is not None
     assert (found[1].index, found[0].index in (B, C)) == (A, True)
     watched.wait(5_000)
-    assert find_giver(context_of(watched)) is None, "it has been asserted"
+    assert find_donor(context_of(watched)) is None, "it has been asserted"
 
 
 def test_a_giver_dies_with_its_gift_on_its_way() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
+from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received
 from core.protocol.messages import Deltas
 from sim.actions import (
     Action,
@@ -74,7 +74,7 @@ def test_garbage_makes_an_agent_hang_up_and_call_again() -> None:
     watched.perform(Corrupt(A, B, 95), Attach(A, "web"))
     watched.forget()
     watched.wait(30_000)
-    assert watched.events(B, Misbehaved)
+    assert watched.events(B, ProtocolViolated)
     assert watched.events(B, LinkUp)
     watched.perform(Corrupt(A, B, 0))
     watched.wait(60_000)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.effects import Answer, Ok
-from core.events import Commanded, ContainerGone
+from core.events import CommandReceived, ContainerGone
 from core.events import RemovePeers as RemoveCommand
 from core.ipam.universe import universe_of
 from sim.actions import (
@@ -92,7 +92,7 @@ def test_operators_call_hosts_by_their_nicknames() -> None:
     watched.perform(CutPower(C))
     watched.wait(60_000)
     assert watched.perform(RemovePeers(A, (C,), False)) == [True]
-    commands = [event.command for event in watched.events(A, Commanded)]
+    commands = [event.command for event in watched.events(A, CommandReceived)]
     assert commands == [RemoveCommand(("c",), False)]
 
 

@@ -11,9 +11,9 @@ import pytest
 from core.effects import Ok, Refusal
 from core.events import (
     Allocate,
-    AttachAsked,
+    AttachRequested,
     Claim,
-    Commanded,
+    CommandReceived,
     Connect,
     Forget,
     Free,
@@ -24,7 +24,7 @@ from core.events import (
 from core.facts import types
 from core.facts.causes import reason_of
 from core.facts.types import RingClaim
-from core.kernel.objects import Again, Done, Hop, Op, Refused, Verb
+from core.kernel.objects import Done, NextHop, Op, Refused, RetryLater, Verb
 from core.protocol.messages import Deltas, Heartbeat, Routed, SpaceAsk, SpaceRefused
 from core.types import PeerName, RequestId, ShortId, address_of
 from crdt.fact import Change, Delta, Fact, Origin, StreamHead
@@ -167,11 +167,11 @@ def test_messages_are_their_facts() -> None:
     ],
 )
 def test_a_command_is_what_was_typed(command: Any, words: str) -> None:
-    assert DESCRIBER.question(Commanded(RequestId(1), command)) == words
+    assert DESCRIBER.question(CommandReceived(RequestId(1), command)) == words
 
 
 def test_an_answer_tells_what_came_of_a_request() -> None:
-    question = AttachAsked(RequestId(1), "web", "ethwe", "/n", (), True)
+    question = AttachRequested(RequestId(1), "web", "ethwe", "/n", (), True)
     for reply, words in (
         (Ok("10.32.0.1/24"), "attach web: 10.32.0.1/24"),
         (Ok(""), "attach web: done"),
@@ -182,10 +182,10 @@ def test_an_answer_tells_what_came_of_a_request() -> None:
 
 
 def test_an_operation_is_its_key_and_what_went_wrong() -> None:
-    hop = Hop(ShortId(5), ShortId(5), "10.0.0.2", 6784)
+    hop = NextHop(ShortId(5), ShortId(5), "10.0.0.2", 6784)
     assert [DESCRIBER.op(Op(verb, hop)) for verb in Verb] == ["+ hop 5", "~ hop 5", "− hop 5"]
     assert DESCRIBER.op_result(Done()) == ""
-    assert DESCRIBER.op_result(Again(5, "busy")) == "not now: busy"
+    assert DESCRIBER.op_result(RetryLater(5, "busy")) == "not now: busy"
     assert DESCRIBER.op_result(Refused("no", "help")) == "refused: no"
 
 

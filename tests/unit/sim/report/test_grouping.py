@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from core.kernel.objects import Again, Bridge, Done, Op, OpResult, Verb
+from core.kernel.objects import Bridge, Done, Op, OpResult, RetryLater, Verb
 from core.protocol.messages import Deltas, Have, Message
 from crdt.fact import Delta, Fact, Origin, StreamHead
-from sim.report.grouping import BATCH_US, BURST_US, FEW, WAITING_US, Flight, batches, flights, has_news
-from sim.report.run_log import Fate, Operated, Sent
+from sim.report.grouping import BATCH_US, BURST_US, FEW, WAITING_US, MessageGroup, batches, flights, has_news
+from sim.report.run_log import DeliveryStatus, Operated, Sent
 from tests.unit.sim.stories import parted
 
 NEWS = Deltas((Delta(Origin("a", 1), 0, StreamHead(1, 0, 0), (Fact(1, "k", "id.1", None),)),))
@@ -16,11 +16,18 @@ CHATTER = Have(())
 MS = 1_000
 
 
-def sent(at_us: int, message: Message = NEWS, *, fate: Fate = Fate.ARRIVED, cut: bool = False, target: int = 1) -> Sent:
+def sent(
+    at_us: int,
+    message: Message = NEWS,
+    *,
+    fate: DeliveryStatus = DeliveryStatus.ARRIVED,
+    cut: bool = False,
+    target: int = 1,
+) -> Sent:
     return Sent(at_us, 0, target, message, at_us + MS, fate, cut)
 
 
-def sizes(found: list[Flight]) -> list[int]:
+def sizes(found: list[MessageGroup]) -> list[int]:
     return [len(flight.messages) for flight in found]
 
 
@@ -34,7 +41,7 @@ def test_a_burst_ends_with_a_silence() -> None:
     assert sizes(flights(map(sent, times))) == [6, 6]
 
 
-@pytest.mark.parametrize("other", [{"target": 2}, {"fate": Fate.LOST}, {"cut": True}])
+@pytest.mark.parametrize("other", [{"target": 2}, {"fate": DeliveryStatus.LOST}, {"cut": True}])
 def test_only_what_shares_way_and_fate_is_folded(other: dict[str, object]) -> None:
     mixed = [sent(at * MS, **(other if at % 2 else {})) for at in range(10)]  # type: ignore[arg-type]
     assert sizes(flights(mixed)) == [1] * 10
@@ -43,10 +50,10 @@ def test_only_what_shares_way_and_fate_is_folded(other: dict[str, object]) -> No
 def test_chatter_is_left_out_but_where_it_tells_something() -> None:
     assert not has_news(CHATTER)
     assert not has_news(Deltas((Delta(Origin("a", 1), 0, StreamHead(0, 0, 0), ()),)))
-    assert flights([sent(0, CHATTER), sent(MS, CHATTER, fate=Fate.LOST)]) == []
+    assert flights([sent(0, CHATTER), sent(MS, CHATTER, fate=DeliveryStatus.LOST)]) == []
     assert sizes(flights([sent(0, CHATTER, cut=True)])) == [1]
     assert sizes(flights([sent(0, CHATTER)], chatter=True)) == [1]
-    last = Sent(5, 0, 1, CHATTER, 5, Fate.UNDER_WAY, False)
+    last = Sent(5, 0, 1, CHATTER, 5, DeliveryStatus.UNDER_WAY, False)
     assert sizes(flights([last])) == [1], "what was said in the last moment may be what went wrong"
 
 
@@ -78,7 +85,7 @@ def test_operations_of_one_plan_are_a_batch() -> None:
 
 
 def test_a_batch_counts_what_worked_and_tells_what_did_not() -> None:
-    failed = operated(3, result=Again(1, "busy"))
+    failed = operated(3, result=RetryLater(1, "busy"))
     [batch] = batches([operated(0), operated(1), operated(2, verb=Verb.REMOVE), failed])
     assert batch.tally == "+2 −1"
     assert batch.failed == (failed,)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from sim.report.result_text import SENTENCE_SIZE_MAX, promise_of, result_text_of
+from sim.report.result_text import SENTENCE_SIZE_MAX, invariant_description, result_text_of
 from sim.report.run_log import RunLog
 from sim.world.names import peer_name
 from tests.unit.sim.stories import parted
@@ -20,14 +20,14 @@ def test_a_broken_promise_is_named_with_its_time_and_its_words() -> None:
     assert verdict.short == "I3 broken"
     assert verdict.headline == "Promise I3 was broken at 4.511 s"
     assert verdict.sentence == "ash gave 10.32.0.1, which belongs to birch"
-    assert verdict.promise == promise_of("I3")
+    assert verdict.promise == invariant_description("I3")
 
 
 def test_every_promise_that_is_checked_has_words() -> None:
     for number in ("I1", "I2", "I3", "I4", "I8"):
-        assert len(promise_of(number)) > 20
-        assert "\n" not in promise_of(number)
-    assert promise_of("I99") == ""
+        assert len(invariant_description(number)) > 20
+        assert "\n" not in invariant_description(number)
+    assert invariant_description("I99") == ""
 
 
 def test_a_bug_is_told_by_the_end_of_its_traceback() -> None:

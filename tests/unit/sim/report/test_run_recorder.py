@@ -12,7 +12,7 @@ from sim.explore.campaign import run_seed
 from sim.generate import draw
 from sim.report import recorder as narrator
 from sim.report.recorder import RunRecorder, tell
-from sim.report.run_log import Asked, Began, Ended, Fate, Operated, PathsCut, Performed, RunLog, Sent, Wrote
+from sim.report.run_log import Asked, Began, DeliveryStatus, Ended, Operated, PathsCut, Performed, RunLog, Sent, Wrote
 from sim.run import Run, play
 from sim.scenario import HostSpec, Scenario, Step
 from tests.unit.sim.stories import stormy
@@ -55,7 +55,7 @@ def test_a_request_is_remembered_with_its_answer_and_what_it_changed() -> None:
     assert any(item.at_us > 500_000 and item.op.object.key == ("endpoint", "web", "ethwe") for item in operations)
     writes = [item for item in story.entries if isinstance(item, Wrote) and item.at_us >= 500_000]
     [wrote] = [item for item in writes if any(fact.key.startswith("ip/") for fact in item.facts)]
-    assert (wrote.host, wrote.fate) == (0, Fate.ARRIVED)
+    assert (wrote.host, wrote.fate) == (0, DeliveryStatus.ARRIVED)
     assert {fact.key.split("/")[0] for fact in wrote.facts} == {"att", "dns", "ip"}
 
 
@@ -66,7 +66,7 @@ def test_what_is_sent_into_a_cut_waits_for_the_heal() -> None:
     waiting = [item for item in story.entries if isinstance(item, Sent) and item.was_cut]
     assert waiting
     for item in waiting:
-        assert item.fate is Fate.ARRIVED
+        assert item.fate is DeliveryStatus.ARRIVED
         assert item.at_us < 3_000_000 < item.done_us
 
 
@@ -84,7 +84,7 @@ def test_what_a_dead_host_had_begun_is_lost() -> None:
         Ended(1_000_000, 1, False),
     ]
     assert [item.host for item in story.entries if isinstance(item, Began)] == [0, 1, 0, 1]
-    lost = [item for item in story.entries if isinstance(item, Wrote) and item.fate is Fate.LOST]
+    lost = [item for item in story.entries if isinstance(item, Wrote) and item.fate is DeliveryStatus.LOST]
     assert [(item.at_us, item.done_us) for item in lost] == [(WRITTEN_MS * 1000, WRITTEN_MS * 1000)]
     [asked] = [item for item in story.entries if isinstance(item, Asked) and item.at_us == 500_000]
     assert asked.reply is None
@@ -102,7 +102,7 @@ def test_messages_find_their_arrival_in_all_trouble() -> None:
     sent = [item for item in story.entries if isinstance(item, Sent)]
     assert all(item.at_us <= item.done_us for item in sent)
     fates = {item.fate for item in sent}
-    assert {Fate.ARRIVED, Fate.LOST} <= fates
+    assert {DeliveryStatus.ARRIVED, DeliveryStatus.LOST} <= fates
 
 
 def test_the_oldest_of_too_many_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -125,4 +125,4 @@ def test_what_a_later_message_has_overtaken_is_lost() -> None:
     recorder.applied(source, TimerFired("x"), (Send(link, first), Send(link, second)))
     recorder.applied(target, Received(connection.far_end(source.index).link, second), ())
     sent = {item.message: item.fate for item in recorder.log(run.play()).all(Sent)}
-    assert (sent[first], sent[second]) == (Fate.LOST, Fate.ARRIVED)
+    assert (sent[first], sent[second]) == (DeliveryStatus.LOST, DeliveryStatus.ARRIVED)

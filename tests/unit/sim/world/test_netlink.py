@@ -7,21 +7,21 @@ import random
 import pytest
 
 from core.kernel.objects import (
-    Again,
-    AlreadySo,
     Bridge,
     Done,
     Endpoint,
     EndpointAddress,
     EndpointUp,
-    Hop,
+    NextHop,
     Op,
     Refused,
+    RetryLater,
+    Unchanged,
     Verb,
 )
 from core.types import ShortId
 from sim.world.kernel import FakeKernel
-from sim.world.netlink import SLOW_US, Netlink, is_news
+from sim.world.netlink import SLOW_US, Netlink, triggers_notification
 
 BRIDGE = Bridge("weave", "02:00:00:00:00:01", 1376)
 PAIR = Endpoint("c", "ethwe", "vethwepl0000001", "/run/netns/c", "02:00:00:00:01:01", 1376)
@@ -40,21 +40,21 @@ def create(kind: str, kernel: FakeKernel, item: Bridge | Endpoint) -> object:
 
 def test_a_busy_kernel_has_done_nothing() -> None:
     kernel = FakeKernel()
-    assert isinstance(create("busy", kernel, BRIDGE), Again)
+    assert isinstance(create("busy", kernel, BRIDGE), RetryLater)
     assert kernel.observe() == ()
 
 
 def test_a_lost_answer_hides_what_was_done_and_doing_it_again_shows_so() -> None:
     kernel = FakeKernel()
-    assert isinstance(create("answer", kernel, BRIDGE), Again)
+    assert isinstance(create("answer", kernel, BRIDGE), RetryLater)
     assert kernel.observe() == (BRIDGE,)
-    assert kernel.execute(Op(Verb.CREATE, BRIDGE)) == AlreadySo()
+    assert kernel.execute(Op(Verb.CREATE, BRIDGE)) == Unchanged()
 
 
 def test_a_half_made_pair_carries_nothing_and_is_made_whole_by_trying_again() -> None:
     kernel = FakeKernel()
     kernel.execute(Op(Verb.CREATE, BRIDGE))
-    assert isinstance(create("half", kernel, PAIR), Again)
+    assert isinstance(create("half", kernel, PAIR), RetryLater)
     (found,) = (item for item in kernel.observe() if isinstance(item, Endpoint))
     assert not found.is_whole
     (plug,) = kernel.tables().plugs.values()
@@ -96,8 +96,8 @@ def test_faults_end() -> None:
         (PAIR, True),
         (EndpointUp("c", "ethwe", "/run/netns/c"), True),
         (EndpointAddress("c", "ethwe", "/run/netns/c", "10.32.0.1/12"), False),
-        (Hop(ShortId(1), ShortId(1), "10.0.0.1", 6784), False),
+        (NextHop(ShortId(1), ShortId(1), "10.0.0.1", 6784), False),
     ],
 )
 def test_the_kernel_tells_of_links_only(item: Bridge, is_told: bool) -> None:
-    assert is_news(item) is is_told
+    assert triggers_notification(item) is is_told

@@ -6,7 +6,19 @@ from dataclasses import replace
 
 import pytest
 
-from sim.world.packets import EVERYBODY, JOURNEY_MAX, TTL, Branch, Exit, Frame, Journey, Place, Plug, Tables, send
+from sim.world.packets import (
+    EVERYBODY,
+    TRACE_HOPS_MAX,
+    TTL,
+    Branch,
+    Exit,
+    Frame,
+    PacketTrace,
+    Place,
+    Plug,
+    Tables,
+    send,
+)
 
 A, B, C = 0, 1, 2
 
@@ -55,11 +67,11 @@ def knowing(tables: list[Tables], host: int, **places: Place) -> list[Tables]:
     return [replace(item, macs=known) if index == host else item for index, item in enumerate(tables)]
 
 
-def received(journey: Journey) -> dict[int, int]:
+def received(journey: PacketTrace) -> dict[int, int]:
     return {host: count for (host, _), count in journey.copies.items()}
 
 
-def whys(journey: Journey) -> list[tuple[int, str]]:
+def whys(journey: PacketTrace) -> list[tuple[int, str]]:
     return [(drop.host, drop.why) for drop in journey.drops]
 
 
@@ -185,7 +197,7 @@ def test_without_the_reverse_path_check_frames_would_multiply_and_still_not_for_
     tables[B] = replace(tables[B], trees={number: branch(None, (B, C, 3))})
     journey = send(tables, A, 7, Frame(mac(A), EVERYBODY), wires)
     assert any(count > 1 for count in journey.copies.values())
-    assert len(journey.hops) == JOURNEY_MAX
+    assert len(journey.hops) == TRACE_HOPS_MAX
     assert "storm" in [why for _, why in whys(journey)]
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from core.config import Config, Recovered
 from core.effects import Dial, Effect
-from core.events import DialFailed, Event, LinkDown, LinkUp, NamesAsked, Started
+from core.events import DialFailed, DnsServerStarted, Event, LinkDown, LinkUp, Started
 from core.facts.index import FactIndex
 from core.types import HostPort, Instant
 from crdt.fact import Origin
@@ -30,7 +30,7 @@ class Listener:
         self._targets = config.targets
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        if not isinstance(event, NamesAsked):
+        if not isinstance(event, DnsServerStarted):
             self.heard.append(event)
         return [Dial(target) for target in self._targets] if isinstance(event, Started) else []
 

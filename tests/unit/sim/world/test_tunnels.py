@@ -11,14 +11,14 @@ from core.kernel.objects import (
     FASTDP,
     SLEEVE,
     STREAM,
-    Again,
-    Association,
-    Guard,
-    Hop,
+    BroadcastTree,
+    EspAssociation,
+    EspPolicy,
+    NextHop,
     OpResult,
+    OverlayFirewall,
     Refused,
-    Seal,
-    Tree,
+    RetryLater,
     Tunnel,
     VxlanPort,
 )
@@ -119,8 +119,8 @@ def test_a_change_of_transport_leaves_the_routes_alone() -> None:
     watched.wait(10_000)
     assert replica.mesh.topology.graph is graph
     a = watched.world.hosts[A].kernel.observe()
-    assert sorted(item.by for item in a if isinstance(item, Hop)) == [FASTDP, SLEEVE]
-    assert any(item.sleeved for item in a if isinstance(item, Tree))
+    assert sorted(item.by for item in a if isinstance(item, NextHop)) == [FASTDP, SLEEVE]
+    assert any(item.sleeved for item in a if isinstance(item, BroadcastTree))
     assert problems(watched) == []
 
 
@@ -148,7 +148,7 @@ def test_where_only_tcp_passes_a_stream_carries_frames_until_udp_passes_again(
     watched.wait(10_000)
     assert transports(watched) == [STREAM, STREAM]
     assert choice(watched, A, B)[2] == "fastdp: no answer to probes; sleeve: no answer to probes"
-    hops = [item for item in watched.world.hosts[A].kernel.observe() if isinstance(item, Hop)]
+    hops = [item for item in watched.world.hosts[A].kernel.observe() if isinstance(item, NextHop)]
     assert sorted((item.destination == item.via, item.by) for item in hops) == [(True, FASTDP), (True, SLEEVE)]
     assert problems(watched) == [], "hops by a stream and by VXLAN mix"
     for source, target in ways:
@@ -216,7 +216,7 @@ def test_fast_frames_pass_while_an_agent_is_away() -> None:
     for _ in range(20):
         watched.wait(500)
         assert watched.world.tunnels.carries_vxlan(A, B)
-        hops = [item for item in watched.world.hosts[A].kernel.observe() if isinstance(item, Hop)]
+        hops = [item for item in watched.world.hosts[A].kernel.observe() if isinstance(item, NextHop)]
         assert [item.by for item in hops] == [FASTDP]
     watched.perform(Start(B))
     watched.wait(10_000)
@@ -237,19 +237,19 @@ def test_relays_that_share_no_range_carry_frames() -> None:
     assert problems(watched) == []
 
 
-def seals(watched: Watched, host: HostIndex) -> list[Seal]:
-    return [item for item in watched.world.hosts[host].kernel.observe() if isinstance(item, Seal)]
+def seals(watched: Watched, host: HostIndex) -> list[EspPolicy]:
+    return [item for item in watched.world.hosts[host].kernel.observe() if isinstance(item, EspPolicy)]
 
 
-def keys(watched: Watched, host: HostIndex) -> list[Association]:
-    return [item for item in watched.world.hosts[host].kernel.observe() if isinstance(item, Association)]
+def keys(watched: Watched, host: HostIndex) -> list[EspAssociation]:
+    return [item for item in watched.world.hosts[host].kernel.observe() if isinstance(item, EspAssociation)]
 
 
 def test_with_a_password_and_esp_vxlan_is_sealed() -> None:
     watched = made(ESP, password=True)
     assert transports(watched) == [FASTDP, FASTDP]
     out = watched.world.hosts[A].kernel.locks().out("10.0.0.2")
-    assert isinstance(out, Association)
+    assert isinstance(out, EspAssociation)
     assert problems(watched) == []
 
 
@@ -308,20 +308,20 @@ def test_frames_in_the_clear_are_missed_by_nobody() -> None:
     watched = made(ESP, password=True)
     kernel = watched.world.hosts[A].kernel
     for item in kernel.observe():
-        if isinstance(item, Guard | Seal):
+        if isinstance(item, OverlayFirewall | EspPolicy):
             kernel.lose(item)
     with pytest.raises(Violation, match="I11: what a sends to b by VXLAN leaves in the clear"):
         watched.run.checks.snapshot()
 
 
-@pytest.mark.parametrize("result", [Refused("no nftables", "load it"), Again(100, "busy")])
+@pytest.mark.parametrize("result", [Refused("no nftables", "load it"), RetryLater(100, "busy")])
 def test_while_the_guard_cannot_be_had_there_is_no_way_out(result: OpResult) -> None:
     watched = Watched(ESP, password=True)
     kernel = watched.world.hosts[A].kernel
     for item in kernel.observe():
         kernel.lose(item)
     watched.world.hosts[A].netlink.execute = (  # type: ignore[method-assign]  # fails for one kind of object
-        lambda kernel, op: result if isinstance(op.object, Guard) else kernel.execute(op)
+        lambda kernel, op: result if isinstance(op.object, OverlayFirewall) else kernel.execute(op)
     )
     watched.perform(Kill(A), Start(A))
     for _ in range(1_000):

@@ -37,7 +37,7 @@ class Launch:
         """Start the processes; return what the launch is told."""
         for part in self.parts:
             await part.start()
-        self._telling = asyncio.create_task(main.tell_when_ready(self.parts, self._log, self.said.put_nowait))
+        self._telling = asyncio.create_task(main.notify_when_ready(self.parts, self._log, self.said.put_nowait))
         return await self.said.get()
 
     async def close(self, *, is_over: bool) -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.children import handover as takeover
-from adapters.agent.children.handover import PROXY, ROOT, LastingProcess, end_processes, find_processes
+from adapters.agent.children.handover import PROXY, ROOT, PersistentProcess, find_processes, stop_processes
 from adapters.shared.agent_process import is_alive
 from adapters.shared.children.control_socket import LEAVING, READY, SERVING, STARTING
 from tests.support.timeouts import UNIT_TIMEOUT_S
@@ -56,9 +56,9 @@ while True:
 """.replace("import select, sys, time", "import select, sys, time\nfrom socket import MSG_PEEK")
 
 
-def process_of(folder: Path, *words: str, alone_s: float = 100.0) -> LastingProcess:
+def process_of(folder: Path, *words: str, alone_s: float = 100.0) -> PersistentProcess:
     command = (sys.executable, "-c", CODE, *(words or ("serves",)))
-    return LastingProcess(PROXY, command, folder, alone_s=alone_s)
+    return PersistentProcess(PROXY, command, folder, alone_s=alone_s)
 
 
 def until(is_so: Callable[[], bool]) -> None:
@@ -78,10 +78,10 @@ def states(folder: Path) -> dict[int, str]:
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
     yield tmp_path
-    end_processes(tmp_path)
+    stop_processes(tmp_path)
 
 
-def started(process: LastingProcess, sockets: dict[str, socket.socket]) -> socket.socket:
+def started(process: PersistentProcess, sockets: dict[str, socket.socket]) -> socket.socket:
     connection = process.connect(sockets)
     connection.settimeout(UNIT_TIMEOUT_S)
     assert connection.recv(64) == READY
@@ -185,7 +185,7 @@ def test_a_process_without_an_agent_ends_after_its_time_or_without_its_socket(fo
 
 def test_a_command_that_cannot_run_is_an_error_that_is_told(folder: Path) -> None:
     with pytest.raises(OSError, match="No such file"):
-        LastingProcess(PROXY, (str(folder / "none"),), folder, alone_s=1.0).connect({})
+        PersistentProcess(PROXY, (str(folder / "none"),), folder, alone_s=1.0).connect({})
 
 
 def test_no_word_but_those_known_does_anything(folder: Path) -> None:
@@ -206,7 +206,7 @@ def test_one_has_ended_when_the_command_that_ends_it_returns(folder: Path) -> No
     first = process_of(folder, "serves", "slowly")
     started(first, {})
     assert first.pid is not None
-    end_processes(folder)
+    stop_processes(folder)
     assert not is_alive(first.pid)
 
 

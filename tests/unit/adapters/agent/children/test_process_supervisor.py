@@ -13,7 +13,7 @@ from adapters.agent.children.supervisor import Supervisor
 
 
 class Process:
-    """Stands for a `LastingProcess` that has ended."""
+    """Stands for a `PersistentProcess` that has ended."""
 
     def reap(self) -> int:
         return 1

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.doctor.host_checks import network_of_pods
+from adapters.agent.doctor.host_checks import check_pod_network
 from adapters.agent.subcommands.doctor import summary
 from core.health.diagnostic import LOOK, OK, WRONG, Finding
 
@@ -25,7 +25,7 @@ def test_the_first_configuration_by_name_is_that_of_the_pods(
 ) -> None:
     for name in files:
         (tmp_path / name).touch()
-    finding = network_of_pods(tmp_path)
+    finding = check_pod_network(tmp_path)
     assert finding.verdict == verdict
     assert named in finding.result
 

@@ -88,7 +88,7 @@ def test_an_endpoint_that_answers_fails_and_returns_never_sees_a_connection() ->
 def test_one_look_changes_nothing_but_the_first_answer(looks: str, verdicts: str) -> None:
     state, found = HealthState(), ""
     for look in looks:
-        state.note_result("" if look == "+" else "no answer")
+        state.record_result("" if look == "+" else "no answer")
         found += {None: "?", True: "+", False: "-"}[state.is_healthy]
     assert found == verdicts
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from adapters.agent.health_checks.probes import TcpChecks, why_unhealthy
+from adapters.agent.health_checks.probes import TcpChecks, run_check_program
 
 
 def test_a_check_is_over_though_another_process_still_has_its_socket() -> None:
@@ -48,4 +48,4 @@ def test_a_check_is_over_though_another_process_still_has_its_socket() -> None:
 def test_a_script_that_cannot_run_is_explained(tmp_path: Path, script: bytes, cause: str) -> None:
     (tmp_path / "check").write_bytes(script)
     (tmp_path / "check").chmod(0o700)
-    assert cause in why_unhealthy(tmp_path, "check", "127.0.0.1", 80)
+    assert cause in run_check_program(tmp_path, "check", "127.0.0.1", 80)

@@ -12,7 +12,7 @@ import aiohttp
 
 from adapters.agent.http.server import HttpServer
 from adapters.agent.http.status_routes import StatusRoutes
-from adapters.agent.main import parts_for_users
+from adapters.agent.main import user_facing_parts
 from adapters.agent.part import AgentPart
 from adapters.agent.requests import Requests
 from adapters.shared.log import Log
@@ -81,7 +81,7 @@ def with_server(
 
     async def run() -> None:
         log = Log(None, io.StringIO())
-        around.parts = parts_for_users(parse((*off, *words), env), book.replica, around, around, around, log)  # type: ignore[arg-type]  # a fake
+        around.parts = user_facing_parts(parse((*off, *words), env), book.replica, around, around, around, log)  # type: ignore[arg-type]  # a fake
         server = around.part(HttpServer)
         await server.start()
         try:

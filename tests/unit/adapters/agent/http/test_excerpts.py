@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from adapters.agent.http import status_routes
-from adapters.shared.agent_client import Agent, Patience, ask_version
-from adapters.shared.agent_queries import ask_peers, ask_waiting
-from core.events import Allocate, Commanded
+from adapters.shared.agent_client import Agent, AgentTimeouts, fetch_version
+from adapters.shared.agent_queries import fetch_peers, fetch_waiting
+from core.events import Allocate, CommandReceived
 from core.types import RequestId
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 from tests.unit.core.playbook import Playbook, config
@@ -23,7 +23,7 @@ SMALL_ROUTES = ("/version", "/peers", "/waiting", "/alarms")
 def waiting_for_a_quorum() -> Playbook:
     book = Playbook(config(targets=("192.0.2.1",)))
     book.start()
-    book.happens(Commanded(RequestId(1), Allocate("web", "")))
+    book.happens(CommandReceived(RequestId(1), Allocate("web", "")))
     return book
 
 
@@ -58,10 +58,10 @@ def test_clients_fetch_the_report_only_from_an_older_agent(
 
     async def look(_around: Surroundings, _get: Get) -> None:
         control = tmp_path / "control.sock"
-        assert await asyncio.to_thread(ask_version, control) == config().version
-        assert (await asyncio.to_thread(ask_peers, control))["Router"]["Targets"] == ["192.0.2.1"]
-        (pending,) = (await asyncio.to_thread(ask_waiting, control))["PendingReasons"]
-        agent = Agent(str(control), Patience(0, 30, None))
+        assert await asyncio.to_thread(fetch_version, control) == config().version
+        assert (await asyncio.to_thread(fetch_peers, control))["Router"]["Targets"] == ["192.0.2.1"]
+        (pending,) = (await asyncio.to_thread(fetch_waiting, control))["PendingReasons"]
+        agent = Agent(str(control), AgentTimeouts(0, 30, None))
         assert (await agent.why_waiting("web"))[1] == pending["Why"] != ""
         assert await agent.alarms() == []
 

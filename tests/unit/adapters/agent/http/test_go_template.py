@@ -98,7 +98,7 @@ WORDS = " 0" * 3_000
 )
 def test_no_template_keeps_a_thread_busy(template: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "STEPS_MAX", limits.STEPS_MAX // 50)
-    monkeypatch.setattr(limits, "MADE_SIZE_MAX", limits.MADE_SIZE_MAX // 50)
+    monkeypatch.setattr(limits, "GENERATED_SIZE_MAX", limits.GENERATED_SIZE_MAX // 50)
     with pytest.raises(TemplateError):
         render(template, LARGE)
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.http.history_text import LookError, NoSuchPart, at, why, why_json, why_text
+from adapters.agent.http.history_text import QueryError, UnknownSection, at, why, why_json, why_text
 from adapters.agent.storage.history import History
 from adapters.command import history
-from adapters.command.history import BadWords, NoAnswer
+from adapters.command.history import BadArguments, QueryFailed
 from adapters.shared.agent_client import NotRunning, Refused
 from adapters.shared.agent_process import write_options
 from core.config import Config, SeedMode
@@ -157,7 +157,7 @@ def test_the_report_says_as_of_when_and_takes_a_template(path: Path) -> None:
     }
     assert found["IPAM"]["ActiveIPs"] == 1
     assert ask(path, 35, "report", "{{.Router.NickName}}") == "ann"
-    with pytest.raises(LookError, match="field Nothing"):
+    with pytest.raises(QueryError, match="field Nothing"):
         ask(path, 35, "report", "{{.Nothing}}")
 
 
@@ -199,13 +199,13 @@ def test_why_needs_no_history(path: Path, tmp_path: Path) -> None:
 
 
 def test_what_cannot_be_asked_is_refused(path: Path) -> None:
-    with pytest.raises(NoSuchPart):
+    with pytest.raises(UnknownSection):
         ask(path, 35, "status", "everything")
-    with pytest.raises(NoSuchPart):
+    with pytest.raises(UnknownSection):
         ask(path, 35, "sing")
-    with pytest.raises(LookError, match="begins at 2023-11-14 22:13:20"):
+    with pytest.raises(QueryError, match="begins at 2023-11-14 22:13:20"):
         at(CONFIG, path, NOW_MS, "2023-11-14T22:00:00Z", "status", "")
-    with pytest.raises(LookError, match="there is no history"):
+    with pytest.raises(QueryError, match="there is no history"):
         at(CONFIG, path.with_name("none"), NOW_MS, "-1m", "status", "")
 
 
@@ -239,13 +239,13 @@ def test_words_become_a_question() -> None:
     [(), ("-5m",), ("-5m", "sing"), ("-5m", "status", "a", "b"), ("-5m", "report", "-f"), ("-5m", "why"), ("ago",)],
 )
 def test_other_words_make_no_sense(words: tuple[str, ...]) -> None:
-    with pytest.raises(BadWords):
+    with pytest.raises(BadArguments):
         history.at(list(words), lambda *_: "")
 
 
 @pytest.mark.parametrize("words", [(), ("a", "b"), ("--yaml",), ("--json",)])
 def test_why_wants_one_word(words: tuple[str, ...]) -> None:
-    with pytest.raises(BadWords):
+    with pytest.raises(BadArguments):
         history.why(list(words), lambda *_: "")
 
 
@@ -258,7 +258,7 @@ def test_a_refusal_is_passed_on() -> None:
     def refuse(*_: str) -> str:
         raise Refused(400, "no such time")
 
-    with pytest.raises(NoAnswer, match="no such time"):
+    with pytest.raises(QueryFailed, match="no such time"):
         history.at(["-5m", "status"], refuse)
 
 
@@ -273,5 +273,5 @@ def test_without_an_agent_the_file_is_read(path: Path, monkeypatch: pytest.Monke
 
     assert "(ann)" in history.at([str(DAY_MS // 1000 + 35), "status"], silent)
     assert history.why(["10.32.0.7"], silent).startswith("10.32.0.7 is held by db on bob\n")
-    with pytest.raises(NoAnswer, match="in the future"):
+    with pytest.raises(QueryFailed, match="in the future"):
         history.at(["2999-01-01", "status"], silent)

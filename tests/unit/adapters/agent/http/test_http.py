@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from adapters.agent.http.listener import ControlError
-from core.events import Commanded, Connect
+from core.events import CommandReceived, Connect
 from core.types import RequestId
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 
@@ -98,7 +98,7 @@ def test_who_can_never_be_found_is_refused_by_name_and_not_called(tmp_path: Path
         assert (status, text) == (400, f'cannot find peer "{name}": it is no host name\n')
 
     (asked,) = with_server(tmp_path, (), look)
-    assert asked == Commanded(RequestId(1), Connect(("127.0.0.1",), replace=False))
+    assert asked == CommandReceived(RequestId(1), Connect(("127.0.0.1",), replace=False))
 
 
 @pytest.mark.parametrize("option", ["--http-addr", "--status-addr", "--metrics-addr"])

@@ -93,7 +93,7 @@ def test_who_says_half_a_request_is_hung_up_on_after_a_while(monkeypatch: pytest
         half, _ = await talk("GET / HTTP/1.1\r\nHost: loc")
         served, its_writer = await talk(get("/"))
         assert await served.readuntil(b"here")
-        clock.now_s += limits.SILENT_S
+        clock.now_s += limits.FIRST_REQUEST_TIMEOUT_S
         assert await is_hung_up(half)
         its_writer.write(get("/").encode())
         assert await served.readuntil(b"here"), "who has asked may ask again"

@@ -10,7 +10,7 @@ import pytest
 from adapters.agent.http.listener import FIELDS_MAX
 from adapters.shared.agent_client import AgentError, ask
 from core.config import TARGETS_MAX
-from core.events import Command, Commanded, Connect, Forget, PolicyRemove
+from core.events import Command, CommandReceived, Connect, Forget, PolicyRemove
 from core.types import RequestId
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 
@@ -33,7 +33,7 @@ def test_the_longest_list_arrives_whole(
     async def send(_around: Surroundings, _get: Get) -> None:
         await asyncio.to_thread(ask, tmp_path / "control.sock", "POST", path, form)
 
-    assert with_server(tmp_path, (), send) == [Commanded(RequestId(1), command)]
+    assert with_server(tmp_path, (), send) == [CommandReceived(RequestId(1), command)]
 
 
 def test_too_many_parameters_are_refused_with_the_limit(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from adapters.agent.http.service_text import services_text
 from adapters.agent.part import Entry
 from core.config import SeedMode
 from core.effects import Answer, Ok
-from core.events import Allocate, Claim, Command, Commanded, Connect, DialFailed, Prime
+from core.events import Allocate, Claim, Command, CommandReceived, Connect, DialFailed, Prime
 from core.facts.keys import endpoint_key, peer_key
 from core.facts.types import EndpointRecord, PeerRecord, put
 from core.health.drop_counters import Counters
@@ -59,9 +59,9 @@ def snapshot() -> Status:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
-    book.happens(Commanded(RequestId(1), Connect(("10.0.0.7",), replace=False)))
+    book.happens(CommandReceived(RequestId(1), Connect(("10.0.0.7",), replace=False)))
     book.happens(DialFailed("10.0.0.7", "dial tcp 10.0.0.7: no route to host"))
-    book.happens(Commanded(RequestId(2), Allocate("c1", "")))
+    book.happens(CommandReceived(RequestId(2), Allocate("c1", "")))
     return book.replica.describe(Instant(book.now_ms, 1_700_000_000_000))
 
 
@@ -191,8 +191,8 @@ def test_what_was_dropped_is_told_by_reason() -> None:
 def test_each_family_has_its_own_shares_and_large_counts_stay_exact() -> None:
     book = Playbook(config(universe=universe_of("10.32.0.0/24,fd00::/64")))
     book.start()
-    book.happens(Commanded(RequestId(1), Allocate("c1", "")))
-    book.happens(Commanded(RequestId(2), Allocate("c2", "fd00::/64")))
+    book.happens(CommandReceived(RequestId(1), Allocate("c1", "")))
+    book.happens(CommandReceived(RequestId(2), Allocate("c2", "fd00::/64")))
     status = book.replica.describe(Instant(book.now_ms, 0))
     assert "          Range: 10.32.0.0/24,fd00::/64\n" in status_text.status_text(status)
     assert status_text.ipam_text(status).splitlines() == [
@@ -264,23 +264,23 @@ def test_the_state_of_allocation_is_told_in_weave_nets_words(
     book = Playbook(config(universe=UNIVERSE, seed=seed))
     book.start()
     for number, command in enumerate(commands, 1):
-        book.happens(Commanded(RequestId(number), command))
+        book.happens(CommandReceived(RequestId(number), command))
     assert ipam_block(book) == block_of(state)
 
 
 def test_prime_answers_with_nothing_once_the_range_is_divided() -> None:
     waiting = Playbook(config(universe=UNIVERSE, seed=SeedMode("consensus", count=3)))
     waiting.start()
-    assert of(waiting.happens(Commanded(RequestId(1), Prime())), Answer) == []
+    assert of(waiting.happens(CommandReceived(RequestId(1), Prime())), Answer) == []
     ready = Playbook(config(universe=UNIVERSE, seed=SeedMode("seed", (ME,))))
     ready.start()
-    assert of(ready.happens(Commanded(RequestId(1), Prime())), Answer) == [Answer(RequestId(1), Ok(""))]
+    assert of(ready.happens(CommandReceived(RequestId(1), Prime())), Answer) == [Answer(RequestId(1), Ok(""))]
 
 
 def test_a_range_that_is_told_anew_is_divided_anew_and_the_old_one_is_as_it_was() -> None:
     book = Playbook(config(universe=UNIVERSE, seed=SeedMode("consensus", count=1)))
     book.start()
-    book.happens(Commanded(RequestId(1), TAKE))
+    book.happens(CommandReceived(RequestId(1), TAKE))
     assert ipam_block(book) == block_of("ready")
     told = ((universe_of("10.40.0.0/24"), "idle"), (UNIVERSE, "ready"))
     for universe, state in told:

@@ -12,7 +12,7 @@ from adapters.agent.kernel import kernel_thread
 from adapters.agent.kernel.kernel_thread import KernelThread
 from core.events import Event, KernelDumped
 from core.kernel.objects import Done, Identity, KernelObject, Op, OpResult
-from core.kernel.part import THE_HOST, Part
+from core.kernel.part import HOST_SCOPE, Part
 from core.types import ShortId
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
@@ -32,7 +32,7 @@ class Kernel:
             raise self.errors.pop(0)
         return HELD
 
-    def observe_part(self, part: Part) -> tuple[KernelObject, ...]:
+    def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         return self.observe() if part else ()
 
     def execute(self, op: Op) -> OpResult:
@@ -82,8 +82,8 @@ def test_a_look_that_fails_is_taken_again_and_said(monkeypatch: pytest.MonkeyPat
 
 
 def test_a_part_is_told_as_a_part() -> None:
-    told, _ = outcome_of(Kernel(), lambda thread: thread.observe(THE_HOST))
-    assert told == KernelDumped(HELD, THE_HOST)
+    told, _ = outcome_of(Kernel(), lambda thread: thread.observe(HOST_SCOPE))
+    assert told == KernelDumped(HELD, HOST_SCOPE)
 
 
 def test_a_bug_is_passed_on() -> None:

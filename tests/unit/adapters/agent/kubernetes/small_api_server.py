@@ -16,7 +16,7 @@ from typing import Any
 
 from aiohttp import web
 
-from adapters.agent.kubernetes.access import Access
+from adapters.agent.kubernetes.access import ApiAccess
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 Json = dict[str, Any]
@@ -53,9 +53,9 @@ class SmallApiServer:
         self.url = ""
 
     @property
-    def access(self) -> Access:
+    def access(self) -> ApiAccess:
         """How to reach it."""
-        return Access(self.url, token="secret")
+        return ApiAccess(self.url, token="secret")
 
     async def __aenter__(self) -> SmallApiServer:
         app = web.Application()

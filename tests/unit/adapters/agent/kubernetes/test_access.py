@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.kubernetes.access import Access, AccessError, from_kubeconfig, from_service_account
+from adapters.agent.kubernetes.access import AccessError, ApiAccess, from_kubeconfig, from_service_account
 
 CONFIG = {
     "current-context": "here",
@@ -48,7 +48,7 @@ def test_certificates_of_old_clusters_will_do(monkeypatch: pytest.MonkeyPatch) -
         return made
 
     monkeypatch.setattr(ssl, "create_default_context", as_since_python_3_13)
-    context = Access("https://10.0.0.1:6443").context()
+    context = ApiAccess("https://10.0.0.1:6443").context()
     assert context is not None
     assert context.verify_mode is ssl.CERT_REQUIRED
     assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "it demands identifiers of keys"

@@ -11,7 +11,7 @@ import pytest
 from aiohttp import web
 
 from adapters.agent.kubernetes import api_client
-from adapters.agent.kubernetes.access import Access
+from adapters.agent.kubernetes.access import ApiAccess
 from adapters.agent.kubernetes.api_client import GONE, ApiClient, ApiError, version_of
 from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
 
@@ -145,7 +145,7 @@ def test_a_server_out_of_reach_is_described_for_people(
     monkeypatch: pytest.MonkeyPatch, is_silent: bool, why: str
 ) -> None:
     async def ask(port: int) -> None:
-        client = ApiClient(Access(f"https://127.0.0.1:{port}"))
+        client = ApiClient(ApiAccess(f"https://127.0.0.1:{port}"))
         with pytest.raises(ApiError, match=why):
             await client.read("/")
         await client.close()

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.kubernetes import network_offer
-from adapters.agent.kubernetes.network_offer import NetworkOffer
+from adapters.agent.kubernetes.network_offer import NetworkConfigWriter
 from adapters.agent.runtimes.cni.request import REFUSED, TRY_AGAIN, CniError
 from core.effects import Ok, Refusal
 from core.events import Command
@@ -37,7 +37,9 @@ class Node:
         (self.folder / "10-weave.conflist").touch()
 
     def offer(self, address: str = "") -> None:
-        offer = NetworkOffer(self.ask, self, address, self.write, lambda *words: self.notes.append(" ".join(words)))  # type: ignore[arg-type]  # a fake
+        offer = NetworkConfigWriter(
+            self.ask, self, address, self.write, lambda *words: self.notes.append(" ".join(words))
+        )  # type: ignore[arg-type]  # a fake
         asyncio.run(offer.run())
 
 

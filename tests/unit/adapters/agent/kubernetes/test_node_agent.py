@@ -11,11 +11,11 @@ import pytest
 from aiohttp import web
 
 from adapters.agent.kubernetes import node_agent, range_division, watcher
-from adapters.agent.kubernetes.node_agent import AgentSide, NodeAgent, UnknownPod
+from adapters.agent.kubernetes.node_agent import AgentInterface, NodeAgent, UnknownPod
 from adapters.agent.kubernetes.objects import pod_of
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
-from core.events import Command, Commanded, Event, NodesListed, PoliciesListed, WorkloadIs
+from core.events import Command, CommandReceived, Event, NodesListed, PoliciesListed, SetWorkload
 from core.log_level import LogLevel
 from core.policy.parse import policy_of
 from core.types import RequestId
@@ -33,7 +33,7 @@ class Lab:
         self,
         server: SmallApiServer,
         *,
-        published: tuple[WorkloadIs, ...] = (),
+        published: tuple[SetWorkload, ...] = (),
         universe: str = "",
         kept: str = "",
     ) -> None:
@@ -46,7 +46,7 @@ class Lab:
         self.division: tuple[str, ...] = ()
         if kept:
             server.config_map = {"data": {"divided-among.10.32.0.0_12": kept}}
-        side = AgentSide(
+        side = AgentInterface(
             self._ask,
             self._report,
             lambda: self.wants_nodes,
@@ -57,7 +57,7 @@ class Lab:
         self.agent = NodeAgent(server.access, KubernetesOptions(NODE, "", ""), side, self._note)
 
     async def _ask(self, command: Command) -> Ok | Refusal:
-        self._report(Commanded(RequestId(1), command))
+        self._report(CommandReceived(RequestId(1), command))
         return Ok("")
 
     def _report(self, event: Event) -> None:
@@ -73,9 +73,9 @@ class Lab:
         return [event for event in self.told if isinstance(event, NodesListed)]
 
     @property
-    def pods(self) -> list[WorkloadIs]:
-        commands = (event.command for event in self.told if isinstance(event, Commanded))
-        return [command for command in commands if isinstance(command, WorkloadIs)]
+    def pods(self) -> list[SetWorkload]:
+        commands = (event.command for event in self.told if isinstance(event, CommandReceived))
+        return [command for command in commands if isinstance(command, SetWorkload)]
 
     async def until(self, is_so: Callable[[], Any]) -> None:
         async with asyncio.timeout(UNIT_TIMEOUT_S):
@@ -213,8 +213,8 @@ def test_a_pod_that_no_watch_has_shown_yet_is_asked_for() -> None:
 def test_without_the_server_a_pod_of_the_journal_can_restart_and_others_wait() -> None:
     async def work(lab: Lab) -> None:
         await lab.server.__aexit__(None, None, None)
-        lab.published = [WorkloadIs("old", "default", "web", "u1", ("app=web",), ())]
-        assert await lab.agent.workload("default", "web", "u1") == WorkloadIs("", "default", "web", "u1", ("app=web",))
+        lab.published = [SetWorkload("old", "default", "web", "u1", ("app=web",), ())]
+        assert await lab.agent.workload("default", "web", "u1") == SetWorkload("", "default", "web", "u1", ("app=web",))
         for uid in ("u2", "u1"):
             with pytest.raises(UnknownPod, match=r"pod default/new .* is not known here: the API server is of no help"):
                 await lab.agent.workload("default", "new", uid)
@@ -280,7 +280,7 @@ def test_the_order_of_a_list_does_not_say_whose_an_identity_is(is_first: bool, i
         found = [(one.namespace, one.name) for one in lab.pods if one.uid == "u1"]
         assert found == [("shop", "web")]
 
-    with_lab(work, published=(WorkloadIs("c1", "shop", "web", "u1"),) if is_published else ())
+    with_lab(work, published=(SetWorkload("c1", "shop", "web", "u1"),) if is_published else ())
 
 
 def test_of_two_static_pods_with_one_identity_the_runtime_knows_which_is_which() -> None:
@@ -317,12 +317,12 @@ def test_a_static_pod_is_published_by_the_identity_with_which_it_restarts() -> N
 
 
 def test_a_pod_of_the_journal_is_known_when_its_old_container_is_forgotten() -> None:
-    web = WorkloadIs("old", "default", "web", "u1", ("app=web",), ())
+    web = SetWorkload("old", "default", "web", "u1", ("app=web",), ())
 
     async def work(lab: Lab) -> None:
         await lab.server.__aexit__(None, None, None)
         lab.published = []
-        assert await lab.agent.workload("default", "web", "u1") == WorkloadIs("", "default", "web", "u1", ("app=web",))
+        assert await lab.agent.workload("default", "web", "u1") == SetWorkload("", "default", "web", "u1", ("app=web",))
 
     with_lab(work, published=(web,))
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from adapters.agent.kubernetes import policies, watcher
-from adapters.agent.kubernetes.access import Access
+from adapters.agent.kubernetes.access import ApiAccess
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
 from adapters.agent.kubernetes.policies import ClusterPolicyHints, PolicyWatch
 from core.events import PoliciesListed
@@ -24,7 +24,7 @@ class Server(ApiClient):
     """Has one ClusterNetworkPolicy, and answers questions for that kind with errors first."""
 
     def __init__(self, *errors: ApiError | None) -> None:
-        super().__init__(Access("http://127.0.0.1"))
+        super().__init__(ApiAccess("http://127.0.0.1"))
         self.errors = list(errors)
         """One for each question, lists and watches alike; None for an answer."""
 

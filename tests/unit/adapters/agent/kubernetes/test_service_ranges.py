@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.agent.kubernetes.access import Access
+from adapters.agent.kubernetes.access import ApiAccess
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.service_ranges import ServiceRanges
 
@@ -14,6 +14,6 @@ from adapters.agent.kubernetes.service_ranges import ServiceRanges
     [("10.43.0.1", True), ("fd00::1", True), ("10.96.0.1", False), ("api.example", False), ("", False)],
 )
 def test_the_first_service_stands_for_a_range_that_is_not_listed(first: str, is_alarm: bool) -> None:
-    client = ApiClient(Access("http://127.0.0.1"))
+    client = ApiClient(ApiAccess("http://127.0.0.1"))
     ranges = ServiceRanges(client, ("10.32.0.0/12", "fd00::/64"), {"KUBERNETES_SERVICE_HOST": first})
     assert bool(ranges.alarm()) == is_alarm

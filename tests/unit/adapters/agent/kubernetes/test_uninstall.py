@@ -9,7 +9,7 @@ import pytest
 
 from adapters.agent.kubernetes import uninstall
 from adapters.agent.kubernetes.api_client import ApiClient
-from adapters.agent.kubernetes.uninstall import MARK, VARIABLE, Removal, empty, is_end, is_removed
+from adapters.agent.kubernetes.uninstall import MARK, VARIABLE, Removal, empty, is_final_deletion, is_removed
 from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
 
 THERE = {"name": "weave-net", "uid": "1"}
@@ -35,7 +35,7 @@ THERE = {"name": "weave-net", "uid": "1"}
 def test_a_node_is_cleaned_only_if_the_daemon_set_goes_with_its_pods(
     kind: str, about: dict[str, object], expected: bool
 ) -> None:
-    assert is_end(kind, {"metadata": about}) == expected
+    assert is_final_deletion(kind, {"metadata": about}) == expected
 
 
 def test_an_agent_without_a_daemon_set_never_cleans_its_host(tmp_path: Path) -> None:

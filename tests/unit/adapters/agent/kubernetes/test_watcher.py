@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from adapters.agent.kubernetes import watcher
-from adapters.agent.kubernetes.access import Access
+from adapters.agent.kubernetes.access import ApiAccess
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
@@ -17,7 +17,7 @@ class SlowServer(ApiClient):
     """Answers to a list when it is told to."""
 
     def __init__(self) -> None:
-        super().__init__(Access("http://127.0.0.1"))
+        super().__init__(ApiAccess("http://127.0.0.1"))
         self.lists = 0
         self.may_answer = asyncio.Event()
 
@@ -35,7 +35,7 @@ class FlakyServer(ApiClient):
     """Breaks off each watch after one change."""
 
     def __init__(self) -> None:
-        super().__init__(Access("http://127.0.0.1"))
+        super().__init__(ApiAccess("http://127.0.0.1"))
 
     async def items(self, path: str, selector: str = "") -> tuple[list[Json], str]:
         return [], "1"
@@ -118,7 +118,7 @@ def test_a_list_that_takes_long_is_not_begun_again() -> None:
         following = asyncio.create_task(nodes.run())
         for number in (1, 2):
             for _ in range(3):
-                nodes.ask_again()
+                nodes.relist()
                 for _ in range(10):
                     await asyncio.sleep(0)
             assert server.lists == number

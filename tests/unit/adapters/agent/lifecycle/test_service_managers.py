@@ -17,7 +17,7 @@ def test_systemd_is_told_when_the_agent_works(tmp_path: Path, monkeypatch: pytes
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
         manager.bind("\0" + name[1:] if prefix else name)
         monkeypatch.setenv("NOTIFY_SOCKET", name)
-        service_managers.tell_manager()
+        service_managers.notify_service_manager()
         assert manager.recv(100) == b"READY=1"
 
 
@@ -25,5 +25,5 @@ def test_a_container_that_docker_starts_again_is_known_by_its_own_file_system(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(service_managers, "STARTED", tmp_path / "started")
-    assert [service_managers.is_started_again({}) for _ in range(2)] == [False, False]
-    assert [service_managers.is_started_again({MARKER_VARIABLE: "{}"}) for _ in range(2)] == [False, True]
+    assert [service_managers.is_restarted_container({}) for _ in range(2)] == [False, False]
+    assert [service_managers.is_restarted_container({MARKER_VARIABLE: "{}"}) for _ in range(2)] == [False, True]

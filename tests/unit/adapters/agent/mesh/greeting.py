@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from adapters.agent.mesh.authenticator import Authenticator
-from adapters.agent.mesh.handshake import Agreed, Refused
+from adapters.agent.mesh.handshake import HandshakeSucceeded, Refused
 
 LOOPBACK = "127.0.0.1"
 
@@ -14,12 +14,12 @@ async def greeted(port: int, key: bytes | None = None) -> tuple[asyncio.StreamRe
     """Connect and carry out the handshake."""
     reader, writer = await asyncio.open_connection(LOOPBACK, port)
     outcome = await greet(reader, writer, key)
-    assert isinstance(outcome, Agreed), outcome
+    assert isinstance(outcome, HandshakeSucceeded), outcome
     return reader, writer
 
 
 async def greet(
     reader: asyncio.StreamReader, writer: asyncio.StreamWriter, key: bytes | None = None, *, is_dialler: bool = True
-) -> Agreed | Refused:
+) -> HandshakeSucceeded | Refused:
     """Carry out the handshake on a connection."""
     return await Authenticator(key).authenticate(reader, writer, LOOPBACK, is_dialler=is_dialler)

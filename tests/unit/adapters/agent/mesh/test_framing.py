@@ -7,7 +7,7 @@ import struct
 
 import pytest
 
-from adapters.agent.mesh.framing import LENGTH_SIZE, FrameReader, PlainChannel, packed
+from adapters.agent.mesh.framing import LENGTH_SIZE, FrameReader, PlaintextChannel, packed
 from core.errors import PeerFault
 from core.protocol.messages import Deltas, Have, Heartbeat, Message
 from core.protocol.wire import FRAME_SIZE_MAX, encode
@@ -39,7 +39,7 @@ class Reversing:
 @pytest.mark.parametrize("seed", range(20))
 def test_messages_come_out_whole_however_the_stream_is_torn(seed: int) -> None:
     entropy = random.Random(seed)
-    frames = FrameReader(PlainChannel())
+    frames = FrameReader(PlaintextChannel())
     read: list[Message] = []
     at = 0
     while at < len(STREAM):
@@ -50,7 +50,7 @@ def test_messages_come_out_whole_however_the_stream_is_torn(seed: int) -> None:
 
 
 def test_nothing_is_held_back_when_a_frame_ends_with_the_data() -> None:
-    frames = FrameReader(PlainChannel())
+    frames = FrameReader(PlaintextChannel())
     assert list(frames.feed(packed(encode(Heartbeat())))) == [Heartbeat()]
 
 
@@ -61,18 +61,18 @@ def test_the_largest_stream_passes_in_one_frame() -> None:
     count = STREAM_SIZE_MAX // (FACT_BODY_SIZE_MAX + 16)
     delta = store.write(me, [Change(f"key-{index}", "kind.1", body) for index in range(count)])
     frame = encode(Deltas((delta,)))
-    assert list(FrameReader(PlainChannel()).feed(packed(frame))) == [Deltas((delta,))]
+    assert list(FrameReader(PlaintextChannel()).feed(packed(frame))) == [Deltas((delta,))]
 
 
 @pytest.mark.parametrize("size", [0, FRAME_SIZE_MAX + 1, (1 << 32) - 1])
 def test_a_length_out_of_bounds_is_refused_before_anything_of_the_frame_is_kept(size: int) -> None:
-    frames = FrameReader(PlainChannel())
+    frames = FrameReader(PlaintextChannel())
     with pytest.raises(PeerFault, match=f"a frame of {size} bytes; 1 to {FRAME_SIZE_MAX} are allowed"):
         list(frames.feed(struct.pack(">I", size)))
 
 
 def test_a_length_at_the_bound_is_waited_for() -> None:
-    frames = FrameReader(PlainChannel())
+    frames = FrameReader(PlaintextChannel())
     assert list(frames.feed(struct.pack(">I", FRAME_SIZE_MAX))) == []
     assert list(frames.feed(bytes(FRAME_SIZE_MAX - 1))) == []
     with pytest.raises(PeerFault):
@@ -80,7 +80,7 @@ def test_a_length_at_the_bound_is_waited_for() -> None:
 
 
 def test_messages_before_a_broken_frame_are_delivered() -> None:
-    feeding = FrameReader(PlainChannel()).feed(packed(encode(Heartbeat())) + packed(b"\xc1"))
+    feeding = FrameReader(PlaintextChannel()).feed(packed(encode(Heartbeat())) + packed(b"\xc1"))
     assert next(feeding) == Heartbeat()
     with pytest.raises(PeerFault, match="MessagePack"):
         next(feeding)
@@ -88,7 +88,7 @@ def test_messages_before_a_broken_frame_are_delivered() -> None:
 
 def test_a_truncated_stream_yields_nothing_more() -> None:
     for size in range(LENGTH_SIZE + len(encode(Heartbeat()))):
-        assert list(FrameReader(PlainChannel()).feed(packed(encode(Heartbeat()))[:size])) == []
+        assert list(FrameReader(PlaintextChannel()).feed(packed(encode(Heartbeat()))[:size])) == []
 
 
 def test_every_frame_passes_the_channel() -> None:

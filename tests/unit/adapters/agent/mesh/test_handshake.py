@@ -16,16 +16,16 @@ from adapters.agent.mesh.handshake import (
     DIALLER,
     HAS_PASSWORD,
     NOT_ACCEPTED,
-    ONLY_THEY,
-    ONLY_WE,
+    ONLY_LOCAL_PASSWORD,
+    ONLY_REMOTE_PASSWORD,
     PREAMBLE_SIZE,
     PROOF_SIZE,
     SHARE_SIZE,
     WRONG,
-    Agreed,
     Handshake,
+    HandshakeSucceeded,
     Refused,
-    StreamAsked,
+    StreamRequested,
 )
 from core.health.problems import Problem
 
@@ -50,7 +50,7 @@ class Side:
             said += self.machine.receive(taken)
         return said
 
-    def end(self) -> Agreed | Refused | StreamAsked:
+    def end(self) -> HandshakeSucceeded | Refused | StreamRequested:
         return self.machine.outcome or self.machine.ended("EOF")
 
 
@@ -79,7 +79,7 @@ def test_two_with_the_same_password_or_none_share_secrets_of_their_own(key: byte
         dialler, acceptor = sides(key, key)
         flights = talk(dialler, acceptor)
         one, other = dialler.end(), acceptor.end()
-        assert isinstance(one, Agreed)
+        assert isinstance(one, HandshakeSucceeded)
         assert one == other
         assert one.is_sealed == (key is not None)
         assert not any(one.secret in said or one.control in said for said in flights)
@@ -99,7 +99,11 @@ def test_with_another_password_both_say_so_and_the_acceptor_has_not_said_its_pro
 
 
 @pytest.mark.parametrize(
-    ("ours", "theirs", "words"), [(KEY, None, (ONLY_WE, ONLY_THEY)), (None, KEY, (ONLY_THEY, ONLY_WE))]
+    ("ours", "theirs", "words"),
+    [
+        (KEY, None, (ONLY_LOCAL_PASSWORD, ONLY_REMOTE_PASSWORD)),
+        (None, KEY, (ONLY_REMOTE_PASSWORD, ONLY_LOCAL_PASSWORD)),
+    ],
 )
 def test_with_and_without_refuse_each_other_both_with_the_reason(
     ours: bytes | None, theirs: bytes | None, words: tuple[str, str]
@@ -120,7 +124,7 @@ def test_any_byte_changed_on_the_way_breaks_the_handshake(flight: int) -> None:
             talk(dialler, acceptor, (flight, place, bits))
             assert isinstance(dialler.end(), Refused), (place, bits)
             # The very last message is the acceptor's: nobody can change its mind by changing that.
-            assert isinstance(acceptor.end(), Agreed if flight == 3 else Refused), (place, bits)
+            assert isinstance(acceptor.end(), HandshakeSucceeded if flight == 3 else Refused), (place, bits)
 
 
 def test_an_attacker_cannot_downgrade_two_ends_with_a_password() -> None:
@@ -144,7 +148,7 @@ def test_a_newer_peer_cannot_be_talked_into_an_older_version(monkeypatch: pytest
     dialler, acceptor = sides(KEY, KEY)
     talk(dialler, acceptor)
     agreed = dialler.end()
-    assert isinstance(agreed, Agreed)
+    assert isinstance(agreed, HandshakeSucceeded)
     assert agreed.version == 5
     for flight in (0, 1):
         dialler, acceptor = sides(KEY, KEY)
@@ -163,7 +167,7 @@ def test_a_newer_and_an_older_peer_speak_what_both_know(monkeypatch: pytest.Monk
     monkeypatch.setattr(module, "VERSION_MAX", 5)
     dialler.hear(acceptor.hear(said))
     assert dialler.end() == acceptor.end()
-    assert isinstance(dialler.end(), Agreed)
+    assert isinstance(dialler.end(), HandshakeSucceeded)
 
 
 def test_weave_net_s_own_peers_learn_that_they_are_too_old() -> None:
@@ -267,7 +271,7 @@ def test_secrets_do_not_show() -> None:
     dialler, acceptor = sides(KEY, KEY)
     talk(dialler, acceptor)
     agreed = dialler.end()
-    assert isinstance(agreed, Agreed)
+    assert isinstance(agreed, HandshakeSucceeded)
     for text in (repr(agreed), str(agreed), repr(dialler.machine)):
         for secret in (agreed.secret, agreed.control, KEY):
             assert secret.hex() not in text
@@ -293,10 +297,10 @@ def test_hostile_bytes_end_in_a_reason_and_nothing_else(is_dialler: bool, has_pa
     said = len(side.machine.begin()) + len(side.hear(data))
     outcome = side.end()
     assert said <= SAID_MAX
-    if isinstance(outcome, StreamAsked):
+    if isinstance(outcome, StreamRequested):
         assert not is_dialler, "whom we have called has no wishes"
         assert (data[:5], outcome.tag, said) == (b"frame", data[5:13], 0)
-    elif isinstance(outcome, Agreed):
+    elif isinstance(outcome, HandshakeSucceeded):
         assert not outcome.is_sealed, "nobody proves by chance what it does not know"
     else:
         assert outcome.reason

@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from adapters.agent.mesh import framing as module
-from adapters.agent.mesh.framing import OVERHEAD, FrameReader, SealedChannel, packed
+from adapters.agent.mesh.framing import OVERHEAD, EncryptedChannel, FrameReader, packed
 from core.errors import PeerFault
 from core.protocol.key_derivation import CONTROL as CONTROL_LABEL
 from core.protocol.key_derivation import FROM_ACCEPTOR, FROM_DIALLER, derive
@@ -27,9 +27,9 @@ class Clock:
         return self.now
 
 
-def pair(clock: Clock | None = None) -> tuple[SealedChannel, SealedChannel]:
+def pair(clock: Clock | None = None) -> tuple[EncryptedChannel, EncryptedChannel]:
     now = clock or Clock()
-    return SealedChannel(CONTROL, is_dialler=True, now=now), SealedChannel(CONTROL, is_dialler=False, now=now)
+    return EncryptedChannel(CONTROL, is_dialler=True, now=now), EncryptedChannel(CONTROL, is_dialler=False, now=now)
 
 
 def test_frames_open_at_the_other_end_both_ways_and_are_not_to_be_read_on_the_way() -> None:
@@ -74,7 +74,7 @@ def test_a_frame_that_is_not_in_its_place_is_a_fault(what: str) -> None:
     elif what == "cut short":
         bad = first[:-1]
     else:
-        bad = SealedChannel(b"d" * 32, is_dialler=True).seal(b"first")
+        bad = EncryptedChannel(b"d" * 32, is_dialler=True).seal(b"first")
     with pytest.raises(PeerFault):
         other.open(bad)
 
@@ -131,7 +131,7 @@ def test_a_key_that_is_gone_cannot_be_had_from_what_is_left(monkeypatch: pytest.
     # Whoever takes the channel over as it is now, in either role, does not open what was sealed before.
     for index, sealed in enumerate(kept):
         for key in left:
-            channel = SealedChannel(CONTROL, is_dialler=False)
+            channel = EncryptedChannel(CONTROL, is_dialler=False)
             channel._in.key, channel._in._count = key, index
             with pytest.raises(PeerFault):
                 channel.open(sealed)

@@ -15,7 +15,7 @@ from adapters.agent.mesh import transport as module
 from adapters.agent.mesh.framing import packed
 from adapters.agent.mesh.transport import Transport, TransportError
 from adapters.shared.peer_address import parse_target
-from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
+from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received
 from core.protocol.messages import Deltas, Have, Heartbeat, Message
 from core.protocol.wire import FRAME_SIZE_MAX, encode
 from core.types import HostPort, LinkId
@@ -297,12 +297,12 @@ def test_bytes_that_are_no_message_end_the_reading_with_the_rule(sent: bytes, ru
     async def test() -> None:
         async with stranger() as (transport, saw, reader, writer):
             writer.write(packed(encode(Heartbeat())) + sent + packed(encode(Heartbeat())))
-            fault = await saw.next(Misbehaved)
+            fault = await saw.next(ProtocolViolated)
             assert rule in fault.reason
             transport.hangup(fault.link)
             assert await reader.read() == b""
             # What came before the fault was heard, nothing after it; and a hang-up is no news.
-            assert [type(event) for event in saw.events] == [LinkUp, Received, Misbehaved]
+            assert [type(event) for event in saw.events] == [LinkUp, Received, ProtocolViolated]
 
     run(test)
 
@@ -313,13 +313,13 @@ def test_a_misbehaving_peer_harms_no_other() -> None:
             other.dial(f"{LOOPBACK}:{transport.port}")
             good = (await saw.next(LinkUp, 2)).link
             writer.write(bytes(100))
-            await saw.next(Misbehaved)
+            await saw.next(ProtocolViolated)
             for count in range(1, 4):
                 # It may say more before it is hung up on; nobody reads that.
                 writer.write(bytes(100))
                 other.send(LinkId(1), Heartbeat())
                 assert await saw.next(Received, count) == Received(good, Heartbeat())
-            assert len(saw.all(Misbehaved)) == 1
+            assert len(saw.all(ProtocolViolated)) == 1
 
     run(test)
 

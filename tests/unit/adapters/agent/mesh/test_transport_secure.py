@@ -12,12 +12,12 @@ import pytest
 
 from adapters.agent.mesh import authenticator, framing
 from adapters.agent.mesh import transport as module
-from adapters.agent.mesh.authenticator import BURST, OUR_LINE_END
+from adapters.agent.mesh.authenticator import BURST, OWN_TRAILING_NEWLINE
 from adapters.agent.mesh.framing import packed
 from adapters.agent.mesh.handshake import (
     NOT_ACCEPTED,
-    ONLY_THEY,
-    ONLY_WE,
+    ONLY_LOCAL_PASSWORD,
+    ONLY_REMOTE_PASSWORD,
     PREAMBLE_SIZE,
     TOO_MANY,
     WRONG,
@@ -26,10 +26,10 @@ from adapters.agent.mesh.handshake import (
 )
 from adapters.agent.mesh.keyring import Keyring
 from adapters.agent.mesh.transport import Transport
-from adapters.shared.password import LINE_END, NO_KEY, keys_of
-from core.events import DialFailed, LinkDown, LinkUp, Misbehaved, Received
+from adapters.shared.password import NEWLINE_MARKER, NO_KEY, keys_of
+from core.events import DialFailed, LinkDown, LinkUp, ProtocolViolated, Received
 from core.health.problems import Problem
-from core.protocol.key_derivation import ASKS_FOR_STREAM, session_of
+from core.protocol.key_derivation import STREAM_PREAMBLE, session_of
 from core.protocol.messages import Have, Heartbeat
 from core.protocol.wire import encode
 from crdt.fact import Origin
@@ -169,11 +169,11 @@ def test_keys_move_on_under_way_and_every_message_arrives(monkeypatch: pytest.Mo
 @pytest.mark.parametrize(
     ("dialler", "acceptor", "dialler_hears", "acceptor_hears"),
     [
-        (KEY, None, ONLY_WE, ONLY_THEY),
-        (None, KEY, ONLY_THEY, ONLY_WE),
+        (KEY, None, ONLY_LOCAL_PASSWORD, ONLY_REMOTE_PASSWORD),
+        (None, KEY, ONLY_REMOTE_PASSWORD, ONLY_LOCAL_PASSWORD),
         (KEY, OTHER, f"{NOT_ACCEPTED} (EOF)", WRONG),
-        (KEY + LINE_END, OTHER, f"{NOT_ACCEPTED} (EOF); {OUR_LINE_END}", WRONG),
-        (KEY, OTHER + LINE_END, f"{NOT_ACCEPTED} (EOF)", f"{WRONG}; {OUR_LINE_END}"),
+        (KEY + NEWLINE_MARKER, OTHER, f"{NOT_ACCEPTED} (EOF); {OWN_TRAILING_NEWLINE}", WRONG),
+        (KEY, OTHER + NEWLINE_MARKER, f"{NOT_ACCEPTED} (EOF)", f"{WRONG}; {OWN_TRAILING_NEWLINE}"),
     ],
 )
 def test_mixed_networks_refuse_each_other_and_both_sides_learn_why(
@@ -229,7 +229,7 @@ def test_the_old_password_gets_its_turn_when_only_one_guess_is_left() -> None:
     async def test() -> None:
         async with listening(KEY + OTHER) as (one, saw, _), listening(OTHER) as (two, _, _):
             now = 0.0
-            admission = two._authenticator._incoming = authenticator.Admission(lambda: now)
+            admission = two._authenticator._incoming = authenticator.AttemptLimiter(lambda: now)
             assert all(admission.charge(LOOPBACK) for _ in range(BURST - 1))
             one.dial(f"{LOOPBACK}:{two.port}")
             await saw.next(DialFailed)
@@ -247,7 +247,7 @@ def test_nothing_can_be_put_into_a_sealed_connection() -> None:
             await saw.next(LinkUp)
             # What a peer without the seal would say.
             writer.write(packed(encode(Heartbeat())) * 3)
-            assert "sealed frame" in (await saw.next(Misbehaved)).reason
+            assert "sealed frame" in (await saw.next(ProtocolViolated)).reason
             assert not saw.all(Received)
             writer.transport.abort()
 
@@ -413,7 +413,7 @@ def test_a_connection_that_asks_for_frames_is_handed_over_as_it_is(key: bytes | 
         # As often as nobody could guess: it says nothing about passwords.
         for number in range(20):
             reader, writer = await asyncio.open_connection(LOOPBACK, transport.port)
-            writer.write(ASKS_FOR_STREAM + bytes(7) + bytes((number,)))
+            writer.write(STREAM_PREAMBLE + bytes(7) + bytes((number,)))
             while len(taken) == number:
                 await asyncio.sleep(0)
             tag, connection = taken[-1]
@@ -436,7 +436,7 @@ def test_a_requested_stream_is_closed_if_nothing_takes_it() -> None:
     async def test() -> None:
         async with listening(None) as (transport, watcher, _):
             reader, writer = await asyncio.open_connection(LOOPBACK, transport.port)
-            writer.write(ASKS_FOR_STREAM + bytes(8))
+            writer.write(STREAM_PREAMBLE + bytes(8))
             assert await reader.read() == b""
             writer.close()
             assert not watcher.all(LinkUp)

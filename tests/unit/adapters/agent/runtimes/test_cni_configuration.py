@@ -7,21 +7,21 @@ from typing import Any
 
 import pytest
 
-from adapters.agent.runtimes.cni.configuration import Wanted, wanted
+from adapters.agent.runtimes.cni.configuration import RequestedInterface, wanted
 from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, UNSUPPORTED, CniError, parse
 from core.types import subnet_of
 
 DEFAULT = (subnet_of("10.32.0.0/12"), subnet_of("fd00::/64"))
 
 
-def asked(config: dict[str, Any] | None = None, arguments: str = "") -> Wanted:
+def asked(config: dict[str, Any] | None = None, arguments: str = "") -> RequestedInterface:
     """Return what a configuration asks for, with the arguments of CNI_ARGS."""
     text = json.dumps({"cniVersion": "1.0.0", "name": "pods", **(config or {})})
     return wanted(parse(f"CNI_COMMAND=ADD\nCNI_ARGS={arguments}\n\n{text}".encode()), "weave", DEFAULT)
 
 
 def test_weave_nets_own_configuration_leaves_everything_open() -> None:
-    assert asked({"type": "weave-net", "hairpinMode": True}) == Wanted((), "", None, "", 0, (), {})
+    assert asked({"type": "weave-net", "hairpinMode": True}) == RequestedInterface((), "", None, "", 0, (), {})
 
 
 @pytest.mark.parametrize(

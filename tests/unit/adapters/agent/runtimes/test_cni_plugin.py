@@ -13,13 +13,13 @@ from adapters.agent.runtimes import connector
 from adapters.agent.runtimes.cni.plugin import CniPlugin
 from adapters.agent.runtimes.cni.request import TRY_AGAIN, CniError
 from core.effects import Ok, Refusal
-from core.events import AttachAsked, ContainerGone, DetachAsked, Event, WorkloadIs
+from core.events import AttachRequested, ContainerGone, DetachRequested, Event, SetWorkload
 from core.facts.types import AttachmentRecord
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.types import RequestId
 from tests.unit.core.playbook import config
 
-POD = WorkloadIs("", "default", "web-0", "u1", ("app=web",))
+POD = SetWorkload("", "default", "web-0", "u1", ("app=web",))
 ARGUMENTS = "IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME=web-0;K8S_POD_UID=u1"
 
 
@@ -42,12 +42,12 @@ class Agent:
         await asyncio.sleep(3600 if self.is_stuck else 0)
         if type(event) in self.refusals:
             return Refusal(self.refusals[type(event)])
-        if isinstance(event, AttachAsked):
+        if isinstance(event, AttachRequested):
             address = "10.32.0.1/12" if event.container == EXPOSED[0] else "10.32.0.2/12"
             record = AttachmentRecord("02:00:00:00:00:01", (address,), event.netns, False, "attach", 0)
             self.interfaces[event.container, event.ifname] = record
             return Ok(address)
-        if isinstance(event, DetachAsked):
+        if isinstance(event, DetachRequested):
             if event.container == "stuck":
                 raise CniError(TRY_AGAIN, "it is busy")
             del self.interfaces[event.container, event.ifname]
@@ -75,7 +75,7 @@ class Agent:
     def made_for(self, _network: str) -> Iterator[AttachmentId]:
         return iter(self.interfaces)
 
-    async def workload(self, _namespace: str, name: str, _uid: str) -> WorkloadIs:
+    async def workload(self, _namespace: str, name: str, _uid: str) -> SetWorkload:
         if name != POD.name:
             raise LookupError(f"{name} is not known here")
         return POD
@@ -93,7 +93,7 @@ class Agent:
     def kinds(self) -> list[str]:
         """Return what was asked and told, in order."""
         return [
-            f"{type(event).__name__} {event.container}" if isinstance(event, AttachAsked) else type(event).__name__
+            f"{type(event).__name__} {event.container}" if isinstance(event, AttachRequested) else type(event).__name__
             for event in self.events
         ]
 
@@ -101,8 +101,8 @@ class Agent:
 def test_a_pod_is_attached_with_its_labels() -> None:
     agent = Agent(knows_pods=True)
     assert agent.call()["ips"] == [{"address": "10.32.0.2/12", "interface": 1, "gateway": "10.32.0.1"}]
-    assert agent.kinds() == ["AttachAsked weave:expose", "AttachAsked c1"]
-    assert [event.workload for event in agent.events if isinstance(event, AttachAsked)] == [None, POD]
+    assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
+    assert [event.workload for event in agent.events if isinstance(event, AttachRequested)] == [None, POD]
 
 
 def test_the_host_has_its_address_once_and_before_any_pod() -> None:
@@ -110,20 +110,20 @@ def test_the_host_has_its_address_once_and_before_any_pod() -> None:
     for _ in range(2):
         asyncio.run(agent.connector.expose())
     agent.call()
-    assert agent.kinds() == ["AttachAsked weave:expose", "AttachAsked c1"]
+    assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
 
 
 def test_a_pod_that_nobody_knows_is_not_attached() -> None:
     agent = Agent(knows_pods=True)
     said = agent.call(arguments=ARGUMENTS.replace("web-0", "other"))
     assert (said["code"], said["msg"]) == (11, "weave: other is not known here")
-    assert "AttachAsked c1" not in agent.kinds()
+    assert "AttachRequested c1" not in agent.kinds()
 
 
 def test_without_kubernetes_names_of_pods_mean_nothing() -> None:
     agent = Agent()
     agent.call()
-    assert agent.kinds() == ["AttachAsked weave:expose", "AttachAsked c1"]
+    assert agent.kinds() == ["AttachRequested weave:expose", "AttachRequested c1"]
 
 
 def test_an_address_that_does_not_come_is_to_be_asked_for_again(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -135,7 +135,7 @@ def test_an_address_that_does_not_come_is_to_be_asked_for_again(monkeypatch: pyt
 
 def test_what_fails_leaves_nothing_behind_but_other_interfaces() -> None:
     agent = Agent()
-    agent.refusals[AttachAsked] = "no"
+    agent.refusals[AttachRequested] = "no"
     assert (agent.call()["code"], agent.events[-1]) == (100, ContainerGone("c1"))
     agent.interfaces["c1", "eth1"] = AttachmentRecord("", (), "/run/netns/c1", False, "attach", 0)
     agent.interfaces.pop(("c1", "eth0"), None)
@@ -175,7 +175,7 @@ def test_an_interface_of_an_earlier_life_makes_room() -> None:
     agent.call()
     agent.events.clear()
     assert "ips" in agent.call(netns="/run/netns/new")
-    assert agent.kinds() == ["DetachAsked", "AttachAsked c1"]
+    assert agent.kinds() == ["DetachRequested", "AttachRequested c1"]
 
 
 def test_the_container_is_gone_with_its_last_interface() -> None:
@@ -200,4 +200,4 @@ def test_only_a_chosen_address_is_free_at_once_for_a_successor(arguments: str, r
     agent = Agent()
     agent.call(arguments=arguments)
     agent.call("DEL", arguments=arguments)
-    assert [event.is_ended for event in agent.events if isinstance(event, DetachAsked)] == [rests]
+    assert [event.is_ended for event in agent.events if isinstance(event, DetachRequested)] == [rests]

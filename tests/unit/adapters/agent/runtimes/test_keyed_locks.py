@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 
-from adapters.agent.runtimes.keyed_locks import Turns
+from adapters.agent.runtimes.keyed_locks import KeyedLocks
 
 
 def test_one_after_the_other_and_different_things_at_once() -> None:
     async def test() -> list[str]:
-        turns, said, is_over = Turns(), list[str](), asyncio.Event()
+        turns, said, is_over = KeyedLocks(), list[str](), asyncio.Event()
 
         async def work(thing: str, number: int) -> None:
             async with turns.at("web", thing):

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from adapters.agent.runtimes.cni.configuration import Wanted
+from adapters.agent.runtimes.cni.configuration import RequestedInterface
 from adapters.agent.runtimes.cni.request import REFUSED, CniError
 from adapters.agent.runtimes.cni.versions import Interface, Result
-from adapters.agent.runtimes.keyed_locks import Turns
+from adapters.agent.runtimes.keyed_locks import KeyedLocks
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
 from core.ipam.universe import universe_of
@@ -44,9 +44,9 @@ class Agent:
 
     def __init__(self) -> None:
         self.config = replace(config(datapath=True), universe=universe_of("10.32.0.0/12"))
-        self.turns = Turns()
+        self.turns = KeyedLocks()
         self.did: list[str] = []
-        self.asked: list[Wanted] = []
+        self.asked: list[RequestedInterface] = []
         self.refusal = ""
         self.kernel: tuple[Listener, ...] = ()
         self.is_broken = False
@@ -55,7 +55,7 @@ class Agent:
         ports = PublishedPorts(self, self)  # type: ignore[arg-type]  # a fake
         self.plugin = NetavarkPlugin(self, self, self, ports)  # type: ignore[arg-type]  # a fake
 
-    async def connect(self, attachment: AttachmentId, netns: str, network: str, asked: Wanted) -> Result:
+    async def connect(self, attachment: AttachmentId, netns: str, network: str, asked: RequestedInterface) -> Result:
         self.did.append(f"connect {attachment[0][:4]} {attachment[1]} {netns} {network}")
         self.asked.append(asked)
         if self.refusal:
@@ -219,13 +219,13 @@ def test_published_ports_lead_to_the_container_until_it_has_gone() -> None:
 def test_ports_of_a_container_that_has_vanished_are_withdrawn() -> None:
     agent = Agent()
     agent.container(ports=[WEB])
-    asyncio.run(agent.plugin.tidy())
+    asyncio.run(agent.plugin.unpublish_stale())
     assert agent.kernel == (LEADS,)
     agent.here = frozenset()
     agent.is_broken = True
-    asyncio.run(agent.plugin.tidy())
+    asyncio.run(agent.plugin.unpublish_stale())
     agent.is_broken = False
-    asyncio.run(agent.plugin.tidy())
+    asyncio.run(agent.plugin.unpublish_stale())
     assert agent.kernel == (), "the next call has tried again"
 
 

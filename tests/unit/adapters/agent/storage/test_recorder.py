@@ -14,7 +14,7 @@ from adapters.agent.storage.recorder import END_SIZE, RecordedReplica, Recorder
 from core.config import Config, Recovered
 from core.effects import DumpKernel, Effect
 from core.events import Event, KernelChanged, LinkDown, Started
-from core.formats.recording import PREFIX, Decided, Failed, Recording, decisions_of
+from core.formats.recording import PREFIX, Decided, Failed, Recording, effect_digests
 from core.log_level import LogLevel
 from core.types import Instant, LinkId, PeerName
 from crdt.fact import Change, Origin
@@ -91,7 +91,7 @@ def test_a_life_is_on_file(tmp_path: Path) -> None:
     entries = list(recording.entries())
     assert [entry.told.event for entry in entries] == [Started(), KernelChanged()]
     assert entries[0].told.at == AT
-    assert entries[0].decided == decisions_of([DumpKernel()])
+    assert entries[0].decided == effect_digests([DumpKernel()])
     assert recording.ended == "the agent was stopped"
     assert stage.said == [(LogLevel.INFO, f"recording to {stage.path}, at most {PLENTY} bytes")]
 

@@ -9,7 +9,7 @@ import pytest
 
 from adapters.agent.storage import sqlite_tables as tables
 from adapters.agent.storage.journal_file import _SCHEMA
-from adapters.agent.storage.sqlite_tables import STRICT_SINCE, overlook_strict, with_strict, without_strict
+from adapters.agent.storage.sqlite_tables import STRICT_SINCE, ignore_strict, with_strict, without_strict
 from tests.unit.adapters.agent.journals import Desk
 
 OF_0_1_0 = (
@@ -82,7 +82,7 @@ def test_nothing_is_changed_in_the_file_of_another_program(tmp_path: Path, monke
         database.execute("CREATE TABLE theirs (x CHECK (x != ' STRICT'))")
     database.close()
     before = path.read_bytes()
-    overlook_strict(path, 5)
+    ignore_strict(path, 5)
     assert path.read_bytes() == before
 
 

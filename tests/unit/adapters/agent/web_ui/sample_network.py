@@ -19,10 +19,10 @@ from dataclasses import dataclass
 from aiohttp import web
 
 from adapters.agent.http.cross_site import guarded
-from adapters.agent.http.history_text import LookError
+from adapters.agent.http.history_text import QueryError
 from adapters.agent.web_ui.event_stream import EventStream
-from adapters.agent.web_ui.past import PictureHistory
-from adapters.agent.web_ui.routes import PageRoutes
+from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared.clock import now
 from core.config import Config
 from core.types import PeerName
@@ -226,7 +226,7 @@ def _ranges(hosts: int) -> Iterator[tuple[str, Item]]:
         )  # fmt: skip
 
 
-class SampleHistory(PictureHistory):
+class SampleHistory(TopologyHistory):
     """A history in which the network grew by one host after the other."""
 
     def __init__(self, network: Sample) -> None:
@@ -234,9 +234,9 @@ class SampleHistory(PictureHistory):
         object.__setattr__(self, "network", network)
 
     def then(self, at: str, since: str = "") -> str:
-        """Return the network as it was at a time, in ms since 1970. Raises: LookError."""
+        """Return the network as it was at a time, in ms since 1970. Raises: QueryError."""
         if not at.isdigit():
-            raise LookError(f"{at!r} is no time")
+            raise QueryError(f"{at!r} is no time")
         network: Sample = object.__getattribute__(self, "network")
         share = 1 - (now().wall_ms - int(at)) / HISTORY_MS
         about = {
@@ -256,13 +256,13 @@ async def answer(look: Callable[[], str]) -> web.Response:
     """Answer with what a function returns."""
     try:
         return web.Response(text=look())
-    except LookError as error:
+    except QueryError as error:
         return web.Response(status=400, text=f"{error}\n")
 
 
 async def serve(port: int, network: Sample, is_served: Callable[[int], Awaitable[None]]) -> None:
     """Serve a network at a port of loopback, 0 for any; call `is_served` with the port, and end when it returns."""
-    page = PageRoutes(EventStream(network), SampleHistory(network), answer)
+    page = WebUiRoutes(EventStream(network), SampleHistory(network), answer)
     app = web.Application()
     for method, path, handler, _ in page.routes():
         app.router.add_route(method, path, guarded(handler, "127.0.0.1"))

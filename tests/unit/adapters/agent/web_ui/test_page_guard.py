@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.http.cross_site import HEADERS, is_loopback, is_ours, own_names, why_refused
+from adapters.agent.http.cross_site import HEADERS, is_loopback, is_ours, local_hostnames, why_refused
 
 
 @pytest.mark.parametrize(
@@ -41,10 +41,10 @@ def test_an_address_or_name_that_was_asked_for_is_ours_and_all_addresses_mean_no
 
 
 def test_a_host_knows_its_names_from_its_files(tmp_path: Path) -> None:
-    assert "ann" in own_names("ann.example.org", tmp_path)
+    assert "ann" in local_hostnames("ann.example.org", tmp_path)
     (tmp_path / "hosts").write_bytes(b"127.0.1.1 ann.example.org ann # evil.example \xff\r\n\n192.0.2.2 bob\n")
     (tmp_path / "resolv.conf").write_text("search lan. example.net\n")
-    names = own_names("ann", tmp_path)
+    names = local_hostnames("ann", tmp_path)
     for host in ("ann", "Ann.example.org.:6784", "ann.lan", "ann.example.net"):
         assert is_ours(host, "0.0.0.0", names), host
     for host in ("bob", "evil.example", "ann.evil.example"):

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.http.history_text import LookError
+from adapters.agent.http.history_text import QueryError
 from adapters.agent.storage.history import History
-from adapters.agent.web_ui.past import COLUMNS, PictureHistory
+from adapters.agent.web_ui.past import COLUMNS, TopologyHistory
 from core.config import Config
 from core.effects import Persist
 from core.facts.keys import attachment_key, peer_key
@@ -26,7 +26,7 @@ WEB = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/12",), "/run/netns/web",
 
 
 @pytest.fixture
-def history(tmp_path: Path) -> PictureHistory:
+def history(tmp_path: Path) -> TopologyHistory:
     store, path = Store(), tmp_path / "history.db"
     history = History(path, lambda: [store.delta_for(origin, 0) for origin in store.origins()], size_max=1 << 20)
 
@@ -38,17 +38,17 @@ def history(tmp_path: Path) -> PictureHistory:
     write(10, put(peer_key(), PeerRecord("ann", "0.1.0", 6783, 0)))
     write(20, put(attachment_key("web", "ethwe"), WEB))
     history.close()
-    return PictureHistory(CONFIG, path)
+    return TopologyHistory(CONFIG, path)
 
 
-def test_the_picture_of_a_time_shows_what_was_known_then(history: PictureHistory) -> None:
+def test_the_picture_of_a_time_shows_what_was_known_then(history: TopologyHistory) -> None:
     before, after = (json.loads(history.then(str(BEGIN_MS + second * 1000))) for second in (19, 20))
     assert (list(before["picture"]["peers"]), list(before["picture"]["containers"])) == ([ME], [])
     assert list(after["picture"]["containers"]) == [f"{ME}\tweb\tethwe"]
     assert (after["at_ms"], after["learnt_ms"]) == (BEGIN_MS + 20_000, BEGIN_MS + 20_000)
 
 
-def test_what_happened_since_an_earlier_time_is_told(history: PictureHistory) -> None:
+def test_what_happened_since_an_earlier_time_is_told(history: TopologyHistory) -> None:
     def told(since_ms: int) -> list[str]:
         return [line["text"] for line in json.loads(history.then(str(BEGIN_MS + 30_000), str(since_ms)))["news"]]
 
@@ -57,26 +57,26 @@ def test_what_happened_since_an_earlier_time_is_told(history: PictureHistory) ->
     assert told(BEGIN_MS - 1) == [], "before the history begins nothing is known"
 
 
-def test_columns_count_what_was_learnt_and_not_what_was_there(history: PictureHistory) -> None:
+def test_columns_count_what_was_learnt_and_not_what_was_there(history: TopologyHistory) -> None:
     found = json.loads(history.columns(BEGIN_MS + 40_000))
     assert (found["begin_ms"], found["end_ms"], len(found["columns"])) == (BEGIN_MS, BEGIN_MS + 40_000, COLUMNS)
     assert [index for index, count in enumerate(found["columns"]) if count] == [COLUMNS // 4 - 1, COLUMNS // 2 - 1]
 
 
-def test_a_clock_that_was_set_back_loses_no_column(history: PictureHistory) -> None:
+def test_a_clock_that_was_set_back_loses_no_column(history: TopologyHistory) -> None:
     found = json.loads(history.columns(BEGIN_MS + 1))
     assert found["end_ms"] == BEGIN_MS + 20_000
     assert sum(found["columns"]) == 2
 
 
 @pytest.mark.parametrize("at", ["", "x", "-1", "1e9", "²", "9" * 16, "١٢٣", str(sys.maxsize)])
-def test_what_is_no_time_is_said(history: PictureHistory, at: str) -> None:
-    with pytest.raises(LookError, match="is no time"):
+def test_what_is_no_time_is_said(history: TopologyHistory, at: str) -> None:
+    with pytest.raises(QueryError, match="is no time"):
         history.then(at)
 
 
-def test_a_time_before_the_history_and_no_history_are_said(history: PictureHistory) -> None:
-    with pytest.raises(LookError, match="begins at"):
+def test_a_time_before_the_history_and_no_history_are_said(history: TopologyHistory) -> None:
+    with pytest.raises(QueryError, match="begins at"):
         history.then(str(BEGIN_MS - 1))
-    with pytest.raises(LookError, match="--history-size 0"):
-        PictureHistory(CONFIG, None).then(str(BEGIN_MS))
+    with pytest.raises(QueryError, match="--history-size 0"):
+        TopologyHistory(CONFIG, None).then(str(BEGIN_MS))

@@ -10,16 +10,16 @@ import pytest
 from aiohttp import ClientPayloadError, ClientSession, ClientTimeout, web
 
 from adapters.agent.http.cross_site import HEADERS, guarded
-from adapters.agent.http.history_text import LookError
+from adapters.agent.http.history_text import QueryError
 from adapters.agent.web_ui import routes as paths
 from adapters.agent.web_ui.event_stream import EventStream
-from adapters.agent.web_ui.past import PictureHistory
-from adapters.agent.web_ui.routes import PageRoutes
+from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.routes import WebUiRoutes
 from core.config import Config
 from core.types import PeerName
 from core.views.topology_map.picture import Section
 
-Test = Callable[[ClientSession, "Scene", PageRoutes], Awaitable[None]]
+Test = Callable[[ClientSession, "Scene", WebUiRoutes], Awaitable[None]]
 
 
 class Scene:
@@ -44,7 +44,7 @@ class Scene:
 async def answer(look: Callable[[], str]) -> web.Response:
     try:
         return web.Response(text=look())
-    except LookError as error:
+    except QueryError as error:
         return web.Response(status=400, text=f"{error}\n")
 
 
@@ -52,7 +52,7 @@ def run(test: Test) -> None:
     async def body() -> None:
         scene = Scene()
         hub = EventStream(scene, spent_s=lambda: 0.0)
-        page = PageRoutes(hub, PictureHistory(Config(PeerName("p"), "p"), None), answer)
+        page = WebUiRoutes(hub, TopologyHistory(Config(PeerName("p"), "p"), None), answer)
         app = web.Application()
         for method, path, handler, _ in page.routes():
             app.router.add_route(method, path, guarded(handler, "127.0.0.1"))
@@ -72,7 +72,7 @@ def run(test: Test) -> None:
 
 
 def test_files_are_served_with_the_policy_and_kept_by_their_tags() -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get("/") as found:
             assert (found.status, found.content_type) == (200, "text/html")
             assert {name: found.headers[name] for name in HEADERS} == HEADERS
@@ -87,7 +87,7 @@ def test_files_are_served_with_the_policy_and_kept_by_their_tags() -> None:
 
 @pytest.mark.parametrize("path", ["nothing", "../routes.py", "%2e%2e/routes.py", "main.mjs/", "%00", "/etc/passwd"])
 def test_nothing_else_is_served(path: str) -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get(f"/page/{path}") as found:
             assert found.status == 404
 
@@ -96,7 +96,7 @@ def test_nothing_else_is_served(path: str) -> None:
 
 @pytest.mark.parametrize("path", ["/", "/page/main.mjs", "/picture", "/picture/live", "/picture/then", "/picture/past"])
 def test_under_another_name_nothing_is_told(path: str) -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get(path, headers={"Host": "evil.example"}) as found:
             assert (found.status, "evil.example" in await found.text()) == (403, True)
         async with session.get(path, headers={"Origin": "http://evil.example"}) as found:
@@ -106,7 +106,7 @@ def test_under_another_name_nothing_is_told(path: str) -> None:
 
 
 def test_the_stream_tells_everything_then_changes() -> None:
-    async def test(session: ClientSession, scene: Scene, _page: PageRoutes) -> None:
+    async def test(session: ClientSession, scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             assert stream.content_type == "text/event-stream"
             assert stream.headers["Content-Security-Policy"] == HEADERS["Content-Security-Policy"]
@@ -127,7 +127,7 @@ def test_the_stream_tells_everything_then_changes() -> None:
 def test_a_quiet_stream_shows_that_it_lives(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paths, "HEARTBEAT_S", 0.05)
 
-    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             lines = [await stream.content.readline() for _ in range(4)]
             assert lines[3] == b": still here\n"
@@ -138,7 +138,7 @@ def test_a_quiet_stream_shows_that_it_lives(monkeypatch: pytest.MonkeyPatch) -> 
 def test_a_client_that_reads_nothing_is_let_go(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paths, "STUCK_S", 0.2)
 
-    async def test(session: ClientSession, scene: Scene, page: PageRoutes) -> None:
+    async def test(session: ClientSession, scene: Scene, page: WebUiRoutes) -> None:
         scene.count = 20_000  # 18 MB, more than all buffers on the way hold
         async with session.get("/picture/live"):
             deadline = asyncio.get_running_loop().time() + 10
@@ -150,7 +150,7 @@ def test_a_client_that_reads_nothing_is_let_go(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_streams_end_with_the_server() -> None:
-    async def test(session: ClientSession, _scene: Scene, page: PageRoutes) -> None:
+    async def test(session: ClientSession, _scene: Scene, page: WebUiRoutes) -> None:
         async with session.get("/picture/live") as stream:
             await stream.content.readline()
             await page.close()
@@ -162,7 +162,7 @@ def test_streams_end_with_the_server() -> None:
 
 
 def test_the_past_without_a_history_is_an_answer() -> None:
-    async def test(session: ClientSession, _scene: Scene, _page: PageRoutes) -> None:
+    async def test(session: ClientSession, _scene: Scene, _page: WebUiRoutes) -> None:
         async with session.get("/picture/past") as found:
             assert (found.status, "--history-size 0" in await found.text()) == (400, True)
 

@@ -27,9 +27,9 @@ class Host:
         monkeypatch.setattr(agent_process, "running_pid", lambda _: os.getpid())
         monkeypatch.setattr(running, "current_config", lambda *_: SavedConfig().with_key(key_of(self.saved_password)))
         monkeypatch.setattr(running, "key_fingerprints", self._fingerprints)
-        monkeypatch.setattr(upgrade, "ask_running", lambda: upgrade.Running("0.6.0", bool(self.password), 1, {}))
+        monkeypatch.setattr(upgrade, "fetch_agent_state", lambda: upgrade.Running("0.6.0", bool(self.password), 1, {}))
         monkeypatch.setattr(upgrade, "_replace", lambda _runtime, _pid, key, _before: self.started_with.append(key))
-        monkeypatch.setattr(upgrade, "until_back", self._until_back)
+        monkeypatch.setattr(upgrade, "wait_for_reconnect", self._until_back)
 
     def upgrade(self, password: str) -> int:
         return upgrade.upgrade(self.directory, password, force=False)

@@ -52,14 +52,14 @@ def test_a_daemon_of_systemd_is_stopped_until_a_process_has_its_socket(proc: Pro
     proc.run(1, SYSTEMD, 8, 77)
     for pid in (400, 401):
         assert holders.is_daemon_stopped()
-        assert not holders.is_as_before()
+        assert not holders.is_holder_unchanged()
         proc.run(pid, "/usr/lib/systemd/systemd-executor", 77)
         assert holders.is_daemon_stopped(), "it may be about to become another program"
         proc.run(pid, DOCKERD, 77)
         assert not holders.is_daemon_stopped()
-        assert holders.is_as_before()
+        assert holders.is_holder_unchanged()
         (proc.folder / str(pid) / "fd" / "1").unlink()
-        assert not holders.is_as_before(), "it is shutting down"
+        assert not holders.is_holder_unchanged(), "it is shutting down"
 
 
 def test_a_daemon_with_a_socket_of_its_own_never_counts_as_stopped(proc: Proc) -> None:
@@ -70,7 +70,7 @@ def test_a_daemon_with_a_socket_of_its_own_never_counts_as_stopped(proc: Proc) -
     assert not holders.is_daemon_stopped(), "who has it cannot be seen"
     proc.run(400, DOCKERD, 77)
     assert not holders.is_daemon_stopped()
-    assert holders.is_as_before()
+    assert holders.is_holder_unchanged()
 
 
 def test_a_daemon_that_has_taken_the_path_from_systemd_is_found(proc: Proc) -> None:

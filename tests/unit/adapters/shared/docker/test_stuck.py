@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.shared.agent_client import Agent, AgentError, Patience
+from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
 from adapters.shared.docker import stuck
 from core.ipam.obstacles import Obstacle
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
@@ -35,13 +35,13 @@ def test_a_query_that_fails_or_hangs_does_not_end_the_wait(error: AgentError | N
         return "10.32.0.1/12"
 
     agent = Failing()
-    waiting = stuck.unless_stuck(agent, "web", allocate())  # type: ignore[arg-type]  # a fake
+    waiting = stuck.fail_if_stuck(agent, "web", allocate())  # type: ignore[arg-type]  # a fake
     assert asyncio.run(asyncio.wait_for(waiting, 10)) == "10.32.0.1/12"
 
 
 def test_twenty_containers_can_ask_the_real_server_why_they_wait(tmp_path: Path) -> None:
     async def look(_around: Surroundings, _get: Get) -> None:
-        agent = Agent(str(tmp_path / "control.sock"), Patience(0, 30, None))
+        agent = Agent(str(tmp_path / "control.sock"), AgentTimeouts(0, 30, None))
         reasons = await asyncio.gather(*(agent.why_waiting(f"c{number}") for number in range(20)))
         assert [why for _, why in reasons] == [""] * 20
 

@@ -1,7 +1,7 @@
 """What network policy gets to know of Docker containers."""
 
 from adapters.shared.docker.workload import SIZE_MAX, workload_form
-from core.events import WorkloadIs
+from core.events import SetWorkload
 from core.policy.workloads import problem_of
 
 
@@ -35,4 +35,4 @@ def test_whatever_an_image_brings_can_be_published():
     assert "app=web" in found
     assert not [text for text in found if text.startswith(("description", "odd", "a=b"))]
     assert sum(map(len, found)) <= SIZE_MAX
-    assert problem_of(WorkloadIs("c", "default", "web", "c", tuple(found))) == ""
+    assert problem_of(SetWorkload("c", "default", "web", "c", tuple(found))) == ""

@@ -25,7 +25,7 @@ from core.facts.types import (
 )
 from core.types import Address, address_of
 from core.views.past import Past
-from core.views.why.explain import Explanation, explain, needles
+from core.views.why.explain import Explanation, explain, history_search_terms
 from core.views.why.history import HistoryFact
 from crdt.fact import Fact
 from tests.laws.ipam_cluster import Cluster, Host
@@ -219,7 +219,7 @@ def test_a_container_that_is_gone_is_known_from_the_history(cluster: Cluster) ->
     assert found.headline == "container web has nothing from weave any more"
     for expected in ("its interface ethwe", "its address 10.32.0.5", "ip/web/odd"):
         assert f"h1 took back {expected}" in lines(found)
-    assert "/web/" in "".join(needles("web", past_of(cluster.hosts[1])))
+    assert "/web/" in "".join(history_search_terms("web", past_of(cluster.hosts[1])))
 
 
 def test_a_peer_is_explained_with_its_route_and_its_incarnations(cluster: Cluster) -> None:
@@ -273,7 +273,7 @@ def test_a_service_is_explained_by_who_made_it_so_what_answers_and_what_it_was(c
         "  h3 finds that 10.32.0.7 port 8080 answers for shop:80",
         "  before, h1 had port 80/tcp of it lead to app:80",
     ]
-    assert service_key("web") in needles("web", past_of(one))
+    assert service_key("web") in history_search_terms("web", past_of(one))
     write(two, service_key("web"), replace(bound, revision=3, kind="", targets=(), former=()))
     cluster.settle()
     assert why(one, "web").headline == "service web is no more"
@@ -300,7 +300,7 @@ def test_invalid_facts_of_peers_do_not_break_explanations(cluster: Cluster) -> N
 )
 def test_any_word_gets_an_answer(cluster: Cluster, word: str) -> None:
     one = cluster.hosts[0]
-    assert needles(word, past_of(one)) is not None
+    assert history_search_terms(word, past_of(one)) is not None
     assert explain(word, past_of(one), ()).kind in ("unknown", "address")
 
 
@@ -314,4 +314,4 @@ def test_a_pod_is_explained_by_its_name(cluster: Cluster) -> None:
     found = why(cluster.hosts[1], "default/web-0")
     assert (found.kind, found.headline) == ("container", f"container {pod} is on h1")
     assert "default/web-0 runs in it, with app=web" in lines(found)
-    assert f"/{pod}/" in needles("default/web-0", past_of(host))
+    assert f"/{pod}/" in history_search_terms("default/web-0", past_of(host))

@@ -8,7 +8,7 @@ import pytest
 
 from sim.actions import Cut, CutPower, Doom, Heal, Kill, Split, Start, Take
 from sim.report.picture import drawing_model as model
-from sim.report.picture.drawing_model import NETWORK, DrawingModel, Outage, Stretch, drawing_model_of
+from sim.report.picture.drawing_model import NETWORK, DrawingModel, LaneInterval, Outage, drawing_model_of
 from sim.report.recorder import tell
 from sim.report.run_log import Performed, Sent
 from sim.scenario import Scenario, Step
@@ -29,8 +29,8 @@ def cuts_of(found: DrawingModel) -> dict[int, list[str]]:
 def test_the_smaller_side_of_a_split_is_the_isolated_one() -> None:
     found = of(Step(1_000, Split((A, B))), Step(2_000, Heal()))
     assert found.cuts == (
-        Stretch(1_000_000, 2_000_000, NETWORK, "some paths are cut"),
-        Stretch(1_000_000, 2_000_000, C, "cut off from ash, birch"),
+        LaneInterval(1_000_000, 2_000_000, NETWORK, "some paths are cut"),
+        LaneInterval(1_000_000, 2_000_000, C, "cut off from ash, birch"),
     )
 
 
@@ -59,16 +59,16 @@ def test_a_cut_that_grows_is_told_anew() -> None:
 def test_a_host_is_down_from_its_end_to_its_start() -> None:
     found = of(Step(1_000, Kill(B)), Step(1_500, CutPower(B)), Step(2_000, Start(B)), Step(3_000, CutPower(C)))
     assert found.downs == (
-        Stretch(1_000_000, 1_500_000, B, "down", Outage.KILLED),
-        Stretch(1_500_000, 2_000_000, B, "no power", Outage.DARK),
-        Stretch(3_000_000, 6_000_000, C, "no power", Outage.DARK),
+        LaneInterval(1_000_000, 1_500_000, B, "down", Outage.KILLED),
+        LaneInterval(1_500_000, 2_000_000, B, "no power", Outage.DARK),
+        LaneInterval(3_000_000, 6_000_000, C, "no power", Outage.DARK),
     )
 
 
 def test_a_host_that_comes_late_is_absent_before() -> None:
     hosts = (HOSTS[0], replace(HOSTS[1], starts=False))
     story = tell(Scenario("1", hosts, "10.32.0.0/24", "seed", 2_000, (Step(700, Start(B)),)))
-    assert drawing_model_of(story).downs == (Stretch(0, 700_000, B, "not started", Outage.ABSENT),)
+    assert drawing_model_of(story).downs == (LaneInterval(0, 700_000, B, "not started", Outage.ABSENT),)
 
 
 def captions(found: DrawingModel, lane: int) -> list[tuple[int, str, str]]:

@@ -16,7 +16,7 @@ import pytest
 
 from sim import cli
 from sim.report.picture import page
-from sim.report.picture.drawing import HOSTS_MAX, STRIPS_MAX, WIDTH, TooManyHosts, sheet_of, svg_file, title_of
+from sim.report.picture.drawing import HOSTS_MAX, STRIPS_MAX, WIDTH, TooManyHostsError, sheet_of, svg_file, title_of
 from sim.report.picture.page import SIZE_MAX_BYTES, html_page
 from sim.report.recorder import tell
 from sim.report.run_log import Performed, RunLog
@@ -181,7 +181,7 @@ def test_a_page_that_would_be_too_long_shows_less(monkeypatch: pytest.MonkeyPatc
 def test_too_many_hosts_are_no_picture() -> None:
     story = parted()
     scenario = replace(story.report.scenario, hosts=HOSTS[:1] * (HOSTS_MAX + 1))
-    with pytest.raises(TooManyHosts, match=f"room for {HOSTS_MAX} hosts, and this scenario has {HOSTS_MAX + 1}"):
+    with pytest.raises(TooManyHostsError, match=f"room for {HOSTS_MAX} hosts, and this scenario has {HOSTS_MAX + 1}"):
         html_page(replace(story, report=replace(story.report, scenario=scenario)))
 
 

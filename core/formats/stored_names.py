@@ -1,0 +1,40 @@
+"""The names under which recordings store the types that have been renamed.
+
+A recording stores each event, command and kernel object with the name of its class, and the digest of an effect covers
+these names. A class that is renamed therefore keeps its first name in files.
+"""
+
+_STORED_NAMES = {
+    "AgentPortFirewall": "AgentPorts",
+    "AttachRequested": "AttachAsked",
+    "BroadcastTree": "Tree",
+    "CommandReceived": "Commanded",
+    "DetachRequested": "DetachAsked",
+    "DnsPort": "NameServerPort",
+    "DnsServerStarted": "NamesAsked",
+    "EgressFirewall": "PolicyGate",
+    "EspAssociation": "Association",
+    "EspPolicy": "Seal",
+    "IsolatedSubnet": "Territory",
+    "LibnetworkVeth": "HandedPair",
+    "LookupSavedSettings": "KeptLookup",
+    "NatRules": "Edge",
+    "NextHop": "Hop",
+    "OverlayFirewall": "Guard",
+    "PeerTrafficSeen": "PeersTalked",
+    "PlaintextPeer": "Trust",
+    "ProtocolViolated": "Misbehaved",
+    "ReservedMacs": "TakenMacs",
+    "RestoreNames": "NamesBack",
+    "RetryLater": "Again",
+    "SetDockerState": "DockerSeen",
+    "SetNames": "NamesAre",
+    "SetWorkload": "WorkloadIs",
+    "Unchanged": "AlreadySo",
+    "UnderlayChanged": "UnderlaySeen",
+}
+
+
+def stored_name(kind: type) -> str:
+    """Return the name of a type in a recording."""
+    return _STORED_NAMES.get(kind.__name__, kind.__name__)
