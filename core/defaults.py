@@ -29,6 +29,8 @@ DNS_SERVER_DEVICE = "weave-names"
 """The port of the bridge that leads to these addresses."""
 DNS_SERVER_HOST_PORT = 6753
 """The port of the name server's sockets at the host's own addresses. Clients see port 53."""
+MTU_MIN = 576
+"""Bytes that every IPv4 host accepts; see `--mtu`."""
 MTU_MIN_IPV6 = 1280
 """Linux disables IPv6 on an interface with a smaller MTU (RFC 8200 §5)."""
 MTU_OVERHEAD = 124

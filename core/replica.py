@@ -16,7 +16,7 @@ The parts, in the order in which they first read changed facts:
 | Part | What it decides |
 |---|---|
 | `core/mesh` | whom to connect to, what to tell neighbours, which routes and transports frames take, ESP keys |
-| `core/persistence/incarnations.py` | what to write again after this host's journal was lost or rolled back |
+| `core/membership/incarnations.py` | what to write again after this host's journal was lost or rolled back |
 | `core/dns` | which names this host registers, and what its name server answers |
 | `core/ipam` | which host owns which addresses, and which container gets one |
 | `core/services` | which ports lead to which endpoints |
@@ -155,6 +155,7 @@ from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.policy_objects import PolicyChange
 from core.kernel.reconciler import Reconciler
 from core.membership.ephemeral_hosts import EphemeralHosts
+from core.membership.incarnations import Incarnations
 from core.membership.kubernetes_nodes import ClusterNodes
 from core.membership.migration import Migration
 from core.mesh.encryption_change import EncryptionChange
@@ -163,7 +164,6 @@ from core.mesh.mesh import Mesh
 from core.mesh.overlay import Overlay
 from core.mesh.peer_addresses import PeerAddresses
 from core.mesh.underlay import Underlay
-from core.persistence.incarnations import Incarnations
 from core.persistence.pending_writes import PendingWrites
 from core.policy.enforcement import Enforcement
 from core.policy.workloads import Workloads, workload_names

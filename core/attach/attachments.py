@@ -25,7 +25,6 @@ from core.attach.address_conflicts import AddressConflicts
 from core.attach.exposure import Exposure
 from core.attach.gratuitous_arp import GratuitousArp
 from core.attach.interfaces import Interfaces
-from core.attach.kept_for_restart import KeptForRestart
 from core.attach.requests import (
     PendingAttach,
     PendingDetach,
@@ -60,6 +59,7 @@ from core.kernel.objects import LibnetworkVeth
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
+from core.persistence.kept_for_restart import KeptForRestart
 from core.policy.workloads import Workloads
 from core.types import Address, Cidr, RequestId, cidr_of
 

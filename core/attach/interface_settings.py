@@ -12,6 +12,7 @@ from dataclasses import replace
 from itertools import chain
 
 from core.context import Context
+from core.defaults import MTU_MIN
 from core.events import AttachRequested
 from core.facts.keys import interface_key
 from core.facts.types import InterfaceRecord, gone, put
@@ -23,8 +24,6 @@ ROUTES_MAX = 64
 """The maximum number of routes per interface. The fact is limited to 16 KiB, and containers need only a few."""
 LIMITS, NUMBER_MAX = 4, (1 << 40) - 1
 """The number of bandwidth limit values, and their maximum (one terabit)."""
-MTU_MIN = 576
-"""Bytes that every IPv4 host accepts; see `--mtu`."""
 
 
 def route_of(text: str) -> tuple[str, str]:

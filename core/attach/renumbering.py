@@ -21,6 +21,7 @@ from core.context import Context
 from core.events import DetachRequested
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import attachment_key, link_key, name_key, read_address_key, read_attachment_key
+from core.facts.removed_peers import Position, position
 from core.facts.types import (
     AddressRecord,
     AttachmentRecord,
@@ -35,7 +36,6 @@ from core.ipam.allocator import Allocator
 from core.ipam.leases import RemoteLeases
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import Callback
-from core.ipam.removed_peers import Position, position
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered

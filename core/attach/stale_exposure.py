@@ -14,8 +14,8 @@ from core.component import Component
 from core.context import Context
 from core.events import ContainerGone, KernelDumped
 from core.facts.keys import attachment_key
+from core.facts.removed_peers import removed_peers
 from core.facts.types import AttachmentRecord
-from core.ipam.removed_peers import removed_peers
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED

@@ -22,6 +22,7 @@ from core.context import Context
 from core.events import AddressesProbed, ContainerGone, HandBack, Leave, Prime, RemovePeers, RequestCancelled, Started
 from core.facts.causes import Cause, Reason
 from core.facts.keys import home_key, takeover_key
+from core.facts.removed_peers import Position
 from core.facts.types import HomeRecord, LinkRecord, PeerRecord, RetiredRecord, RingClaim, TakeoverRecord, gone
 from core.ipam import (
     bootstrap,
@@ -56,7 +57,6 @@ from core.ipam.pending_allocations import (
     PendingAllocation,
     SpaceNeeded,
 )
-from core.ipam.removed_peers import Position
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import publish_no_ring
 from core.ipam.space import Space

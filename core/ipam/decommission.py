@@ -19,10 +19,10 @@ from collections.abc import Callable
 from typing import Protocol
 
 from core.context import Context
+from core.facts.removed_peers import removed_peers
 from core.facts.types import NOBODY, AddressRecord, AttachmentRecord, gone
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.peer_names import PeerLabels
-from core.ipam.removed_peers import removed_peers
 from core.ipam.space import Space
 from core.types import PeerName, RequestId
 

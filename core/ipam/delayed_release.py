@@ -19,13 +19,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.attach.kept_for_restart import DOCKER_ID
 from core.context import Context
 from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
 from core.ipam.leases import Leases
 from core.ipam.space import Space
+from core.persistence.kept_for_restart import DOCKER_ID
 from core.types import Address, Cidr
 
 TIMER = "ipam/gone/"

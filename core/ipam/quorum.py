@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterable
 from hashlib import blake2b
 
 from core.context import Context
+from core.facts.removed_peers import removed_peers
 from core.facts.types import NOBODY, RingClaim, SeedAccepted
-from core.ipam.removed_peers import removed_peers
 from core.types import PeerName
 
 TARGETS_MAX = 512

@@ -13,6 +13,7 @@ from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.causes import Mark
 from core.facts.keys import home_key, read_address_key, read_retired_key
+from core.facts.removed_peers import removals, removed_peers
 from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
 from core.ipam.absences import removal_caveat
 from core.ipam.bootstrap import Bootstrap
@@ -22,7 +23,6 @@ from core.ipam.leases import Leases
 from core.ipam.obstacles import Obstacle
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import Delay, PendingAllocation
-from core.ipam.removed_peers import removals, removed_peers
 from core.ipam.ring import RingView
 from core.ipam.space import Space
 from core.ipam.takeover import Takeover

@@ -36,12 +36,12 @@ from dataclasses import replace
 
 from core.context import Context
 from core.facts.keys import node_key, takeover_key
+from core.facts.removed_peers import Position, position, removed_peers, retire
 from core.facts.types import FenceRecord, NodeRecord, RingClaim, SeedAccepted, TakeoverRecord, gone, put
 from core.ipam.absences import removal_caveat
 from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import TARGETS_MAX, ballot_of, required_voters, waits_indefinitely
-from core.ipam.removed_peers import Position, position, removed_peers, retire
 from core.ipam.ring import Ring
 from core.ipam.space import Space
 from core.ipam.takeover_votes import attempts_of, removable, takeovers, unanswered

@@ -31,6 +31,7 @@ from collections.abc import Collection, Iterable
 from core.component import Component
 from core.context import Context
 from core.facts.keys import fence_key, read_fence_key, takeover_key
+from core.facts.removed_peers import removed_peers
 from core.facts.types import (
     FenceRecord,
     LinkRecord,
@@ -43,7 +44,6 @@ from core.facts.types import (
     put,
 )
 from core.ipam.quorum import ballot_of, required_voters
-from core.ipam.removed_peers import removed_peers
 from core.persistence.previous_incarnations import has_recovered
 from core.types import PeerName
 from crdt.fact import Origin

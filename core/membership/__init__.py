@@ -1,1 +1,1 @@
-"""Hosts that join and leave: Kubernetes nodes, ephemeral hosts, departed peers, and migration from Weave Net."""
+"""Hosts that join, leave or lose their state: Kubernetes nodes, ephemeral hosts, and migration from Weave Net."""

@@ -12,10 +12,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from core.attach.interface_settings import MTU_MIN
 from core.component import Component
 from core.context import Context
-from core.defaults import MTU_MIN_IPV6
+from core.defaults import MTU_MIN, MTU_MIN_IPV6
 from core.events import UnderlayChanged
 from core.facts.index import FactIndex
 from core.facts.keys import underlay_key

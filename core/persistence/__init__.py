@@ -1,1 +1,1 @@
-"""Commits facts to the journal, and recovers this host's state after the journal was lost."""
+"""State that outlasts a restart: commits to the journal, saved settings, and facts of previous incarnations."""

@@ -1,7 +1,7 @@
 """Finds the facts of this host's previous incarnations that the current one has not adopted yet.
 
 A host that has lost its journal starts a new incarnation with an empty stream, while its neighbours still have the old
-one. Adopting a stream means republishing its facts. `core.persistence.incarnations` does this for most facts, and the
+one. Adopting a stream means republishing its facts. `core.membership.incarnations` does this for most facts, and the
 allocator for ranges and leases. Until then, this host allocates nothing, because only the old stream records which
 addresses are in use and which ranges were granted to other hosts.
 """

@@ -27,7 +27,7 @@ from core.kernel.nat_objects import Services as KernelServices
 from core.kernel.objects import KernelObject
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
-from core.persistence.incarnations import Incarnations
+from core.membership.incarnations import Incarnations
 from core.services.commands import Commands
 from core.services.describe import UnhealthyEndpoints, describe
 from core.services.listeners import EndpointSelection, HostState, Listeners, compute_listeners

@@ -48,7 +48,7 @@ class Status:
     alarms: tuple[str, ...]
     """Problems that need an operator's attention, one line each."""
     kept: tuple[str, ...] = ()
-    """Exited Docker containers with state to restore at their next start; see `core.attach.kept_for_restart`."""
+    """Exited Docker containers with state to restore at their next start; see `core.persistence.kept_for_restart`."""
     policy: PolicyStatus | None = None
     """Network policy; None if there is none."""
     workloads: Mapping[str, str] = field(default_factory=dict)

@@ -32,8 +32,8 @@ from adapters.shared.password import VARIABLE
 from adapters.shared.saved_config import CONFIG, KEY, TOKEN
 from adapters.shared.weave_net import handover
 from adapters.shared.weave_net.report import parse_report
-from core.attach.kept_for_restart import DOCKER_ID
 from core.kernel.plan import EXPOSED
+from core.persistence.kept_for_restart import DOCKER_ID
 
 TABLE = "inet weave-import"
 BLOCK = "table %s { chain input { type filter hook input priority -30; tcp dport %d drop; tcp sport %d drop; }; }"

@@ -13,9 +13,9 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, Generic, TypeVar, cast
 
+from core.facts.removed_peers import removed_peers
 from core.facts.types import NAMES, Body, parse
 from core.ipam.peer_names import PeerLabels
-from core.ipam.removed_peers import removed_peers
 from core.types import Address, PeerName, address_text, utc_text
 from core.views.past import Past
 from core.views.why.history import HistoryFact

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from core.facts.removed_peers import removed_peers
 from core.facts.types import FenceRecord, TakeoverRecord, put
-from core.ipam.removed_peers import removed_peers
 from tests.laws.ipam_cluster import Cluster
 from tests.unit.core.ipam.test_takeover import ask_to_remove, remove
 

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from core.attach.kept_for_restart import ENDED_MAX
 from core.effects import Answer, Ok
 from core.events import (
     AttachRequested,
@@ -23,6 +22,7 @@ from core.events import (
     RestoreNames,
 )
 from core.facts.types import KeptRecord
+from core.persistence.kept_for_restart import ENDED_MAX
 from core.types import Instant, RequestId
 from tests.unit.core.playbook import ME, Playbook, config, of
 

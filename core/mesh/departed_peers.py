@@ -11,8 +11,8 @@ from functools import cached_property
 
 from core.context import Context
 from core.facts.keys import home_key, peer_key
+from core.facts.removed_peers import removed_peers
 from core.facts.types import HomeRecord, PeerRecord
-from core.ipam.removed_peers import removed_peers
 from core.mesh.underlay import addresses_of
 from core.types import HostPort, PeerName, address_text
 
