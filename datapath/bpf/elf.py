@@ -10,7 +10,7 @@ import struct
 from dataclasses import dataclass
 from pathlib import Path
 
-OBJECT = Path(__file__).parent / "bpf" / "weave.bpf.o"
+OBJECT = Path(__file__).with_name("weave.bpf.o")
 MAPS = "maps"
 MAP_SIZE = 20
 PROGRAMS = ("vxlan_out", "vxlan_in", "tap_in", "underlay_in", "from_container", "to_container", "from_names")
