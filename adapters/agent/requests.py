@@ -31,7 +31,10 @@ class Requests(AgentPart):
     async def ask(self, make: Callable[[RequestId], Event]) -> Ok | Refusal:
         """Send the event that `make` builds for a new request ID, and await the reply. Cancellation is propagated."""
         if len(self._waiting) >= WAITING_MAX:
-            return Refusal(f"{WAITING_MAX} requests wait already; see 'weave status ipam' for what they wait for")
+            return Refusal(
+                f"too many pending requests (limit {WAITING_MAX}); run 'weave status ipam' to see what they are "
+                "waiting for"
+            )
         self._last += 1
         request = RequestId(self._last)
         future: asyncio.Future[Ok | Refusal] = asyncio.get_running_loop().create_future()

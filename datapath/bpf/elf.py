@@ -75,14 +75,12 @@ def read(path: Path = OBJECT) -> Object:
     try:
         return _parse(data)
     except (struct.error, IndexError, KeyError, UnicodeDecodeError, StopIteration) as error:
-        raise InvalidObjectFile(f"{path} is damaged ({error!r}); install weavenet again") from error
+        raise InvalidObjectFile(f"{path} is damaged ({error!r}); reinstall weavenet") from error
 
 
 def _parse(data: bytes) -> Object:
     if data[:6] != b"\x7fELF\x02\x01":
-        raise InvalidObjectFile(
-            "the data path's programs are not a 64-bit little-endian ELF object; install weavenet again"
-        )
+        raise InvalidObjectFile("the eBPF object is not a 64-bit little-endian ELF file; reinstall weavenet")
     sections = _sections(data)
     by_name = {section.name: index for index, section in enumerate(sections)}
     symbols = next(section for section in sections if section.kind == SECTION_SYMBOLS)

@@ -54,7 +54,7 @@ def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
         case PolicyChange():
             maps.change(item)
         case PolicyTables():
-            raise ObjectConflict("the tables of network policy are changed by PolicyChange only")
+            raise ObjectConflict("the network policy tables can be changed only by PolicyChange")
 
 
 def remove(item: PolicyObject, maps: PolicyMaps) -> bool:

@@ -210,7 +210,7 @@ class PolicyMaps:
             if error.errno not in (errno.E2BIG, errno.ENOSPC):
                 raise
             count = syscall.map_shape(fd)[3]
-            why = f"the table '{name}' of network policy holds {count} entries, its limit"
+            why = f"the network policy map '{name}' is full ({count} entries)"
             raise OSError(errno.ENOSPC, why) from error
 
     def _items(self, name: str, key_size: int, value_size: int) -> Iterator[tuple[bytes, bytes]]:

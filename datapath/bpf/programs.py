@@ -257,7 +257,9 @@ class Programs:
     def set_tree(self, source: ShortId, tree: TreeValue) -> None:
         """Set the broadcast tree of a source. Raises: ValueError when there are too many children."""
         if len(tree.children) > CHILDREN_MAX:
-            raise ValueError(f"{len(tree.children)} neighbours in one broadcast tree; {CHILDREN_MAX} are the limit")
+            raise ValueError(
+                f"{len(tree.children)} neighbours in one broadcast tree exceed the limit of {CHILDREN_MAX}"
+            )
         parent = self._addresses.number(tree.parent) if tree.parent else 0
         head = TREE.pack(parent, tree.parent_number or 0, len(tree.children))
         value = (head + b"".join(map(self._pack, tree.children))).ljust(TREE_SIZE, b"\0")
@@ -309,7 +311,7 @@ class Programs:
         if not subnets:
             syscall.map_delete(self._maps["ports"], key)
             return
-        assert len(subnets) <= MEMBERSHIPS_MAX, "an interface has no more addresses"
+        assert len(subnets) <= MEMBERSHIPS_MAX, "an interface cannot have more addresses than this"
         value = COUNT.pack(len(subnets), membership.is_open)
         for length, address in (PREFIX.unpack(_prefix(cidr)) for cidr in subnets):
             value += SUBNET.pack(address, ((1 << length) - 1 << (128 - length)).to_bytes(16, "big"))

@@ -79,7 +79,7 @@ def map_create(kind: int, key_size: int, value_size: int, max_entries: int, flag
     except PermissionError as error:
         if not maps_count_as_locked_memory(os.uname().release):
             raise
-        why = f"not permitted, or too little memory may be locked for map {name}: see 'ulimit -l'"
+        why = f"cannot create map {name}: not permitted, or the locked memory limit is too low; see 'ulimit -l'"
         raise PermissionError(errno.EPERM, why) from error
 
 
@@ -147,7 +147,7 @@ def prog_load(instructions: bytes, name: str) -> int:
             return _load(instructions, name, log)
         except OSError as error:
             words = log.value.decode(errors="replace").strip().splitlines()[-3:]
-            raise OSError(error.errno, f"the kernel refused program {name}: {' / '.join(words)}") from error
+            raise OSError(error.errno, f"the verifier rejected program {name}: {' / '.join(words)}") from error
 
 
 def attach_to_ingress(prog_fd: int, ifindex: int) -> int:
@@ -251,7 +251,7 @@ def _info(fd: int, before: bytes) -> bytearray:
 def _call(command: int, buffer: ctypes.Array[ctypes.c_char]) -> int:
     machine = platform.machine()
     if machine not in NUMBERS:
-        raise OSError(errno.ENOSYS, f"the number of bpf(2) on {machine} is not known here")
+        raise OSError(errno.ENOSYS, f"the bpf(2) syscall number is unknown for {machine}")
     result: int = _libc.syscall(NUMBERS[machine], command, buffer, len(buffer))
     if result < 0:
         number = ctypes.get_errno()

@@ -63,7 +63,7 @@ def kernel_findings(case: Case) -> Iterator[Finding]:
     """Yield all findings on the kernel, its devices, routes and rules."""
     yield _version()
     if os.geteuid() != 0:
-        yield Finding(WRONG, "rights", "not root, so devices and rules cannot be looked at", "run it as root")
+        yield Finding(WRONG, "rights", "cannot inspect devices and rules without root", "run this as root")
         return
     checks: tuple[tuple[str, Callable[[], Iterable[Finding]]], ...] = (
         ("kernel features", lambda: _features(case)),
@@ -83,7 +83,7 @@ def kernel_findings(case: Case) -> Iterator[Finding]:
             yield from check()
         except OPERATING_ERRORS as error:
             # One failed check must not hide the results of the others.
-            yield Finding(LOOK, what, f"cannot be looked at: {error}", "run this again, and report it if it persists")
+            yield Finding(LOOK, what, f"check failed: {error}", "run this again, and report it if it persists")
 
 
 def _version() -> Finding:
@@ -92,7 +92,10 @@ def _version() -> Finding:
     is_new = numbers is not None and tuple(map(int, numbers.groups())) >= KERNEL_MIN
     wanted = ".".join(map(str, KERNEL_MIN))
     return Finding(
-        OK if is_new else WRONG, "kernel", f"{release}; {wanted} is needed", "" if is_new else "boot a newer one"
+        OK if is_new else WRONG,
+        "kernel",
+        f"{release}; {wanted} or later is required",
+        "" if is_new else "upgrade the kernel",
     )
 
 
@@ -110,24 +113,26 @@ def _features(case: Case) -> Iterator[Finding]:
         yield Finding(WRONG, "encryption", what, advice)
     elif why:
         reason, _, advice = why.partition(": ")
-        text = f"the sleeve encrypts, VXLAN cannot: {reason}"
+        text = f"IPsec is unavailable, so encryption runs in userspace (sleeve): {reason}"
         yield Finding(LOOK, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
     elif has_ipv6() and not has_esp_ipv6():
-        text = "VXLAN can be encrypted by the kernel, but not by IPv6"
-        advice = "load the module esp6 (CONFIG_INET6_ESP) if hosts are connected by IPv6"
+        text = "the kernel can encrypt VXLAN over IPv4, but not over IPv6"
+        advice = "load the esp6 module (CONFIG_INET6_ESP) if hosts are connected over IPv6"
         yield Finding(LOOK, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
     else:
-        yield Finding(OK, "encryption", "VXLAN can be encrypted by the kernel")
+        yield Finding(OK, "encryption", "the kernel can encrypt VXLAN (IPsec ESP)")
     needs_ipv6 = 6 in _versions(case)
     if needs_ipv6 and not has_ipv6():
-        yield Finding(WRONG, "IPv6", "--ipalloc-range has it, the kernel has not", "boot without 'ipv6.disable=1'")
+        yield Finding(
+            WRONG, "IPv6", "required by --ipalloc-range, but disabled in the kernel", "boot without 'ipv6.disable=1'"
+        )
 
 
 def nftables_findings() -> Iterator[Finding]:
     """Yield whether nft and the kernel accept the tables of exposed hosts and of services."""
     try:
         nftables.check(nat.trial_script())
-        yield Finding(OK, "nftables", "filters and source NAT in tables of our own")
+        yield Finding(OK, "nftables", "filtering and source NAT are supported")
     except OSError as error:
         advice = _nftables_advice(error, "nf_tables, nft_ct, nft_masq and nf_nat", "weave expose")
         yield Finding(WRONG, "nftables", error.strerror or str(error), advice)
@@ -142,9 +147,9 @@ def nftables_findings() -> Iterator[Finding]:
 def _nftables_advice(error: OSError, modules: str, command: str) -> str:
     """Return what to do about a script that nft has not accepted. It needs `modules`, and `command` needs it."""
     if error.errno == errno.ENOPKG:
-        return f"{HINTS[errno.ENOPKG]}: '{command}' needs it"
+        return f"{HINTS[errno.ENOPKG]}: required by '{command}'"
     if error.errno in nftables.NO_TABLE:
-        return f"load the modules {modules}: '{command}' needs it"
+        return f"load the modules {modules}: required by '{command}'"
     if is_transient(error):
         return "the host is overloaded, or another program is changing many firewall rules; run this again"
     return HINTS.get(number_of(error), HINT)
@@ -153,26 +158,26 @@ def _nftables_advice(error: OSError, modules: str, command: str) -> str:
 def _devices(case: Case) -> Iterator[Finding]:
     bridge, overlay = find(case.bridge), find(f"vxlan-{case.port}")
     if bridge is not None and not host_devices.is_bridge(bridge):
-        text = f"{case.bridge} is {bridge.kind or 'hardware'}, not a bridge"
+        text = f"{case.bridge} is {bridge.kind or 'a physical device'}, not a bridge"
         yield Finding(WRONG, "devices", text, "remove or rename it, or launch with --weave-bridge")
     if overlay is not None and not host_devices.is_overlay(overlay):
-        text = f"vxlan-{case.port} exists and is not our overlay device"
+        text = f"vxlan-{case.port} exists but is not weavenet's VXLAN device"
         yield Finding(WRONG, "devices", text, "remove it, or launch with another --port")
     for link in interfaces():
         is_rival = link.kind == "vxlan" and link.name != f"vxlan-{case.port}"
         if is_rival and host_devices.vxlan_port(link) == case.port:
-            text = f"{link.name} has UDP port {case.port}, which our overlay device needs"
-            yield Finding(WRONG, "devices", text, "give it another port, or launch with another --port")
+            text = f"{link.name} uses UDP port {case.port}, which weavenet's VXLAN device needs"
+            yield Finding(WRONG, "devices", text, "change its port, or launch with another --port")
     left = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
     if left:
-        text = f"{', '.join(left)} of an earlier Weave Net are still there"
+        text = f"devices from Weave Net still exist: {', '.join(left)}"
         if left == ["datapath"]:
             yield Finding(LOOK, "devices", text, "'weave import --clean' removes it after the migration")
         else:
             advice = "migrate this host with 'weave import'; a 'weave reset' would disconnect its containers"
             yield Finding(WRONG, "devices", text, advice)
     if bridge is None and not left:
-        yield Finding(OK, "devices", f"no bridge {case.bridge} yet, and nothing in its way")
+        yield Finding(OK, "devices", f"bridge {case.bridge} does not exist yet, and there are no conflicting devices")
     elif (
         bridge is not None and host_devices.is_bridge(bridge) and (overlay is None or host_devices.is_overlay(overlay))
     ):
@@ -183,7 +188,7 @@ def _devices(case: Case) -> Iterator[Finding]:
 def _mtu(case: Case) -> Finding:
     bridge, link_mtu = find(case.bridge), underlay_mtu(case.peers, ignore_device=case.bridge)
     mtu = bridge.mtu if bridge is not None and host_devices.is_bridge(bridge) else case.mtu or link_mtu - case.overhead
-    text = f"{mtu} for containers, {link_mtu} on the way to other hosts"
+    text = f"{mtu} for containers, {link_mtu} on the underlay"
     is_ipv6 = any(":" in host_port_of(peer).host for peer in case.peers)
     vxlan_overhead = VXLAN_OVERHEAD_IPV6 if is_ipv6 else VXLAN_OVERHEAD
     if mtu + vxlan_overhead > link_mtu:
@@ -191,7 +196,7 @@ def _mtu(case: Case) -> Finding:
             WRONG,
             "MTU",
             f"{text}: VXLAN adds {vxlan_overhead}",
-            f"launch with --mtu {link_mtu - case.overhead} on all hosts, and attach containers again",
+            f"launch with --mtu {link_mtu - case.overhead} on all hosts, and reattach the containers",
         )
     if case.has_password and mtu + case.overhead > link_mtu:
         return Finding(
@@ -210,7 +215,7 @@ def _ranges(case: Case) -> Iterator[Finding]:
             advice = "choose another --ipalloc-range on all hosts, or remove the route"
             yield Finding(WRONG, "address range", f"{each} overlaps with this host's route {route}", advice)
         else:
-            yield Finding(OK, "address range", f"{each} overlaps with no route of this host")
+            yield Finding(OK, "address range", f"{each} does not overlap with any route on this host")
 
 
 def _forwarding(case: Case) -> Iterator[Finding]:
@@ -225,22 +230,22 @@ def _forwarding(case: Case) -> Iterator[Finding]:
         yield Finding(
             WRONG,
             "forwarding",
-            f"{', '.join(where)} need it, but the host forwards no {names}",
+            f"IP forwarding is disabled for {names}, but is required for {', '.join(where)}",
             "sysctl net.ipv4.ip_forward=1",
         )
     elif not found.is_whole:
         yield Finding(
-            WRONG, "forwarding", "the rules of the exposed host are not whole", "launch weave: it repairs them"
+            WRONG, "forwarding", "the NAT and forwarding rules are incomplete", "run 'weave launch' to repair them"
         )
     else:
-        yield Finding(OK, "forwarding", f"the host forwards for {', '.join(where)}, and its rules are whole")
+        yield Finding(OK, "forwarding", f"IP forwarding is enabled for {', '.join(where)}, and the rules are complete")
     for device in ("all", case.bridge):
         file = Path(REVERSE_PATH.format(device))
         if file.exists() and file.read_text(encoding="ascii").strip() == STRICT:
-            text = (
-                f"rp_filter of {device} is strict: packets of containers that come and go by different hosts are lost"
+            text = f"rp_filter is strict on {device}: asymmetrically routed container traffic is dropped"
+            yield Finding(
+                LOOK, "forwarding", text, f"if routing is asymmetric, run: sysctl net.ipv4.conf.{device}.rp_filter=2"
             )
-            yield Finding(LOOK, "forwarding", text, f"if there are such, sysctl net.ipv4.conf.{device}.rp_filter=2")
 
 
 def conntrack_findings() -> Iterator[Finding]:
@@ -266,11 +271,11 @@ def _translated(case: Case) -> Iterator[Finding]:
     finally:
         for fd in maps.values():
             os.close(fd)
-    text = f"{usage.count} between containers in the last five minutes; {usage.count_max} can be remembered"
+    text = f"{usage.count} between containers in the last five minutes; the table holds {usage.count_max}"
     if usage.count < NEARLY_FULL * usage.count_max:
         yield Finding(OK, "translated connections", text)
         return
-    advice = "spread the containers that call services over more hosts"
+    advice = "spread the clients of services over more hosts"
     yield Finding(LOOK, "translated connections", f"{text}, so idle ones may break", advice)
 
 

@@ -32,11 +32,11 @@ def mark_findings(bridge: str, port: int) -> Iterator[Finding]:
     lines, unreadable = _ruleset()
     rules += _in_nftables(lines, skipped={f"{FAMILIES.get(program)} {table}" for program, table, _ in saved})
     if unreadable:
-        text = f"nft crashes on tables that a newer nft has written, so they were not checked: {', '.join(unreadable)}"
+        text = f"nft crashes on tables written by a newer nft, so these were not checked: {', '.join(unreadable)}"
         yield Finding(LOOK, "firewall", text, "weavenet is not affected; a newer nft can list them")
     spares_us = re.compile(rf'(! -i |iif(name)? != "){re.escape(bridge)}[" ]')
     advice = (
-        f"let it change only its own bits (a mask such as 0xffff), or skip packets from {bridge} "
+        f"restrict the rule to its own bits (a mask such as 0xffff), or exclude packets from {bridge} "
         f"""('! -i {bridge}', 'iifname != "{bridge}"') and to UDP port {port}"""
     )
     for rule in [rule for rule in rules if not spares_us.search(rule)][:RULES_MAX]:
@@ -76,7 +76,7 @@ def _in_nftables(lines: list[str], *, skipped: set[str]) -> Iterator[str]:
         if word in place:
             place[word] = rest.partition(" {")[0]
         elif WHOLE_IN_NFTABLES.search(line) and place["table"] not in skipped:
-            yield f"nftables' chain {place['table']} {place['chain']}: {line}"
+            yield f"nftables chain {place['table']} {place['chain']}: {line}"
 
 
 def _lines(program: str, *words: str) -> list[str]:

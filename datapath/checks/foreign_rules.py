@@ -30,29 +30,30 @@ def foreign_findings(bridge: str, port: int, versions: Iterable[int]) -> Iterato
 def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bool) -> Iterator[Finding]:
     for program, shown in iptables_accept.chains(versions, "INPUT"):
         if iptables_accept.would_drop(shown, "INPUT") and not _mentions(shown, port):
-            text = f"{program} drops incoming packets unless a rule allows them, and no rule of INPUT names our ports"
-            advice = f"let in TCP {port - 1}, UDP {port - 1} and UDP {port} from all other hosts"
+            text = f"{program} drops incoming packets by default, and no INPUT rule mentions weavenet's ports"
+            advice = f"allow TCP {port - 1}, UDP {port - 1} and UDP {port} from all other hosts"
             yield Finding(LOOK, "firewall", text, advice)
     for program, shown in iptables_accept.chains(versions):
         if iptables_accept.would_drop(shown):
             missing = [rule for rule in iptables_accept.marked(bridge) if iptables_accept.is_missing(rule, shown)]
             is_passed = not missing or iptables_accept.is_present(iptables_accept.MARK_ALONE, shown)
-            what = f"{program} drops forwarded packets unless a rule allows them"
+            what = f"{program} drops forwarded packets by default"
             if has_edge and not is_passed:
                 commands = " && ".join(f"{program} -A FORWARD {rule.text}" for rule in missing)
-                advice = f"launch weave, which appends its rules, or run: {commands}"
-                yield Finding(WRONG, "firewall", f"{what}, also what comes through this exposed host", advice)
+                advice = f"run 'weave launch', which appends its rules, or run: {commands}"
+                yield Finding(WRONG, "firewall", f"{what}, including the traffic of this exposed host", advice)
             else:
                 how = (
-                    "rules of ours accept what the exposed host forwards"
+                    "weavenet's rules accept the traffic of this exposed host"
                     if is_passed
                     else "'weave expose' adds the rules it needs"
                 )
                 yield Finding(OK, "firewall", f"{what}; {how}")
     for program in iptables_accept.missing(iptables_accept.within(bridge), iptables_accept.filtered_versions()):
-        text = f"{program} drops broadcast and multicast between containers: this host filters what bridges pass on"
+        text = f"{program} drops broadcast and multicast between containers, because this host filters bridged traffic"
         advice = (
-            f"launch weave, which appends a rule, or do: {program} -A FORWARD {iptables_accept.within(bridge).text}"
+            f"run 'weave launch', which appends a rule, or run: {program} -A FORWARD "
+            f"{iptables_accept.within(bridge).text}"
         )
         yield Finding(LOOK, "firewall", text, advice)
 
@@ -61,13 +62,13 @@ def _nftables(bridge: str, *, has_edge: bool) -> Iterator[Finding]:
     try:
         chains = [chain for chain in nftables.list_chains() if chain.get("hook") == "forward"]
     except OSError as error:
-        yield Finding(LOOK, "firewall", f"rules of nftables cannot be seen: {error.strerror}", "see 'nftables' above")
+        yield Finding(LOOK, "firewall", f"cannot read the nftables rules: {error.strerror}", "see 'nftables' above")
         return
     for chain in chains:
         if chain.get("policy") == "drop" and not _is_known(chain):
             where = f"{chain['family']} {chain['table']} {chain['name']}"
-            text = f"nftables' chain {where} drops forwarded packets unless a rule allows them"
-            advice = f"let its owner add: iifname {bridge} accept; oifname {bridge} accept"
+            text = f"nftables chain {where} drops forwarded packets by default"
+            advice = f"add to that chain: iifname {bridge} accept; oifname {bridge} accept"
             yield Finding(WRONG if has_edge else LOOK, "firewall", text, advice)
     if any((chain["family"], chain["table"]) == FIREWALLD for chain in chains):
         yield _firewalld(bridge, has_edge=has_edge)
@@ -76,14 +77,14 @@ def _nftables(bridge: str, *, has_edge: bool) -> Iterator[Finding]:
 def _firewalld(bridge: str, *, has_edge: bool) -> Finding:
     zone = _zone_of(bridge)
     if zone is None:
-        text = f"firewalld did not say within {ZONE_TIMEOUT_S} s in which zone it has {bridge}"
+        text = f"firewalld did not report the zone of {bridge} within {ZONE_TIMEOUT_S} s"
         return Finding(LOOK, "firewall", text, f"it should be 'trusted': firewall-cmd --get-zone-of-interface={bridge}")
-    text = f"firewalld has {bridge} in zone {zone}" if zone else f"firewalld knows no zone for {bridge}"
+    text = f"firewalld has {bridge} in zone {zone}" if zone else f"firewalld has no zone for {bridge}"
     if zone == "trusted":
         return Finding(OK, "firewall", text)
     advice = (
         f"firewall-cmd --permanent --zone=trusted --add-interface={bridge} && firewall-cmd --reload; "
-        "nobody else can add rules to its chains"
+        "other programs cannot add rules to its chains"
     )
     return Finding(WRONG if has_edge and not zone else LOOK, "firewall", text, advice)
 

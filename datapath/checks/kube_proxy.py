@@ -39,10 +39,13 @@ def kube_proxy_findings(ranges: Iterable[str]) -> Iterator[Finding]:
             continue
         told = ", ".join(map(str, found))
         if any(int(other[0]) <= int(network[0]) and int(network[-1]) <= int(other[-1]) for other in found):
-            yield Finding(OK, "kube-proxy", f"it knows that {each} are pods")
+            yield Finding(OK, "kube-proxy", f"its cluster CIDR covers {each}")
             continue
-        text = f"it takes {told} for pods, but pods are in {each}: who is called through a service sees this host"
-        advice = f"give kube-proxy --cluster-cidr={each} (clusterCIDR in its configuration), or weave {told}"
+        text = (
+            f"its cluster CIDR is {told}, but pods are in {each}: service traffic is masqueraded, so pods see this "
+            "node's address instead of the client's"
+        )
+        advice = f"run kube-proxy with --cluster-cidr={each} (clusterCIDR in its configuration), or weave with {told}"
         yield Finding(WRONG, "kube-proxy", text, f"{advice} (IPALLOC_RANGE)")
 
 

@@ -91,7 +91,7 @@ def items_of(answer: str) -> list[dict[str, Any]]:
     try:
         found = json.loads(answer)["nftables"]
     except (ValueError, LookupError, TypeError) as error:
-        raise OSError(errno.EPROTO, f"nft gave an answer that is not understood: {answer[:MESSAGE_MAX]!r}") from error
+        raise OSError(errno.EPROTO, f"cannot parse the output of nft: {answer[:MESSAGE_MAX]!r}") from error
     return [item for item in found if isinstance(item, dict)]
 
 
@@ -164,7 +164,9 @@ def run(*words: str, script: Script | None = None) -> str:
     said = " ".join(done.stderr.split())[:MESSAGE_MAX]
     number = next((number for number in ERRORS if os.strerror(number) in said), errno.EIO)
     if number == errno.EIO and "-j" in words and WITHOUT_JSON.search(run_tool("nft", "-V").stdout):
-        raise OSError(errno.ENOPKG, "nft was built without JSON: install a package nftables that has it (see 'nft -V')")
+        raise OSError(
+            errno.ENOPKG, "nft was built without JSON support: install an nftables package that has it (see 'nft -V')"
+        )
     # OSError picks the subclass for these numbers, by which callers recognise them.
     raise (OSError if number in (errno.ENOENT, errno.EEXIST) else ToolError)(number, f"nft: {said}")
 
@@ -189,7 +191,7 @@ def run_tool(program: str, *words: str, text: str | None = None) -> subprocess.C
     except FileNotFoundError as error:
         raise OSError(errno.ENOPKG, f"{program} is not installed") from error
     except subprocess.TimeoutExpired as error:
-        raise ToolError(errno.EAGAIN, f"{program} did not answer within {TIMEOUT_S} s") from error
+        raise ToolError(errno.EAGAIN, f"{program} timed out after {TIMEOUT_S} s") from error
     if done.returncode < 0:
         raise ToolCrashError(errno.ENOEXEC, f"{program} crashed: {signal.strsignal(-done.returncode)}")
     return done

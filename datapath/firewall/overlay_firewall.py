@@ -112,8 +112,8 @@ def unsupported_reason() -> str:
             overlay_firewall_by_ipsec.check_support(TRIAL_PORT)
         except OSError:
             return (
-                f"nothing in this kernel can keep plain VXLAN out, as a password demands ({error.strerror}): load the "
-                "module nf_tables (with CONFIG_NF_TABLES_INET), or xfrm_user (CONFIG_XFRM_USER)"
+                f"the kernel cannot block unencrypted VXLAN, which is required with a password ({error.strerror}): "
+                "load the module nf_tables (with CONFIG_NF_TABLES_INET), or xfrm_user (CONFIG_XFRM_USER)"
             )
     return ""
 
@@ -146,7 +146,7 @@ def allow(name: str, address: str) -> None:
     try:
         nftables.change_table(TABLE, [_element("add", name, address)])
     except FileNotFoundError as error:
-        raise BlockingIOError(errno.EAGAIN, "the guard is not there yet") from error
+        raise BlockingIOError(errno.EAGAIN, "the overlay firewall is not installed yet") from error
 
 
 def disallow(name: str, address: str) -> bool:

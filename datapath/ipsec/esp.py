@@ -84,7 +84,9 @@ class Esp:
         Raises: ObjectConflict, OSError (EAGAIN: the secret is not known yet, EKEYREVOKED: the key was used before).
         """
         if item.port != self._port:
-            raise ObjectConflict(f"an association for UDP port {item.port}, and ours is {self._port}")
+            raise ObjectConflict(
+                f"security association for UDP port {item.port}, but the overlay uses port {self._port}"
+            )
         key = self._key(item)
         selector = _selector(item.address, item.port, IN if item.is_inbound else OUT)
         # Outgoing packets may have any of the host's addresses, as the route demands. Incoming packets are matched by
@@ -96,7 +98,9 @@ class Esp:
         try:
             xfrm.add_association(SecurityAssociation(selector, source, destination, item.spi, self._reqid), key)
         except FileExistsError as error:
-            raise ObjectConflict(f"SPI {item.spi:#x} towards {destination} is in use by another association") from error
+            raise ObjectConflict(
+                f"SPI {item.spi:#x} for {destination} is in use by another security association"
+            ) from error
         self._used_keys[(item.session, item.epoch, item.from_dialler)] = True
         self._installed[item.key] = item
 
@@ -116,7 +120,7 @@ class Esp:
         Raises: ObjectConflict, OSError.
         """
         if item.port != self._port:
-            raise ObjectConflict(f"a seal for UDP port {item.port}, and ours is {self._port}")
+            raise ObjectConflict(f"IPsec policy for UDP port {item.port}, but the overlay uses port {self._port}")
         there = {policy.direction: policy for policy in self._policies() if _neighbour(policy.selector) == item.address}
         for direction, spi in ((IN, 0), (OUT, item.spi)):
             wanted = Policy(_selector(item.address, item.port, direction), direction, self._reqid, spi)
@@ -125,7 +129,7 @@ class Esp:
                     xfrm.add_policy(wanted)
                 except FileExistsError as error:
                     raise ObjectConflict(
-                        f"somebody else's IPsec policy covers UDP port {item.port} of {item.address}"
+                        f"another program's IPsec policy covers UDP port {item.port} of {item.address}"
                     ) from error
             elif there[direction] != wanted:
                 xfrm.replace_policy(wanted)
@@ -162,7 +166,7 @@ class Esp:
         # Keys of ended sessions need not be remembered: their secrets are gone, so nobody can derive these keys again.
         self._used_keys = {used: True for used in self._used_keys if self._secret_of(used[0]) is not None}
         if (item.session, item.epoch, item.from_dialler) in self._used_keys:
-            raise OSError(errno.EKEYREVOKED, f"key {item.epoch} of session {item.session} has served before")
+            raise OSError(errno.EKEYREVOKED, f"key {item.epoch} of session {item.session} has already been used")
         direction = key_derivation.FROM_DIALLER if item.from_dialler else key_derivation.FROM_ACCEPTOR
         salt = key_derivation.derive(secret, SALT, direction, item.epoch)[:SALT_SIZE]
         return key_derivation.derive(secret, key_derivation.ESP, direction, item.epoch) + salt

@@ -57,7 +57,7 @@ def allow(address: str) -> None:
     """Add an exception for an address. Raises: OSError; EAGAIN while there is no overlay firewall."""
     found = observe()
     if found is None:
-        raise BlockingIOError(errno.EAGAIN, "the guard is not there yet")
+        raise BlockingIOError(errno.EAGAIN, "the overlay firewall is not installed yet")
     _add(*_exceptions(found[0], address))
 
 

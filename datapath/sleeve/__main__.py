@@ -47,7 +47,7 @@ def _serve(control: socket.socket, config: Place, directory: str) -> int:
         # The answer is cached. Later no file may be readable: the root folder of a Docker plugin is closed to others.
         is_aegis_fast()
         worker = Worker(control, config, directory)
-        what = "the agent needs the capabilities SETUID and SETGID, so that the sleeve can give up root's rights"
+        what = "the agent needs the capabilities SETUID and SETGID so that the sleeve can drop root privileges"
         drop_privileges(config.port)
         what = config.tap
         worker.run()

@@ -33,7 +33,7 @@ CPU_INFO = Path("/proc/cpuinfo")
 
 # Without this call, the library computes all ciphers in plain C, which makes AEGIS sixty times as slow.
 if lib.sodium_init() < 0:
-    raise ImportError("libsodium cannot be used here")
+    raise ImportError("cannot initialise libsodium")
 
 Pointer = Any
 """`unsigned char *` of cffi, which has no types."""
@@ -85,7 +85,7 @@ class Aead:
 
     def prepared_run(self, *key: int) -> list[Any]:
         """Return the cached list for runs of a shape. A new one is empty, and the caller fills it."""
-        assert len(key) == 3, "one shape"
+        assert len(key) == 3, "a shape has three dimensions"
         found = self.prepared_runs.get(key)
         if found is None:
             if len(self.prepared_runs) >= RUNS_MAX:
@@ -96,7 +96,7 @@ class Aead:
 
 def make(cipher: int, key: bytes) -> Aead:
     """Return a cipher with a key of `KEY_SIZES` bytes."""
-    assert len(key) == KEY_SIZES[cipher], "a key of another cipher"
+    assert len(key) == KEY_SIZES[cipher], "the key size must match the cipher"
     return _MAKERS[cipher](key)
 
 

@@ -20,8 +20,8 @@ class Buffer:
 
     def __init__(self, size: int, before: int = 0) -> None:
         """`before` is the number of bytes in front of offset 0, which only `data` and `pointer` reach."""
-        assert size % 8 == before % 8 == 0, "seen as words of 8 bytes as well"
-        assert sys.byteorder == "little", "headers are read as words of the machine"
+        assert size % 8 == before % 8 == 0, "the buffer is also accessed as 64-bit words"
+        assert sys.byteorder == "little", "headers are read as native words"
         self.data = bytearray(before + size)
         """The memory; never resized."""
         self.view = memoryview(self.data)[before:]

@@ -159,7 +159,7 @@ def test_who_wants_no_restart_gets_none(host: SystemdHost) -> None:
     host.run("weave", "upgrade", "--force")
     assert host.agent() == "0"
     assert host.run("cat", "/run/weave/weave.pid").split()[0] != pid
-    assert "no agent starts when this host boots" in host.run("weave", "doctor")
+    assert "the agent does not start at boot" in host.run("weave", "doctor")
 
 
 def test_an_agent_of_an_earlier_version_becomes_the_units_by_an_upgrade(host: SystemdHost) -> None:

@@ -106,13 +106,13 @@ def test_a_port_that_somebody_has_is_named_with_the_option_that_changes_it(
             "ip link add other type vxlan id 7 dstport 6784 dev to-B",
             "ip link del other",
             "devices",
-            "other has UDP port 6784",
+            "other uses UDP port 6784",
         ),
         (
             "ip link add vethwe-bridge type veth",
             "ip link del vethwe-bridge",
             "devices",
-            "vethwe-bridge of an earlier Weave Net",
+            "devices from Weave Net still exist: vethwe-bridge",
         ),
         (
             "ip route add 10.33.0.0/16 dev to-B",
@@ -150,14 +150,14 @@ def test_others_who_drop_what_they_do_not_know_are_named(lab: Lab, backend: str)
         for chain in ("FORWARD", "INPUT"):
             do(lab, tool, "-P", chain, "DROP")
             stack.callback(lambda chain=chain: do(lab, tool, "-P", chain, "ACCEPT"))
-        assert f"{tool} drops forwarded packets unless a rule allows them" in about(lab, "firewall", OK)
-        assert "let in TCP 6783, UDP 6783 and UDP 6784" in about(lab, "firewall", LOOK)
+        assert f"{tool} drops forwarded packets by default" in about(lab, "firewall", OK)
+        assert "allow TCP 6783, UDP 6783 and UDP 6784" in about(lab, "firewall", LOOK)
         stack.callback(lambda: run_in(str(lab.namespace("A").path), nat.remove))
         expose(lab)
-        assert "rules of ours accept" in about(lab, "firewall", OK)
+        assert "weavenet's rules accept" in about(lab, "firewall", OK)
         do(lab, tool, "-F", "FORWARD")
-        assert "also what comes through this exposed host" in about(lab, "firewall", WRONG)
-        assert "rules of the exposed host are not whole" in about(lab, "forwarding", WRONG)
+        assert "including the traffic of this exposed host" in about(lab, "firewall", WRONG)
+        assert "NAT and forwarding rules are incomplete" in about(lab, "forwarding", WRONG)
 
 
 def test_a_chain_of_nftables_that_takes_no_rules_of_ours_is_for_its_owner_to_change(lab: Lab) -> None:
@@ -166,7 +166,7 @@ def test_a_chain_of_nftables_that_takes_no_rules_of_ours_is_for_its_owner_to_cha
         do(lab, "nft", "add chain inet theirs way { type filter hook forward priority 0; policy drop; }")
         assert "chain inet theirs way drops" in about(lab, "firewall", LOOK)
         expose(lab)
-        assert "let its owner add: iifname weave accept" in about(lab, "firewall", WRONG)
+        assert "add to that chain: iifname weave accept" in about(lab, "firewall", WRONG)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
         do(lab, "nft", "delete", "table", "inet", "theirs")
@@ -178,7 +178,7 @@ def test_a_host_with_an_edge_that_does_not_forward_is_found(lab: Lab, wanted: Na
     try:
         assert RANGE in about(lab, "forwarding", OK)
         do(lab, "sysctl", "-qw", "net.ipv4.ip_forward=0")
-        assert "forwards no IPv4" in about(lab, "forwarding", WRONG)
+        assert "IP forwarding is disabled for IPv4" in about(lab, "forwarding", WRONG)
     finally:
         run_in(str(lab.namespace("A").path), nat.remove)
 
@@ -225,7 +225,7 @@ def test_no_route_to_a_host_that_answers_pings_is_a_firewall(lab: Lab) -> None:
         end_s = time.monotonic() + 60
         while "no route to host" not in lab.run("A", "weave", "status", "connections").stdout:
             assert time.monotonic() < end_s
-        assert "but the host answers pings: a firewall" in lab.run("A", "weave", "doctor", timeout_s=60).stdout
+        assert "but the host responds to ping: a firewall" in lab.run("A", "weave", "doctor", timeout_s=60).stdout
         assert lab.run("B", "iptables", "-A", "INPUT", "-p", "icmp", "-j", "DROP").returncode == 0
         assert "→ if that host answers pings" in lab.run("A", "weave", "doctor", timeout_s=60).stdout
     finally:

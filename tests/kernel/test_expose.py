@@ -237,7 +237,7 @@ def test_beside_firewalld_all_passes_once_it_is_told(world: World, tmp_path: Pat
             assert world.seen(container, "out", server) == host
         # On a busy machine firewalld may not answer in time, and that is said instead.
         answers = (firewall.asked(world, "A", "weave", "doctor", "--json") for _ in range(10))
-        said = next(text for text in answers if "firewalld did not say" not in text)
+        said = next(text for text in answers if "firewalld did not report" not in text)
         assert "firewalld has weave in zone trusted" in said
         assert world.seen("out", "C.c1", inside) == "", "only what was asked for from inside"
         firewall.command("--runtime-to-permanent")

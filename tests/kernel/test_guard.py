@@ -368,7 +368,7 @@ def test_a_policy_of_somebody_else_is_left_alone(host: Host) -> None:
     before = host.sh("ip", "xfrm", "policy", "list", "dir", "out").stdout
     result = host.execute(Verb.CREATE, EspPolicy("198.18.7.8", PORT, 0))
     assert isinstance(result, Refused)
-    assert "somebody else's IPsec policy" in result.why
+    assert "another program's IPsec policy" in result.why
     host.run(host.driver.remove_all)
     assert host.sh("ip", "xfrm", "policy").stdout == before
 

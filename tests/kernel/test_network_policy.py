@@ -370,7 +370,7 @@ def test_a_full_table_says_so_and_keeps_what_it_holds(world: PolicyWorld) -> Non
     blocks = tuple(BlockClass(f"10.{high}.{low}.0/24", ClassId(5)) for high in range(100, 165) for low in range(256))
     result = world.a.execute(Verb.CHANGE, PolicyChange(blocks, ()))
     assert isinstance(result, Refused)
-    assert "the table 'blocks' of network policy holds 16384 entries" in result.why
+    assert "the network policy map 'blocks' is full (16384 entries)" in result.why
     assert world.port(THREE, 7) in world.a.observe()
     world.do(world.a, PolicyChange((), blocks))
 

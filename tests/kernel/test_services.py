@@ -141,7 +141,7 @@ def test_a_killed_agent_leaves_services_as_they_are_and_its_successor_too(world:
             os.kill(pid, signal.SIGKILL)
             eventually_equal(lambda: agent_process.is_alive(pid), False)
             world.lab.launch("A")
-            eventually_equal(lambda: "answers" in world.weave("A", "service", "ls"), True)
+            eventually_equal(lambda: ": healthy" in world.weave("A", "service", "ls"), True)
             # Long enough for a successor to look at everything anew.
             time.sleep(2)
         assert asking.answers.keys() == {"A.a1", "B.b1"}, asking.answers

@@ -117,7 +117,7 @@ def test_host_ports_follow_the_plugin_portmap_on_a_node_of_debian(network: Netwo
 
 
 def test_a_new_cluster_does_not_warn_of_its_missing_bridge(network: NetworkedCluster) -> None:
-    assert not [node for node in NODES if "cannot be asked" in network.log(node)]
+    assert not [node for node in NODES if "cannot probe for duplicate addresses" in network.log(node)]
 
 
 def test_an_update_of_the_network_loses_no_packet(network: NetworkedCluster, pods: dict[str, Pod]) -> None:

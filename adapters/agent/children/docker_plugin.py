@@ -27,7 +27,7 @@ class DockerPlugin(DockerProcess):
     def __init__(self, options: PluginOptions, runtime: Path, note: WriteLog) -> None:
         command = module_command("adapters.docker_plugin", options.to_text())
         process = PersistentProcess(PLUGIN, command, runtime, alone_s=ORPHAN_TIMEOUT_S)
-        super().__init__(process, "the plugin for Docker's networks", note)
+        super().__init__(process, "the Docker plugin", note)
         self._drivers = options.drivers
 
     def entry(self) -> Entry | None:

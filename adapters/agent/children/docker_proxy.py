@@ -51,7 +51,7 @@ class DockerProxy(DockerProcess):
     """
 
     def __init__(self, options: ProxyOptions, runtime: Path, data: Path, note: WriteLog) -> None:
-        super().__init__(_process(options, runtime), "the proxy for Docker", note)
+        super().__init__(_process(options, runtime), "the Docker proxy", note)
         self._options = options
         self._runtime = runtime
         self._data = data
@@ -147,7 +147,7 @@ class DockerProxy(DockerProcess):
         try:
             await self.start()
         except StartError as error:
-            self._trouble = f"the proxy for Docker is down: {error}; fix this, then run 'weave upgrade --force'"
+            self._trouble = f"the Docker proxy is down: {error}; fix this, then run 'weave upgrade --force'"
             self._note(LogLevel.ERROR, self._trouble)
 
 
@@ -158,7 +158,7 @@ def install_shims(directory: Path, *, is_waiting: bool) -> None:
         source = SHIMS / f"{kind if is_waiting else NO_WAIT}-{machine}"
         target = directory / kind / MOUNT.lstrip("/")
         if not source.is_file():
-            raise ProxyError(f"there is no shim for {machine}: build one with adapters/shared/docker/shim/build.sh")
+            raise ProxyError(f"no shim is available for {machine}: build one with adapters/shared/docker/shim/build.sh")
         try:
             target.parent.mkdir(parents=True, exist_ok=True)
             # Containers have it mounted and may be running it: replaced only as a whole, and only by another one.

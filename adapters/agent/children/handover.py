@@ -150,7 +150,7 @@ class PersistentProcess(ChildProcess):
         `alone_s` is how long it keeps running without an agent. `files` are files that it reads only at startup; if one
         has changed, the process is replaced.
         """
-        assert kind in KINDS, "stop_processes ends all kinds, so it must know them"
+        assert kind in KINDS, "every kind must be in KINDS, or its processes are never stopped"
         super().__init__(command)
         self._path = runtime / kind
         self._alone_s = alone_s
@@ -221,7 +221,7 @@ class PersistentProcess(ChildProcess):
 
     def _start(self, sockets: Mapping[str, socket.socket]) -> socket.socket:
         if self._is_ended:
-            raise InterruptedError(errno.EINTR, "the host leaves the network")
+            raise InterruptedError(errno.EINTR, "the host is leaving the network")
         passed = {name: one.fileno() for name, one in tuple(sockets.items())[:SOCKETS_MAX]}
         setup = Setup(str(self._path), self._identity, self._alone_s, passed)
         return self.spawn(setup.to_text(), inherited=tuple(passed.values()))
@@ -251,7 +251,7 @@ def find_processes(
         for one in found:
             one.close()
         text = f"cannot take over the processes in {runtime}: {os.strerror(error.errno or 0).lower()}"
-        raise TakeoverError(error.errno, f"{text}; allow the agent more open files or memory") from error
+        raise TakeoverError(error.errno, f"{text}; raise the agent's limit on open files or memory") from error
     return found
 
 
@@ -328,7 +328,7 @@ def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
                 # The kernel drops the passed descriptors that exceed our open file limit.
                 raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
             if not part:
-                raise ConnectionResetError("it ends this moment")
+                raise ConnectionResetError("the process is exiting")
             data += part
         greeting = json.loads(data)
         named = dict(zip(greeting["sockets"], sockets, strict=with_sockets))

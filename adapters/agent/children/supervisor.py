@@ -61,9 +61,9 @@ class Supervisor:
             except (OSError, RuntimeError) as error:
                 # At the host's process limit, creating a thread also fails, with a RuntimeError.
                 reason = error.strerror if isinstance(error, OSError) else error
-                self._note(LogLevel.ERROR, f"{self._name}: its process cannot be started: {reason}")
+                self._note(LogLevel.ERROR, f"{self._name}: cannot start the process: {reason}")
             else:
                 text = f"{why} (status {status})" if status is not None else why
-                self._note(LogLevel.WARNING, f"{self._name}: {text}, another one starts")
+                self._note(LogLevel.WARNING, f"{self._name}: {text}; restarting it")
             if time.monotonic() - began_s < RESTART_S:
                 await asyncio.sleep(RESTART_S)

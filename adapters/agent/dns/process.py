@@ -95,7 +95,7 @@ def _is_used_by_earlier_name_server(options: ServerOptions, runtime: Path) -> bo
 class DnsServerProcess(AgentPart):
     """Supervises the worker and exchanges messages with it."""
 
-    name = "the name server"
+    name = "the DNS server"
 
     def __init__(
         self,
@@ -116,7 +116,7 @@ class DnsServerProcess(AgentPart):
         self._process = PersistentProcess(
             NAMES, module_command("adapters.dns_server", options.to_text()), runtime, alone_s=ORPHAN_TIMEOUT_S
         )
-        self._supervisor = Supervisor(self._process, "name server", note, connect=self._connect, follow=self._follow)
+        self._supervisor = Supervisor(self._process, "DNS server", note, connect=self._connect, follow=self._follow)
         self._has_worker_ended = asyncio.Event()
         self._end_reason = ""
         self._socket: socket.socket | None = None
@@ -205,13 +205,13 @@ class DnsServerProcess(AgentPart):
         try:
             await asyncio.to_thread(listeners.update, is_serving=is_serving)
         except RuntimeError as error:
-            raise BlockingIOError(f"the host is at its limit of processes: {error}") from error
+            raise BlockingIOError(f"the host has reached its process limit: {error}") from error
         finally:
             if (listeners.sockets, listeners.trouble) != (sockets, trouble):
                 self._send(listeners.sockets)
                 where = ", ".join(self.status.addresses) or "no address yet"
                 self._note(
-                    LogLevel.INFO, f"name server: {where}{f' ({listeners.trouble})' if listeners.trouble else ''}"
+                    LogLevel.INFO, f"DNS server: {where}{f' ({listeners.trouble})' if listeners.trouble else ''}"
                 )
             if is_serving and self._is_serving:
                 self._process.retire_predecessors()
@@ -242,7 +242,7 @@ class DnsServerProcess(AgentPart):
         self._unsent.extend(messages)
         if len(self._unsent) > UNSENT_MAX:
             self._process.kill()
-            self._on_worker_failure("it takes no names any more")
+            self._on_worker_failure("it stopped accepting updates")
         elif is_idle and self._unsent:
             self._asyncio.add_writer(self._socket.fileno(), self._write)
 
@@ -253,7 +253,7 @@ class DnsServerProcess(AgentPart):
         try:
             return self._process.connect({})
         except OSError as error:
-            self._trouble = f"its process cannot be started: {error.strerror}"
+            self._trouble = f"cannot start the process: {error.strerror}"
             raise
 
     async def _follow(self, connection: socket.socket) -> str:
@@ -271,7 +271,7 @@ class DnsServerProcess(AgentPart):
         if self._is_ready.is_set():
             self._is_ready.clear()
             self._hold_until_s = self._asyncio.time() + START_HOLD_S
-        self._is_serving, self._trouble = False, f"{self._end_reason}; another one starts"
+        self._is_serving, self._trouble = False, f"{self._end_reason}; restarting it"
         return self._end_reason
 
     def _disconnect(self) -> None:
@@ -288,7 +288,7 @@ class DnsServerProcess(AgentPart):
         self._has_worker_ended.set()
 
     def _read(self) -> None:
-        assert self._socket is not None, "a reader of a socket that is open"
+        assert self._socket is not None, "the socket must be open"
         try:
             data = self._socket.recv(READ_SIZE)
         except BlockingIOError:
@@ -301,11 +301,11 @@ class DnsServerProcess(AgentPart):
         self._messages.feed(data)
         for _, is_serving, left_out in self._messages:
             self._is_serving = is_serving
-            self._trouble = f"{left_out} names have no room and are not answered" if left_out else ""
+            self._trouble = f"{left_out} DNS names exceed the server's capacity and are not served" if left_out else ""
             self._is_update_due.set()
 
     def _write(self) -> None:
-        assert self._socket is not None, "a writer of a socket that is open"
+        assert self._socket is not None, "the socket must be open"
         try:
             while self._unsent:
                 message = self._unsent[0]

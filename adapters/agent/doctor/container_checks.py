@@ -32,7 +32,9 @@ def container_findings(control: Path, proxy: ProxyOptions | None) -> Iterator[Fi
     try:
         yield from _docker(proxy, attached)
     except (OSError, DockerError, ProxyError, ValueError, LookupError, TypeError) as error:
-        yield Finding(LOOK, "containers", f"Docker at {proxy.docker} does not list them: {error}", "see 'docker ps'")
+        yield Finding(
+            LOOK, "containers", f"cannot list the containers of Docker at {proxy.docker}: {error}", "see 'docker ps'"
+        )
 
 
 def _shared_names(control: Path) -> Iterator[Finding]:
@@ -44,7 +46,7 @@ def _shared_names(control: Path) -> Iterator[Finding]:
     for name, projects in shared.items():
         result = f"{name.rstrip('.')} resolves to containers of several Compose projects: {', '.join(projects)}"
         domain = name.partition(".")[2].rstrip(".")
-        advice = f"unless that is intended, give the services of each project 'domainname: PROJECT.{domain}'"
+        advice = f"unless that is intended, set 'domainname: PROJECT.{domain}' for the services of each project"
         yield Finding(LOOK, "names", result, advice)
 
 

@@ -67,8 +67,8 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
         yield Finding(LOOK, "agent", str(error), "run this as root")
     except AgentError as error:
         if running_pid(settings.runtime) is not None:
-            text = f"it has a process, but does not answer at {settings.socket}"
-            yield Finding(WRONG, "agent", text, "if it is not just starting: 'weave stop', then 'weave launch'")
+            text = f"the process is running, but does not respond on {settings.socket}"
+            yield Finding(WRONG, "agent", text, "unless it is still starting, run 'weave stop', then 'weave launch'")
         else:
             yield Finding(LOOK, "agent", str(error), "start it with 'weave launch'")
             yield from _ports(settings)
@@ -93,14 +93,14 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
     for one in troubles:
         result, advice = with_short_ids(one.result), one.advice
         if one.host_to_ping in answering:
-            result += ", but the host answers pings: a firewall rejects the connection"
-            advice = f"open {ports_text(settings.config.port)} there"
+            result += ", but the host responds to ping: a firewall rejects the connection"
+            advice = f"open {ports_text(settings.config.port)} on that host"
         yield Finding(one.verdict, one.what, result, advice, code=one.code)
     if not any(one.what == "peers" for one in troubles):
         count = sum(item["State"] == "established" for item in report["Router"]["Connections"])
-        yield Finding(OK, "peers", f"connections: {count}, peers in all: {len(report['Router']['Peers'])}")
+        yield Finding(OK, "peers", f"connections: {count}, total peers: {len(report['Router']['Peers'])}")
     if not any(one.verdict == WRONG for one in troubles):
-        yield Finding(OK, "agent", f"version {report['Version']} is running, without alarms")
+        yield Finding(OK, "agent", f"version {report['Version']} is running with no alarms")
     listen = _proxy_addresses(settings)
     yield from _sockets(listen, is_running=True)
     yield from container_findings(settings.socket, settings.proxy if listen else None)
@@ -120,11 +120,11 @@ def _sockets(listen: Iterable[str], *, is_running: bool) -> Iterator[Finding]:
     """Yield the unix sockets of the Docker proxy that are gone, or in whose place something else is."""
     for path in (Path(address.removeprefix("unix://")) for address in listen if address.startswith("unix://")):
         if os.path.isdir(path):
-            text = f"{path} is a directory: Docker makes one when a container mounts a socket that is not there"
+            text = f"{path} is a directory: Docker creates one when a container mounts a socket that does not exist"
             yield Finding(WRONG, "sockets", text, f"rmdir {path}, then launch again")
         elif is_running and not path.is_socket():
-            text = f"somebody has removed or replaced {path}, so Docker's clients do not reach the proxy"
-            yield Finding(WRONG, "sockets", text, "'weave stop', then launch again")
+            text = f"{path} was removed or replaced, so Docker clients cannot reach the proxy"
+            yield Finding(WRONG, "sockets", text, "run 'weave stop', then launch again")
 
 
 def _next_boot() -> Iterator[Finding]:
@@ -134,15 +134,15 @@ def _next_boot() -> Iterator[Finding]:
         return
     command = systemd_unit.update_command(unit)
     if command:
-        text = f"{unit.file} is not the unit of this version, and takes its place"
+        text = f"{unit.file} differs from this version's unit and overrides it"
         yield Finding(LOOK, "systemd", text, f"{command} && systemctl daemon-reload && systemctl restart weave")
     if unit.is_enabled:
-        yield Finding(OK, "systemd", "it starts the agent when this host boots")
+        yield Finding(OK, "systemd", "the agent starts at boot")
     else:
-        advice = "'weave stop', then 'weave launch' without --no-restart"
+        advice = "run 'weave stop', then 'weave launch' without --no-restart"
         if not unit.file:
             advice = f"{' && '.join(systemd_unit.install_commands())}; {advice}"
-        yield Finding(LOOK, "systemd", "no agent starts when this host boots", advice)
+        yield Finding(LOOK, "systemd", "the agent does not start at boot", advice)
 
 
 def _ports(settings: Settings) -> Iterator[Finding]:
@@ -152,10 +152,12 @@ def _ports(settings: Settings) -> Iterator[Finding]:
         why = _why_taken(socket.SOCK_STREAM if name == "TCP" else socket.SOCK_DGRAM, host, port)
         if why:
             taken = True
-            advice = f"see what has it with 'ss -ln{name[0].lower()}p sport = :{port}', or launch with another {option}"
+            advice = (
+                f"find the process with 'ss -ln{name[0].lower()}p sport = :{port}', or launch with another {option}"
+            )
             yield Finding(WRONG, "ports", f"{name} {host or '*'}:{port}: {why}", advice)
     if not taken:
-        yield Finding(OK, "ports", f"TCP and UDP {config.port}, UDP {config.port + 1} and those on loopback are free")
+        yield Finding(OK, "ports", f"TCP and UDP {config.port}, UDP {config.port + 1} and the loopback ports are free")
 
 
 def _wanted_ports(settings: Settings) -> Iterator[tuple[str, str, int, str]]:
@@ -202,14 +204,16 @@ def check_pod_network(folder: Path) -> Finding:
         found = []
     others = [name for name in found if name != install.NETWORK]
     if install.NETWORK not in found:
-        text = f"{folder} has no {install.NETWORK}: the agent writes it when it can give addresses"
-        return Finding(LOOK, "pods", text, "see 'weave status' for what it waits for")
+        text = f"{folder} has no {install.NETWORK}: the agent writes it once it can allocate addresses"
+        return Finding(LOOK, "pods", text, "run 'weave status' to see what it is waiting for")
     if found[0] != install.NETWORK:
-        text = f"they are on another network: {folder}/{found[0]} comes before {install.NETWORK}"
-        return Finding(WRONG, "pods", text, "remove that file if the other network is gone, and restart the pods")
+        text = f"pods use another network: {folder}/{found[0]} takes precedence over {install.NETWORK}"
+        return Finding(
+            WRONG, "pods", text, "remove that file if the other network is no longer installed, and restart the pods"
+        )
     if others:
-        text = f"{folder} has files of other networks, too: {', '.join(others)}"
-        return Finding(LOOK, "pods", text, "remove them if those networks are gone")
+        text = f"{folder} also contains configurations of other networks: {', '.join(others)}"
+        return Finding(LOOK, "pods", text, "remove them if those networks are no longer installed")
     return Finding(OK, "pods", f"the container runtime uses {folder}/{install.NETWORK}")
 
 
@@ -221,34 +225,39 @@ def _names(settings: Settings) -> Iterator[Finding]:
     except OSError as error:
         servers = ()
         yield Finding(
-            LOOK, "names", f"{file}: {error.strerror}", "127.0.0.1 is asked for names of others; see --resolv-conf"
+            LOOK, "names", f"{file}: {error.strerror}", "external DNS queries go to 127.0.0.1; see --resolv-conf"
         )
     else:
         if servers:
-            yield Finding(OK, "names", f"{file} names {', '.join(host for host, _ in servers)}")
+            yield Finding(OK, "names", f"upstream DNS servers in {file}: {', '.join(host for host, _ in servers)}")
         else:
-            what = (
-                "127.0.0.1 is asked for names of others" if os.path.isfile(file) else "names of others are not answered"
-            )
-            yield Finding(LOOK, "names", f"{file} names no server", what)
+            what = "external DNS queries go to 127.0.0.1" if os.path.isfile(file) else "external names do not resolve"
+            yield Finding(LOOK, "names", f"{file} lists no DNS server", what)
     unknown = start_lookups(settings.config.targets)()
     for name, why in unknown.items():
-        yield Finding(WRONG, "names", f"peer {name}: {why}", "launch with its IP address, or repair the resolver")
+        yield Finding(
+            WRONG,
+            "names",
+            f"peer {name}: {why}",
+            "launch with the peer's IP address, or fix DNS resolution on this host",
+        )
 
 
 def _clock() -> Finding:
     """Check whether the clock is set and synchronised. Times in reports and in `weave at` come from it."""
     if time.time() < CLOCK_MIN_S:
-        text = f"it says {time.strftime('%Y-%m-%d', time.gmtime())}: it has never been set"
-        return Finding(WRONG, "clock", text, "set it with 'date -s', and let chrony or systemd-timesyncd keep it")
+        text = f"the date is {time.strftime('%Y-%m-%d', time.gmtime())}: the clock has never been set"
+        return Finding(
+            WRONG, "clock", text, "set it with 'date -s', and synchronise it with chrony or systemd-timesyncd"
+        )
     timex = ctypes.create_string_buffer(TIMEX_SIZE)
     if _libc.adjtimex(timex) < 0:
-        return Finding(LOOK, "clock", "the kernel does not say whether it is kept", "")
+        return Finding(LOOK, "clock", "the kernel does not report whether the clock is synchronised", "")
     status = int.from_bytes(timex.raw[STATUS_OFFSET : STATUS_OFFSET + 4], "little")
     if status & UNSYNCHRONISED:
-        text = "it is not synchronised: times in reports of several hosts may not fit together"
+        text = "not synchronised: timestamps from different hosts may be inconsistent"
         return Finding(LOOK, "clock", text, "install chrony, or enable systemd-timesyncd")
-    return Finding(OK, "clock", "it is kept by a time server")
+    return Finding(OK, "clock", "synchronised with a time server")
 
 
 def _disk(settings: Settings) -> Finding:
@@ -258,10 +267,10 @@ def _disk(settings: Settings) -> Finding:
         folder = folder.parent
     free = shutil.disk_usage(folder).free
     if not os.access(folder, os.W_OK):
-        return Finding(WRONG, "disk", f"{folder} cannot be written", "make it writable for root, or use --data-dir")
+        return Finding(WRONG, "disk", f"{folder} is not writable", "make it writable for root, or use --data-dir")
     text = f"{free >> 20} MiB are free for the journal in {settings.data}"
     if free < FREE_MIN_BYTES:
-        return Finding(WRONG, "disk", text, "make room: what cannot be saved is refused")
+        return Finding(WRONG, "disk", text, "free some disk space: changes that cannot be saved are rejected")
     return Finding(OK, "disk", text)
 
 

@@ -221,7 +221,7 @@ class Checker(AgentPart):
                 results.append(result)
         self._changed.clear()
         if results or have_ports_changed:
-            assert self._ports_in_use is not None, "ports are read first"
+            assert self._ports_in_use is not None, "the ports in use must be read first"
             self._report(EndpointsChecked(tuple(results), self._ports_in_use, self._on_loopback))
 
     def _find_ports_in_use(self, now_s: float) -> tuple[tuple[str, int], ...]:

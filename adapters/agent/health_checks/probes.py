@@ -130,9 +130,7 @@ def run_check_program(folder: Path, name: str, address: str, port: int) -> str:
             words, stdin=quiet, stdout=quiet, stderr=quiet, env={"PATH": SEARCH_PATH}, cwd="/", start_new_session=True
         )
     except OSError as error:
-        return (
-            f"{folder / name} cannot be run: {_script_fault(folder / name) or (error.strerror or str(error)).lower()}"
-        )
+        return f"cannot run {folder / name}: {_script_fault(folder / name) or (error.strerror or str(error)).lower()}"
     try:
         status = process.wait(TIMEOUT_S)
     except subprocess.TimeoutExpired:
@@ -140,8 +138,8 @@ def run_check_program(folder: Path, name: str, address: str, port: int) -> str:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
-        return f"{name} took more than {TIMEOUT_S:g} s"
-    return f"{name} ended with status {status}: {_script_fault(folder / name)}".removesuffix(": ") if status else ""
+        return f"{name} timed out after {TIMEOUT_S:g} s"
+    return f"{name} exited with status {status}: {_script_fault(folder / name)}".removesuffix(": ") if status else ""
 
 
 def _script_fault(path: Path) -> str:
@@ -155,7 +153,7 @@ def _script_fault(path: Path) -> str:
         return "it begins with a byte order mark; save it as UTF-8 without one"
     words = line[2:].split() if line.startswith(b"#!") else []
     if words and line.endswith(b"\r\n"):
-        return f"it has the line ends of Windows (CRLF); convert them: sed -i 's/\\r$//' {path}"
+        return f"it has Windows line endings (CRLF); convert them: sed -i 's/\\r$//' {path}"
     if words and not os.path.exists(words[0]):
         return f"its interpreter {words[0].decode(errors='replace')} is not installed"
     return ""
@@ -163,15 +161,15 @@ def _script_fault(path: Path) -> str:
 
 def _why_not_run(folder: Path, name: str) -> str:
     if not NAME.fullmatch(name):
-        return f"{name[:64]!r} is no name of a program"
-    for path, is_right, what in ((folder, stat.S_ISDIR, "folder"), (folder / name, stat.S_ISREG, "regular file")):
+        return f"{name[:64]!r} is not a valid program name"
+    for path, is_right, what in ((folder, stat.S_ISDIR, "directory"), (folder / name, stat.S_ISREG, "regular file")):
         try:
             found = path.lstat()
         except OSError as error:
-            return f"this host has no check {path}: {(error.strerror or str(error)).lower()}"
+            return f"cannot find the health check {path}: {(error.strerror or str(error)).lower()}"
         if not is_right(found.st_mode):
-            return f"{path} is not run: it is no {what}"
+            return f"refusing to run {path}: not a {what}"
         # Agents run as root, so `geteuid` differs from 0 only in tests.
         if found.st_uid not in (0, os.geteuid()) or found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
-            return f"{path} is not run: root has to own it, and nobody else may write it"
+            return f"refusing to run {path}: it must be owned by root and writable only by root"
     return ""

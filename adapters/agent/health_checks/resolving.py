@@ -41,13 +41,16 @@ def resolve(host: str) -> Resolved:
     except (OSError, UnicodeError) as error:
         is_certain = not isinstance(error, socket.gaierror) or error.errno not in (socket.EAI_AGAIN, socket.EAI_SYSTEM)
         reason = getattr(error, "strerror", None) or str(error)
-        return Resolved((), f"{host} leads to no address: {reason.lower()}", is_certain)
+        return Resolved((), f"cannot resolve {host}: {reason.lower()}", is_certain)
     # Link-local addresses are omitted: they include an interface name, which the kernel rules cannot express.
     all_of_it = sorted({str(place[0]) for *_, place in found if "%" not in str(place[0])})
     good = tuple(address for address in all_of_it if _is_elsewhere(address))
     if not good:
         what = f" ({all_of_it[0]})" if all_of_it and all_of_it[0] != host else ""
-        why = f"{host}{what} is this host's own to itself: containers cannot be led there; name an address of the host"
+        why = (
+            f"{host}{what} is reachable only from this host itself, so containers cannot be forwarded to it; use one "
+            "of the host's other addresses"
+        )
         return Resolved((), why)
     return Resolved(good[:ADDRESSES_MAX])
 

@@ -52,15 +52,15 @@ def why_refused(headers: Mapping[str, str], listens_on: str, names: Collection[s
     """Return why a request is refused; empty if it is allowed. `listens_on` is the host part of `--http-addr`."""
     host = headers.get("Host", "")
     if not is_ours(host, listens_on, names):
-        return f"this is not {host[:100]!r}: open the page by address, or launch with this name in --http-names"
+        return f"host name {host[:100]!r} is not allowed: use the IP address, or add the name to --http-names"
     origin = headers.get("Origin", "")
     if origin and origin.partition("://")[2] != host:
-        return f"a page of {origin[:100]!r} may not ask here"
+        return f"cross-origin request from {origin[:100]!r} is not allowed"
     # Top-level navigation from another site is allowed: the user sees the destination, and that site cannot read the
     # response.
     is_followed = headers.get("Sec-Fetch-Mode") == "navigate" and headers.get("Sec-Fetch-Dest") == "document"
     if headers.get("Sec-Fetch-Site", "") not in OWN_SITES and not is_followed:
-        return "a page of somebody else may not ask here"
+        return "cross-site requests are not allowed"
     return ""
 
 

@@ -18,7 +18,7 @@ from core.events import NameAdd, NameLookup, NameRemove, SetNames
 from core.kernel.desired import dns_server_for
 from core.views.status import Status
 
-NAMES_ARE_OFF = "the name server is off: --no-dns\n"
+NAMES_ARE_OFF = "DNS is disabled: --no-dns\n"
 
 
 class NameRoutes(AgentPart):
@@ -59,7 +59,7 @@ class NameRoutes(AgentPart):
         if not self._settings.config.dns:
             return web.Response(status=404, text=NAMES_ARE_OFF)
         if server is None or not server.addresses:
-            return web.Response(status=404, text="the name server has no address yet\n")
+            return web.Response(status=404, text="the DNS server has no address yet\n")
         host, _, port = server.addresses[0].rpartition(":")
         return web.Response(text=f"{host}:{port}" if request.path.endswith("-port") else host.strip("[]"))
 
@@ -99,7 +99,7 @@ class NameRoutes(AgentPart):
         )
         ttl = str(form.get("ttl", "-1"))
         if not ttl.removeprefix("-").isdigit():
-            return web.Response(status=400, text=f"{ttl[:64]!r} is no number of seconds\n")
+            return web.Response(status=400, text=f"invalid TTL {ttl[:64]!r}: expected a number of seconds\n")
         container, name = request.match_info["container"], str(form.get("fqdn", ""))
         # A text is a warning.
         reply = await self._commands.carry_out(NameAdd(container, name, addresses, int(ttl), ports, texts))

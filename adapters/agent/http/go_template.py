@@ -68,7 +68,7 @@ def render(template: str, data: Any, nil: Collection[str] = ()) -> str:
     `nil` names optional top-level fields, which evaluate to nil if missing, so that `{{if .DNS}}` can test them.
     """
     if len(template) > TEMPLATE_SIZE_MAX:
-        raise TemplateError(f"template of {len(template)} characters; {TEMPLATE_SIZE_MAX} are the limit")
+        raise TemplateError(f"template is too long: {len(template)} characters (limit {TEMPLATE_SIZE_MAX})")
     nodes = _Parser(template).parse()
     return _Run(data, nil).render(nodes)
 
@@ -117,7 +117,7 @@ class _Parser:
         if end.startswith("else "):
             self._chain += 1
             if self._chain > CHAIN_MAX:
-                raise TemplateError(f"more than {CHAIN_MAX} times 'else if'")
+                raise TemplateError(f"more than {CHAIN_MAX} 'else if' branches")
             node.other = [self._node(_tokens(end.removeprefix("else ")))]
             self._chain -= 1
             return node
@@ -287,7 +287,7 @@ class _Run:
     def _make(self, size: int) -> None:
         self._made += size
         if self._made > GENERATED_SIZE_MAX:
-            raise TemplateError(f"more than {GENERATED_SIZE_MAX} characters made of values")
+            raise TemplateError(f"more than {GENERATED_SIZE_MAX} characters of intermediate values")
 
     def _write(self, text: str) -> None:
         self._size += len(text)

@@ -32,10 +32,10 @@ from core.views.why.history import HistoryFact
 from crdt.fact import Delta
 
 UNKNOWN = {
-    "": "tries to connect, waiting requests and the kernel are no facts",
-    "connections": "only links that stood are facts; tries and their errors are not known",
-    "ipam": "requests that waited are no facts",
-    "services": "why an endpoint did not answer is no fact",
+    "": "connection attempts, pending requests and kernel state are not recorded",
+    "connections": "only established links are recorded, not connection attempts or their errors",
+    "ipam": "pending requests are not recorded",
+    "services": "the reasons for failed health checks are not recorded",
 }
 """For each status section, what cannot be shown for a past time because the history does not record it."""
 PARTS: dict[str, Callable[[Status], str]] = {
@@ -82,19 +82,21 @@ def at(config: Config, history: Path, now_ms: int, when: str, what: str, argumen
         if what == "status" and argument in PARTS:
             return _headline(found, UNKNOWN.get(argument, "")) + PARTS[argument](status)
         if what == "ps":
-            return _headline(found, "whether the kernel carried them is not known") + ps_text(status, status.workloads)
+            return _headline(found, "the kernel state of these interfaces is not recorded") + ps_text(
+                status, status.workloads
+            )
         if what == "report":
             return _report(found, status, argument)
     except (ValueError, HistoryError, TemplateError) as error:
         raise QueryError(str(error)) from None
-    raise UnknownSection(f"there is no '{what} {argument}'".rstrip())
+    raise UnknownSection(f"unknown query '{what} {argument}'".rstrip())
 
 
 def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Delta] | None, what: str) -> Explanation:
     """Answer `weave why WHAT` from `streams`, or else from the history's latest state. Raises: QueryError."""
     try:
         if streams is None:
-            assert history is not None, "one of the two is there"
+            assert history is not None, "either a status or a history is required"
             streams = past(history, now_ms).streams
         now = Past(config, streams, now_ms, random.Random(0))
         told: tuple[HistoryFact, ...] = ()
@@ -131,14 +133,14 @@ def why_json(found: Explanation) -> str:
 
 
 def _headline(found: Found, unknown: str) -> str:
-    notes = [f"as of {utc_text(found.asked_ms)} UTC on this host; it had learnt the last of it at "]
+    notes = [f"as of {utc_text(found.asked_ms)} UTC on this host; the last change arrived at "]
     notes[0] += f"{utc_text(found.entry_ms)}"
     if found.is_stepped:
         notes.append(
-            "the clock was set back: earlier entries bear later times, and this is the last state at that time"
+            "the clock was set back: earlier entries have later timestamps, and this is the last state at that time"
         )
     if found.gap:
-        notes.append(f"{found.gap}: changes in between are not known")
+        notes.append(f"{found.gap}: changes in that period are unknown")
     if unknown:
         notes.append(unknown)
     return "".join(f"# {note}\n" for note in notes)

@@ -29,7 +29,7 @@ from core.events import (
 )
 from core.types import cidr_of
 
-ADDRESSES_ARE_OFF = "IP address allocation is off: no --ipalloc-range\n"
+ADDRESSES_ARE_OFF = "IP address allocation is disabled: no --ipalloc-range\n"
 NOBODY = "_"
 """The placeholder for "no container": the lease is then identified by the address itself."""
 
@@ -76,7 +76,9 @@ class IpRoutes(AgentPart):
             if self._is_off():
                 return web.Response(status=404, text=ADDRESSES_ARE_OFF)
             if isinstance(command, Allocate) and command.ident == NOBODY:
-                text = f"an address is given to somebody: say another word than {NOBODY}, and the same one to free it\n"
+                text = (
+                    f"an address needs an owner: use an identifier other than {NOBODY}, and the same one to free it\n"
+                )
                 return web.Response(status=400, text=text)
             problem = _why_no_host(command.cidr) if isinstance(command, Claim) else ""
             if problem:

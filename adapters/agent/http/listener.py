@@ -99,7 +99,7 @@ class HttpListener:
     @property
     def port(self) -> int:
         """Return the TCP port; differs from the wish only if that was 0."""
-        assert self._server is not None, "it is open"
+        assert self._server is not None, "the listener must be open"
         return int(self._server.sockets[0].getsockname()[1])
 
     async def open_tcp(self, address: str, option: str) -> None:
@@ -111,7 +111,7 @@ class HttpListener:
             reason = os.strerror(error.errno).lower() if error.errno else str(error)
             hint = f"choose another with {option}"
             if error.errno == errno.EADDRINUSE:
-                hint = f"see what uses it with 'ss -ltnp sport = :{port}', or {hint}"
+                hint = f"find the process with 'ss -ltnp sport = :{port}', or {hint}"
             raise ControlError(f"cannot listen on {address}: {reason}; {hint}") from error
 
     async def open_socket(self, path: Path, option: str) -> None:
@@ -130,7 +130,7 @@ class HttpListener:
             await self._open(sock=listener)
         except OSError as error:
             listener.close()
-            raise ControlError(f"cannot make the socket {path}: {error.strerror or error}; see {option}") from error
+            raise ControlError(f"cannot create the socket {path}: {error.strerror or error}; see {option}") from error
 
     async def close(self) -> None:
         """Close all connections, after the answers that are being sent."""
@@ -160,7 +160,7 @@ class HttpListener:
                 return _Full(self._connections_max)
             self._hang_up(longest)
         server = self._runner.server
-        assert server is not None, "it is open"
+        assert server is not None, "the listener must be open"
         protocol: asyncio.BaseProtocol = server()
         self._is_quiet(protocol, FIRST_REQUEST_TIMEOUT_S)
         return protocol
@@ -182,7 +182,9 @@ class HttpListener:
 
     async def _send_large(self, request: web.Request, made: web.StreamResponse, body: bytes) -> web.StreamResponse:
         if self._larges >= LARGE_MAX:
-            return web.Response(status=503, text=f"{LARGE_MAX} large answers are on their way already; ask again\n")
+            return web.Response(
+                status=503, text=f"too many large responses in progress (limit {LARGE_MAX}); try again later\n"
+            )
         self._larges += 1
         response = web.StreamResponse(status=made.status, headers=made.headers)
         response.content_length = len(body)
@@ -239,10 +241,10 @@ class _Full(asyncio.Protocol):
     """Closes a connection because all others are being answered."""
 
     def __init__(self, connections_max: int) -> None:
-        self._text = f"{connections_max} requests are being answered already; ask again later\n"
+        self._text = f"too many concurrent requests (limit {connections_max}); try again later\n"
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.WriteTransport), "it is a connection"
+        assert isinstance(transport, asyncio.WriteTransport), "a stream connection has a writable transport"
         head = f"HTTP/1.1 503 Service Unavailable\r\nContent-Length: {len(self._text)}\r\nConnection: close\r\n\r\n"
         transport.write(f"{head}{self._text}".encode())
         transport.close()

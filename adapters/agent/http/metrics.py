@@ -42,18 +42,24 @@ class _StatusCollector(Collector):
         yield CounterMetricFamily(
             "weave_connection_terminations", "Number of peer-to-peer connections terminated.", mesh.terminations
         )
-        yield GaugeMetricFamily("weave_alarms", "Lines under `alarms` in `weave status`.", len(status.alarms))
-        yield GaugeMetricFamily("weave_kernel_troubles", "Kernel objects that cannot be had.", len(status.kernel))
-        yield GaugeMetricFamily("weave_facts", "Live facts held, of all peers.", status.facts)
+        yield GaugeMetricFamily(
+            "weave_alarms", "Number of active alarms, as listed by `weave status`.", len(status.alarms)
+        )
+        yield GaugeMetricFamily(
+            "weave_kernel_troubles", "Number of kernel objects that could not be configured.", len(status.kernel)
+        )
+        yield GaugeMetricFamily("weave_facts", "Number of live facts stored, from all peers.", status.facts)
         ours = sum(entry.peer == status.config.peer for entry in status.names)
         yield GaugeMetricFamily("weave_dns_entries", "Number of DNS entries.", ours)
         withheld = sum(not entry.is_present for entry in status.names)
-        yield GaugeMetricFamily("weave_dns_withheld", "DNS entries of hosts that are out of reach.", withheld)
+        yield GaugeMetricFamily(
+            "weave_dns_withheld", "Number of DNS entries withheld because their host is unreachable.", withheld
+        )
         silent = sum(not service.answering for service in status.services)
-        yield GaugeMetricFamily("weave_services", "Services in the network.", len(status.services))
-        yield GaugeMetricFamily("weave_services_silent", "Services that nothing answers for.", silent)
+        yield GaugeMetricFamily("weave_services", "Number of services in the network.", len(status.services))
+        yield GaugeMetricFamily("weave_services_silent", "Number of services without a healthy endpoint.", silent)
         answering = sum(service.answering for service in status.services)
-        yield GaugeMetricFamily("weave_service_endpoints", "Endpoints of services that answer.", answering)
+        yield GaugeMetricFamily("weave_service_endpoints", "Number of healthy service endpoints.", answering)
         yield from self._drops()
         if ipam is None:
             return
@@ -76,12 +82,16 @@ class _StatusCollector(Collector):
             "weave_ipam_unreachable_percentage", "Percentage of all IP addresses owned by unreachable peers.", share
         )
         idle = sum(len(entry.cidrs) for entry in ipam.idle)
-        yield GaugeMetricFamily("weave_ipam_idle", "IP addresses held on this host that no interface has.", idle)
-        yield CounterMetricFamily(
-            "weave_ipam_leaked_found", "IP addresses found that an earlier agent had left behind.", ipam.left_found
+        yield GaugeMetricFamily(
+            "weave_ipam_idle", "Number of local leases that are not assigned to an interface.", idle
         )
         yield CounterMetricFamily(
-            "weave_ipam_leaked_freed", "IP addresses freed because who held them is gone.", ipam.left_freed
+            "weave_ipam_leaked_found", "Number of IP addresses found to be leaked by an earlier agent.", ipam.left_found
+        )
+        yield CounterMetricFamily(
+            "weave_ipam_leaked_freed",
+            "Number of leaked IP addresses freed because their container no longer exists.",
+            ipam.left_freed,
         )
         claims = sum(wait.is_claim for wait in ipam.pending)
         yield GaugeMetricFamily(
@@ -92,9 +102,14 @@ class _StatusCollector(Collector):
     def _drops(self) -> Iterator[Metric]:
         counters = self.counters
         for name, about, label, values in (
-            ("weave_datapath_drops", "Frames dropped by the data path's programs.", "reason", counters.programs),
-            ("weave_guard_drops", "VXLAN packets dropped, for their peer is to be encrypted.", "hook", counters.guard),
-            ("weave_sleeve_events", "What the sleeve dropped or did out of turn.", "what", counters.sleeve),
+            ("weave_datapath_drops", "Frames dropped by the eBPF programs.", "reason", counters.programs),
+            ("weave_guard_drops", "Unencrypted VXLAN packets dropped by the overlay firewall.", "hook", counters.guard),
+            (
+                "weave_sleeve_events",
+                "Dropped frames and other exceptional events in the sleeve.",
+                "what",
+                counters.sleeve,
+            ),
         ):
             family = CounterMetricFamily(name, about, labels=[label])
             for value, count in values.items():
@@ -105,7 +120,9 @@ class _StatusCollector(Collector):
             "Connections between containers translated by this host in the last five minutes.",
             counters.translated_connections,
         )
-        yield CounterMetricFamily("weave_sleeve_deaths", "Processes of the sleeve that died.", counters.sleeve_deaths)
+        yield CounterMetricFamily(
+            "weave_sleeve_deaths", "Number of unexpected exits of the sleeve process.", counters.sleeve_deaths
+        )
 
 
 class Metrics:

@@ -106,9 +106,9 @@ async def _unresolvable(target: str) -> str:
             await lookup
     except UnicodeError:
         # Of the resolver, for labels that are empty or too long; it is a ValueError, too.
-        return f'cannot find peer "{target}": it is no host name'
+        return f'cannot find peer "{target}": not a valid host name'
     except ValueError as error:
         return str(error)
     except (OSError, TimeoutError) as error:
-        return f'cannot find peer "{target}": {getattr(error, "strerror", None) or "no answer from the resolver"}'
+        return f'cannot find peer "{target}": {getattr(error, "strerror", None) or "DNS lookup timed out"}'
     return ""

@@ -66,7 +66,7 @@ class PolicyRoutes(AgentPart):
             body = await request.clone(client_max_size=FORM_SIZE_MAX).read()
             form = parse_qs(body.decode(errors="replace"), max_num_fields=POLICIES_MAX + 1)
         except (web.HTTPRequestEntityTooLarge, ValueError):
-            why = f"these are more than {POLICIES_MAX} policies, or more than {STREAM_SIZE_MAX} bytes; apply fewer"
+            why = f"the request exceeds the limit of {POLICIES_MAX} policies or {STREAM_SIZE_MAX} bytes; apply fewer"
             return web.Response(status=413, text=f"{why}\n")
         command = PolicySet(tuple(form.get("document", ())), form.get("author", [""])[0])
         return await self._commands.carry_out(command, empty=True)

@@ -12,7 +12,7 @@ from core.policy.status import OnePolicy, PolicyStatus
 from core.types import utc_text
 from core.views.status import Status
 
-HEAD = ("POLICY", "KIND", "SELECTS HERE", "IN FORCE", "SINCE (UTC)", "BY")
+HEAD = ("POLICY", "KIND", "LOCAL MATCHES", "ENFORCED ON", "SINCE (UTC)", "BY")
 
 UNLABELLED_SHOWN = 5
 NO_POLICY = PolicyStatus((), (), 0, 0, "")
@@ -31,9 +31,11 @@ def policies_text(status: Status) -> str:
     if found.unlabelled:
         shown = with_short_ids(", ".join(found.unlabelled[:UNLABELLED_SHOWN]))
         more = f" and {len(found.unlabelled) - UNLABELLED_SHOWN} more" if found.unlabelled[UNLABELLED_SHOWN:] else ""
-        lines.append(f"! nobody has said which labels these containers have, so they have none: {shown}{more}")
+        lines.append(f"! the labels of these containers are unknown, so they are treated as unlabelled: {shown}{more}")
     if found.trouble:
-        lines.append(f"! this host is stricter than the policies, because its kernel refused a change: {found.trouble}")
+        lines.append(
+            f"! this host is stricter than the policies because the kernel rejected an update: {found.trouble}"
+        )
     return lines_of(lines) if found.policies or found.trouble else ""
 
 

@@ -102,7 +102,7 @@ def _router(status: Status) -> dict[str, Any]:
 
 def _ipam(status: Status) -> dict[str, Any]:
     ipam = status.ipam
-    assert ipam is not None, "asked before"
+    assert ipam is not None, "IPAM must be enabled"
     is_waiting = not ipam.ring_id
     claims = [{"Ident": wait.ident, "CIDR": cidr} for wait in ipam.pending if wait.is_claim for cidr in wait.wants]
     allocates = [f"{wait.ident} {cidr}" for wait in ipam.pending if not wait.is_claim for cidr in wait.wants]

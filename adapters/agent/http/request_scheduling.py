@@ -112,7 +112,7 @@ class BackgroundWork:
     async def run(self, work: Callable[[], T]) -> T:
         """Run a function on the worker thread and return its result. Raises: Busy, and the function's exceptions."""
         if self._waiting >= self._waiting_max:
-            raise Busy(f"{self._waiting_max} such requests wait already; ask again later")
+            raise Busy(f"too many pending requests (limit {self._waiting_max}); try again later")
         self._waiting += 1
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, _politely, work)

@@ -89,7 +89,7 @@ class HttpServer(AgentPart):
 
     async def _refuse(self, request: web.Request) -> web.Response:
         hint = f"curl --unix-socket {self._settings.socket} -X {request.method} http://weave{request.path}"
-        return web.Response(status=403, text=f"changes are made by root, through a socket: {hint}\n")
+        return web.Response(status=403, text=f"changes require root and the control socket: {hint}\n")
 
     async def _end(self, _request: web.Request) -> web.Response:
         asyncio.get_running_loop().call_soon(partial(self._loop.stop, is_over=True))

@@ -35,7 +35,7 @@ class ServiceRoutes(AgentPart):
         """Show all services or one, as a table, or as JSON with `format=json`."""
         name, status = request.match_info.get("name", "").lower(), (await self._status.snapshot()).status
         if name and not any(service.name == name for service in status.services):
-            return web.Response(status=404, text=f"there is no service {name[:64]!r}; see 'weave service ls'\n")
+            return web.Response(status=404, text=f"no such service: {name[:64]!r}; see 'weave service ls'\n")
         if request.query.get("format") == "json":
             return web.Response(text=services_json(status, name), content_type="application/json")
         return web.Response(text=services_text(status, name))
@@ -45,7 +45,7 @@ class ServiceRoutes(AgentPart):
         kind, port, check = (str(form.get(field, "")) for field in ("kind", "port", "check"))
         hosts, targets = (tuple(str(one) for one in form.getall(field, [])) for field in ("host", "target"))
         if kind not in (EXPORT, IMPORT):
-            return web.Response(status=400, text=f"{kind[:64]!r} is no kind of service: {EXPORT} or {IMPORT}\n")
+            return web.Response(status=400, text=f"invalid service kind {kind[:64]!r}: expected {EXPORT} or {IMPORT}\n")
         command = ServiceSet(request.match_info["name"], kind, port, hosts, targets, check)
         # A successful reply has a body only if there is a warning.
         reply = await self._commands.carry_out(command)

@@ -12,7 +12,7 @@ from core.services.status import EndpointStatus, ServiceStatus
 from core.types import address_text
 from core.views.status import Status
 
-HEAD = ("NAME", "KIND", "PORT", "HOSTS", "LEADS TO")
+HEAD = ("NAME", "KIND", "PORT", "HOSTS", "ENDPOINTS")
 
 
 def services_text(status: Status, name: str = "") -> str:
@@ -61,7 +61,7 @@ def _row(service: ServiceStatus, labels: dict[str, str]) -> tuple[str, ...]:
 
 def _below(service: ServiceStatus, labels: dict[str, str]) -> Iterator[str]:
     for endpoint in service.endpoints:
-        yield f"{_place(endpoint)} at {labels.get(endpoint.peer, endpoint.peer)}: {endpoint.trouble or 'answers'}"
+        yield f"{_place(endpoint)} at {labels.get(endpoint.peer, endpoint.peer)}: {endpoint.trouble or 'healthy'}"
     if service.trouble:
         yield f"! {with_short_ids(service.trouble)}"
 

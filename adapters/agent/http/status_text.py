@@ -100,9 +100,9 @@ def ipam_text(status: Status) -> str:
         # Scripts know the words of a range of one family.
         whole = "total" if len(status.ipam.parts) == 1 else part.cidr
         lines += [_owner_line(one, index, part, whole, is_us=one is first) for one in status.ipam.owners]
-    notes = [f"{wait.ident} waits for {' '.join(wait.wants)}: {wait.why}" for wait in status.ipam.pending]
+    notes = [f"{wait.ident} is waiting for {' '.join(wait.wants)}: {wait.why}" for wait in status.ipam.pending]
     notes += [
-        f"{entry.ident} is gone: {' '.join(map(str, entry.left))} will be free soon, unless it comes back"
+        f"{entry.ident} is gone: {' '.join(map(str, entry.left))} will be released soon unless it restarts"
         for entry in status.ipam.idle
         if entry.left
     ]
@@ -156,7 +156,7 @@ def _policies(policy: PolicyStatus) -> Iterator[tuple[str, str]]:
     yield "InForce", f"{policy.enforcing} of {policy.hosts} hosts"
     yield from (("Trouble", f"{one.name}: {one.problem}") for one in policy.policies if one.problem)
     if policy.trouble:
-        yield "Trouble", f"stricter than it should be here: {policy.trouble}"
+        yield "Trouble", f"this host is stricter than the policies: {policy.trouble}"
 
 
 def _router(status: Status) -> str:

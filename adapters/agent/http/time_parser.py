@@ -14,7 +14,7 @@ WALL_MAX_MS = 253_402_300_799_999
 _AGO = re.compile(r"-((?:\d{1,6}[smhd])+)|((?:\d{1,6}[smhd])+)\s+ago")
 _PART = re.compile(r"(\d+)([smhd])")
 _TODAY = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?")
-FORMS = "a time is 2026-11-25T10:15:00Z, 10:15 or 10:15:30 (today, UTC), -5m, '5m ago', or seconds since 1970"
+FORMS = "expected 2026-11-25T10:15:00Z, 10:15 or 10:15:30 (today, UTC), -5m, '5m ago', or seconds since 1970"
 
 
 def moment(text: str, now_ms: int) -> int:
@@ -24,7 +24,7 @@ def moment(text: str, now_ms: int) -> int:
     """
     found = _read(text.strip(), now_ms)
     if found is None or not 0 <= found <= WALL_MAX_MS:
-        raise ValueError(f"{text[:60]!r} is no time: {FORMS}")
+        raise ValueError(f"invalid time {text[:60]!r}: {FORMS}")
     if found > now_ms + 999:
         raise ValueError(f"{text[:60]} is in the future")
     return min(found, now_ms)

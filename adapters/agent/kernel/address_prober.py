@@ -82,7 +82,7 @@ class AddressProber(AgentPart):
         try:
             self._prober.ask(ipaddress.ip_address(address_text(address)) for address in effect.addresses)
         except OSError as error:
-            trouble = f"the network cannot be asked whether addresses are in use: {error.strerror or error}"
+            trouble = f"cannot probe for duplicate addresses: {error.strerror or error}"
             if trouble != self._trouble:
                 self._trouble = trouble
                 self._note(LogLevel.DEBUG if error.errno in NO_BRIDGE else LogLevel.WARNING, trouble)

@@ -59,7 +59,7 @@ class KernelAccess:
         return await self._loop.run_on_kernel_thread(lambda: self._driver.try_join(bridge))
 
     async def _read_counters(self) -> Counters:
-        busy = Counters(trouble=f"the kernel had other things to do for {TIMEOUT_S:g} s; ask again")
+        busy = Counters(trouble=f"timed out after {TIMEOUT_S:g} s waiting for other kernel operations; try again")
         return await self._in_time(self._driver.counters, busy)
 
     async def _in_time(self, read: Callable[[], T], otherwise: T) -> T:

@@ -122,7 +122,7 @@ class KernelThread:
         """Retry a failed dump later. Until then the replica does not know the kernel's state and changes nothing."""
         if self._is_closed:
             return
-        text = f"the kernel cannot be looked at, so containers' interfaces wait: {trouble}; trying again"
+        text = f"cannot read kernel state, so changes to container interfaces are delayed: {trouble}; retrying"
         self._note(LogLevel.WARNING, f"{text} in {self._retry_s:g} s")
         self._retry = self._asyncio.call_later(self._retry_s, self.observe, part)
         self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)

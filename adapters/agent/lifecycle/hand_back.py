@@ -32,7 +32,7 @@ async def hand_back_at_shutdown(command: Callable[[Command], Awaitable[Ok | Refu
     try:
         reply = await asyncio.wait_for(command(HandBack()), HAND_BACK_TIMEOUT_S)
     except TimeoutError:
-        reply = Refusal(f"nothing was saved within {HAND_BACK_TIMEOUT_S} seconds")
+        reply = Refusal(f"the change was not saved within {HAND_BACK_TIMEOUT_S} seconds")
     if isinstance(reply, Ok):
         note(LogLevel.INFO, f"the machine is shutting down: {reply.text}")
     else:

@@ -127,7 +127,9 @@ def _unit_start(
     key, _ = _key(internal)
     problems = defaults.problems()
     if key is None and defaults.has_password and not problems:
-        problems = [f"systemd does not pass the password in {defaults_file.FILE} on; see 'systemctl cat weave'"]
+        problems = [
+            f"systemd did not pass the password from {defaults_file.FILE} to the agent; see 'systemctl cat weave'"
+        ]
     launch = saved_config.unit_launch()
     restored = saved_config.load(data_directory(env)).launch if launch is None and not words else None
     words = _apply(launch or restored, words, env)
@@ -175,7 +177,7 @@ def _key(internal: Mapping[str, str]) -> tuple[bytes | None, bool]:
     else:
         key = stretched(from_pipe(int(internal[FD_OPTION])))
     if not any(keys_of(key)):
-        raise Failure("weave agent: the password has not arrived; launch again with it")
+        raise Failure("weave agent: the password was not received; launch again with the password")
     return key, FD_OPTION not in internal
 
 

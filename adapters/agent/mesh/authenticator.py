@@ -107,7 +107,7 @@ class Authenticator:
                     writer.write(handshake.throttle() if is_throttled else handshake.receive(data))
                 return handshake.outcome
         except TimeoutError:
-            return handshake.ended(f"nothing heard for {HANDSHAKE_TIMEOUT_S:g} seconds", Problem.HANDSHAKE_TIMEOUT)
+            return handshake.ended(f"timed out after {HANDSHAKE_TIMEOUT_S:g} seconds", Problem.HANDSHAKE_TIMEOUT)
         except asyncio.IncompleteReadError:
             return handshake.ended("EOF")
         except OSError as error:

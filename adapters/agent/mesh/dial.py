@@ -75,5 +75,5 @@ async def _connect_to(family: socket.AddressFamily, address: Any) -> socket.sock
 
 def _reason(attempt: asyncio.Task[socket.socket]) -> str:
     error = attempt.exception()
-    assert isinstance(error, OSError), "else it would have been raised"
+    assert isinstance(error, OSError), "other exceptions have been raised already"
     return os.strerror(error.errno or errno.EIO).lower()

@@ -67,7 +67,7 @@ class _Group:
         return Element(Ed25519Group.arbitrary_element(seed).to_bytes())
 
     def bytes_to_element(self, data: bytes) -> Element:
-        assert is_element(data), "checked before"
+        assert is_element(data), "the caller must validate the element"
         return Element(data)
 
 

@@ -84,7 +84,7 @@ class FrameReader:
         while len(self._buffer) >= LENGTH_SIZE:
             size = struct.unpack_from(">I", self._buffer)[0]
             if not 0 < size <= self._size_max:
-                raise PeerFault(f"a frame of {size} bytes; 1 to {self._size_max} are allowed")
+                raise PeerFault(f"invalid frame size: {size} bytes (expected 1 to {self._size_max})")
             if len(self._buffer) < LENGTH_SIZE + size:
                 return
             frame = bytes(self._buffer[LENGTH_SIZE : LENGTH_SIZE + size])
@@ -138,14 +138,14 @@ class EncryptedChannel:
         """Decrypt a frame. Raises: PeerFault when it is not from the peer, or out of order."""
         into = self._in
         if len(sealed) < OVERHEAD:
-            raise PeerFault(f"a sealed frame of {len(sealed)} bytes; {OVERHEAD} are the least")
+            raise PeerFault(f"encrypted frame is too short: {len(sealed)} bytes (minimum {OVERHEAD})")
         try:
             plain = crypto_aead_chacha20poly1305_ietf_decrypt(sealed, None, into.nonce(), into.key)
         except CryptoError:
-            raise PeerFault("a frame that the peer has not sealed, or not for this place") from None
+            raise PeerFault("frame failed authentication: it is forged, corrupted or out of order") from None
         marker, frame = plain[:1], plain[1:]
         if marker not in (LAST, NOT_LAST):
-            raise PeerFault(f"the unknown marker {marker[0]} in a sealed frame")
+            raise PeerFault(f"unknown marker {marker[0]} in an encrypted frame")
         into.used(len(frame))
         if marker == LAST:
             into.advance(self._now())

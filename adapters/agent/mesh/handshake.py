@@ -79,7 +79,7 @@ WEAVE_NET = "the peer runs Weave Net"
 TOO_MANY = "rate limited: too many failed handshakes with this address"
 PEER_THROTTLES = "rate limited by the peer: too many failed handshakes from this host's address"
 
-assert len(STREAM_PREAMBLE) == len(MAGIC), "told apart by what is read first"
+assert len(STREAM_PREAMBLE) == len(MAGIC), "both preambles are recognised by the first read"
 
 Entropy = Callable[[int], bytes]
 """Returns as many random bytes as requested."""
@@ -176,8 +176,8 @@ class Handshake:
     def receive(self, data: bytes) -> bytes:
         """Handle exactly `wants` received bytes; return the bytes to send. Send them even if the outcome is
         `Refused`."""
-        assert self.outcome is None, "not over"
-        assert len(data) == self.wants, "as many as wanted"
+        assert self.outcome is None, "the handshake has already finished"
+        assert len(data) == self.wants, "exactly `wants` bytes are expected"
         return self._next(data)
 
     def ended(self, why: str, code: Problem = Problem.CONNECTION_CLOSED) -> Refused:

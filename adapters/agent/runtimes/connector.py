@@ -80,7 +80,7 @@ class Connector:
         addresses = await self._attach(event)
         record = self._state.attachment(attachment)
         if record is None:
-            raise CniError(TRY_AGAIN, f"{container} has ended")
+            raise CniError(TRY_AGAIN, f"{container} has exited")
         mtu = min(asked.mtu or self._state.config.mtu, self._state.config.mtu)
         interfaces = (Interface(host_ifname(*attachment), mtu=mtu), Interface(ifname, record.mac, mtu, netns))
         with_gateway = tuple((cidr, asked.gateway or gateways.get(":" in cidr, "")) for cidr in addresses)
@@ -92,7 +92,7 @@ class Connector:
             async with asyncio.timeout(ADD_TIMEOUT_S):
                 reply = await self._ask(lambda number: replace(event, request=number))
         except TimeoutError as error:
-            raise CniError(TRY_AGAIN, "there is no address yet; see 'weave status ipam' for the reason") from error
+            raise CniError(TRY_AGAIN, "no address is available yet; see 'weave status ipam' for the reason") from error
         if isinstance(reply, Refusal):
             raise CniError(REFUSED, reply.why)
         return tuple(reply.text.split())
@@ -155,7 +155,7 @@ class Connector:
         until_s, why = time.monotonic() + DEL_TIMEOUT_S, ""
         while self._state.is_known(attachment):
             if time.monotonic() > until_s:
-                raise CniError(TRY_AGAIN, f"{attachment[1]} of {attachment[0]} is not removed yet: {why}")
+                raise CniError(TRY_AGAIN, f"{attachment[1]} of {attachment[0]} has not been removed yet: {why}")
             record = self._state.attachment(attachment)
             addresses = () if record is None else record.addresses
             asked = DetachRequested(RequestId(0), *attachment, addresses, is_ended=not is_chosen)

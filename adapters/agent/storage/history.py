@@ -72,7 +72,7 @@ class History:
         self._segment_began_ms = 0
         self._segment_base_size = 0
         self._size = 0
-        self._gap = "there was no history before"
+        self._gap = "no history was recorded"
 
     def begin(self, heads: Heads, at_ms: int) -> None:
         """Open or create the file after a start. `heads` are the streams of the journal."""
@@ -81,7 +81,7 @@ class History:
             self.trouble = ""
             self._with_disk_errors_noted(self._open)
         if heads != self._heads and self._heads:
-            self._gap = "the agent was stopped before it could write, or its journal was replaced"
+            self._gap = "the agent was stopped before it could write the history, or its journal was replaced"
         if heads != self._heads or not self._segment_first:
             self._with_disk_errors_noted(lambda: self._begin_segment(at_ms))
 
@@ -133,7 +133,7 @@ class History:
 
     def _append(self, news: list[News]) -> None:
         database = self._database
-        assert database is not None, "opened before"
+        assert database is not None, "the database must be open"
         number, size, rows = self._number, 0, []
         touched: Heads = {}
         gone: dict[Origin, None] = {}
@@ -164,7 +164,7 @@ class History:
     def _begin_segment(self, at_ms: int) -> None:
         """Start a segment with a snapshot of the journal, and delete segments beyond the maximum size or age."""
         database = self._database
-        assert database is not None, "opened before"
+        assert database is not None, "the database must be open"
         number, first, size = self._number, self._number + 1, 0
         heads: Heads = {}
         database.execute("BEGIN IMMEDIATE")
@@ -174,7 +174,7 @@ class History:
             size += len(body) + ENTRY_OVERHEAD
             if 2 * size > self._size_max:
                 raise _TooLarge(
-                    f"all facts together have more than half of the {self._size_max} bytes that --history-size allows"
+                    f"the current facts take more than half of the {self._size_max} bytes that --history-size allows"
                 )
             database.execute("INSERT INTO entries VALUES (?, ?, ?)", (number, at_ms, body))
             heads[delta.origin] = (delta.head.seq, delta.head.fingerprint)
@@ -191,7 +191,7 @@ class History:
 
     def _forget(self, at_ms: int) -> None:
         database = self._database
-        assert database is not None, "opened before"
+        assert database is not None, "the database must be open"
         found = database.execute("SELECT first, at_ms, size FROM segments ORDER BY first").fetchall()
         segments = [typed(row, int, int, int) for row in found]
         total = sum(size for _, _, size in segments)
@@ -204,7 +204,7 @@ class History:
         database.execute("DELETE FROM segments WHERE first < ?", (segments[kept][0],))
 
     def _write_heads(self, heads: Heads) -> None:
-        assert self._database is not None, "opened before"
+        assert self._database is not None, "the database must be open"
         self._database.executemany(
             "INSERT OR REPLACE INTO heads VALUES (?, ?, ?, ?)",
             [
@@ -226,11 +226,11 @@ class History:
         if self._database is not None and self._database.in_transaction:
             self._database.execute("ROLLBACK")
         self.trouble = str(error)
-        self._gap = f"it could not be written: {error}"
+        self._gap = f"the history could not be written: {error}"
         if isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError):
             # The file is corrupt. The old entries are lost, but new ones can go to a new file.
             self._drop_file()
-            self._gap = f"the history before was damaged: {error}"
+            self._gap = f"the earlier history was damaged: {error}"
 
     def _open(self) -> None:
         if self._database is not None:
@@ -302,7 +302,7 @@ def encode_entry(deltas: Iterable[Delta], dropped: Iterable[Origin]) -> bytes:
 def check_schema(database: sqlite3.Connection) -> None:
     """Check that a database is a history that this version can read. Raises: sqlite3.DatabaseError."""
     if database.execute("PRAGMA application_id").fetchone()[0] != APPLICATION_ID:
-        raise sqlite3.DatabaseError("a database of another program")
+        raise sqlite3.DatabaseError("the database belongs to another program")
     version = database.execute("PRAGMA user_version").fetchone()[0]
     if version != SCHEMA_VERSION:
-        raise sqlite3.DatabaseError(f"of schema {version}, this version knows {SCHEMA_VERSION}")
+        raise sqlite3.DatabaseError(f"unsupported schema version {version} (expected {SCHEMA_VERSION})")

@@ -92,7 +92,7 @@ def past(path: Path, at_ms: int) -> Past:
         rows = [typed(row, int, int, bytes) for row in rows]
         last = max((place for place, row in enumerate(rows) if row[1] <= at_ms), default=-1)
         if last < 0:
-            raise HistoryError("the history is damaged: entries of that time are missing")
+            raise HistoryError("the history is damaged: entries for that time are missing")
         gap = ""
         if last == len(rows) - 1 and index + 1 < len(segments) and segments[index + 1][3]:
             gap = f"until {utc_text(segments[index + 1][1])} UTC {segments[index + 1][3]}"
@@ -141,7 +141,7 @@ def learnt(path: Path, key_parts: Sequence[str], *, until: int | None = None) ->
             for origin, fact in _facts_about(number, body, key_parts):
                 found.setdefault((origin, fact.seq), HistoryFact(number, at_ms, is_older, origin, fact))
             if len(found) > LEARNT_MAX:
-                raise HistoryError(f"more than {LEARNT_MAX} facts are about that; ask for less")
+                raise HistoryError(f"more than {LEARNT_MAX} facts match; narrow the query")
     return tuple(found.values())
 
 
@@ -188,7 +188,7 @@ def _apply_entries(bodies: Sequence[bytes]) -> tuple[Delta, ...]:
         facts = tuple(fact for fact in stream.facts.values() if fact.body is not None or fact.seq > floor)
         delta = Delta(origin, 0, stream.head, tuple(sorted(facts, key=_seq)))
         if not isinstance(store.join(delta), Joined):
-            raise HistoryError(f"the history is damaged: the facts of {origin.peer} do not fit their checksums")
+            raise HistoryError(f"the history is damaged: checksum mismatch in the facts of {origin.peer}")
         whole.append(delta)
     return tuple(whole)
 
@@ -213,7 +213,9 @@ def _seq(fact: Fact) -> int:
 @contextlib.contextmanager
 def _open(path: Path) -> Iterator[sqlite3.Connection]:
     if not path.exists():
-        raise HistoryError(f"there is no history at {path}: the agent has not run yet, or with --history-size 0")
+        raise HistoryError(
+            f"there is no history at {path}: the agent has not run yet, or was launched with --history-size 0"
+        )
     try:
         database = sqlite3.connect(f"file:{path}?mode=ro", uri=True, isolation_level=None)
         try:
@@ -223,4 +225,4 @@ def _open(path: Path) -> Iterator[sqlite3.Connection]:
         finally:
             database.close()
     except sqlite3.Error as error:
-        raise HistoryError(f"the history {path} cannot be read: {error}") from None
+        raise HistoryError(f"cannot read the history {path}: {error}") from None

@@ -231,9 +231,9 @@ class JournalFile:
         database.execute("BEGIN IMMEDIATE")
         row = database.execute("SELECT peer, incarnation, checksum FROM self").fetchone()
         if row is not None and not (is_typed(row, str, int, bytes) and row[2] == _checksum(row[0], row[1])):
-            raise _Damaged("the name of its peer does not fit its checksum")
+            raise _Damaged("checksum mismatch in the peer name")
         if row is not None and row[0] != peer:
-            raise _Damaged(f"it belongs to the peer {row[0]}, this one is {peer}")
+            raise _Damaged(f"it belongs to peer {row[0]}, but this host is {peer}")
         # The newest incarnation of this host is the present one. After a rollback of the journal, the replica continues
         # under a higher number.
         present: int = max(row[1] if row else 0, _highest_incarnation(database, peer))
@@ -246,12 +246,12 @@ class JournalFile:
                 continue
             self._delete(stream)
             has_lost = True
-            text = f"journal {self._path}: forgot the facts of {delta.origin.peer}, which do not fit their checksums"
+            text = f"journal {self._path}: discarded the facts of {delta.origin.peer}: checksum mismatch"
             said.append(text)
         if has_lost and not has_own:
             # The lost stream may be ours, even if its row shows another name, because that may be damaged, too.
             is_new = True
-            said.append("this host goes on under a new incarnation and learns from its peers what it had said")
+            said.append("this host starts a new incarnation and recovers its state from its peers")
         incarnation = max(born, present + 1) if is_new else present
         database.execute("DELETE FROM self")
         database.execute("INSERT INTO self VALUES (?, ?, ?)", (peer, incarnation, _checksum(peer, incarnation)))
@@ -318,9 +318,9 @@ def trouble_text(path: Path, error: sqlite3.Error) -> str:
         return _full_text(path)
     name = getattr(error, "sqlite_errorname", type(error).__name__)
     if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
-        return f"journal {path}: {error} ({name}); restart the agent, which sets the file aside and begins a new one"
+        return f"journal {path}: {error} ({name}); restart the agent, which moves the file aside and creates a new one"
     if code in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
-        return f"journal {path}: {error} ({name}); end the program that has opened it"
+        return f"journal {path}: {error} ({name}); stop the program that has it open"
     return f"journal {path}: {error} ({name}); check the disk and the permissions of {path.parent}"
 
 
@@ -331,7 +331,7 @@ def _open_trouble(path: Path, error: Exception) -> str:
         is_full = getattr(error, "sqlite_errorname", "") == "SQLITE_IOERR_SHMSIZE"
         return _full_text(path) if is_full else trouble_text(path, error)
     if isinstance(error, OSError):
-        return f"journal {path}: {(error.strerror or str(error)).lower()}; it must be a file we may write"
+        return f"journal {path}: {(error.strerror or str(error)).lower()}; it must be a writable file"
     return str(error)
 
 
@@ -425,16 +425,16 @@ def _check_schema(path: Path, database: sqlite3.Connection) -> None:
         database.execute("COMMIT")
         return
     if database.execute("PRAGMA application_id").fetchone()[0] != APPLICATION_ID:
-        raise _Damaged("a database of another program")
+        raise _Damaged("the database belongs to another program")
     version = database.execute("PRAGMA user_version").fetchone()[0]
     if version > SCHEMA_VERSION:
         raise JournalError(
-            f"journal {path}: written by a newer version (schema {version}, this one knows {SCHEMA_VERSION}); "
-            "run that version again, or move the file away"
+            f"journal {path}: written by a newer version (schema {version}, expected {SCHEMA_VERSION}); run that "
+            "version again, or move the file away"
         )
     statements = database.execute("SELECT sql FROM sqlite_master WHERE sql IS NOT NULL").fetchall()
     if sorted(without_strict(str(statement)) for (statement,) in statements) != sorted(_SCHEMA):
-        raise _Damaged("its tables are not those of a journal")
+        raise _Damaged("its tables do not match the journal schema")
     verdict = database.execute("PRAGMA quick_check(1)").fetchone()[0]
     if verdict != "ok":
         raise _Damaged(str(verdict))
@@ -483,8 +483,8 @@ def _set_aside(path: Path, why: str) -> str:
         if beside.exists():
             os.replace(beside, new.with_name(new.name + suffix))
     return (
-        f"journal {path} cannot be used: {why}; it was set aside as {new.name} and a new one begun: "
-        "this host goes on under a new incarnation and learns from its peers what it had said"
+        f"journal {path} cannot be used: {why}; it was moved to {new.name} and a new one created: this host starts a "
+        "new incarnation and recovers its state from its peers"
     )
 
 

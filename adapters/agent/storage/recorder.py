@@ -83,7 +83,7 @@ class Recorder:
                 self._path.unlink(missing_ok=True)
                 raise
         except OSError as error:
-            self._note(LogLevel.WARNING, f"nothing is recorded to {self._path}: {error.strerror}")
+            self._note(LogLevel.WARNING, f"cannot record to {self._path}: {error.strerror}")
             return
         self._note(LogLevel.INFO, f"recording to {self._path}, at most {self._size_max} bytes")
         self._writer, self._is_recording = _Writer(fd), True
@@ -130,7 +130,7 @@ class Recorder:
             data = encode(record)
             self._size += len(data)
             if self._size + END_SIZE > self._size_max:
-                raise OSError(0, f"what the journal holds does not fit into {self._size_max} bytes")
+                raise OSError(0, f"the journal's contents exceed the limit of {self._size_max} bytes")
             _write(fd, data)
 
     def _add(self, record: Record) -> None:
@@ -150,16 +150,18 @@ class Recorder:
         if trouble:
             return trouble
         if self._size + size + END_SIZE > self._size_max:
-            return f"the limit of {self._size_max} bytes is reached"
+            return f"the limit of {self._size_max} bytes was reached"
         if size > HEADER_SIZE + RECORD_SIZE_MAX:
             return f"a record of {size} bytes is too large"
         if waiting_size + size > QUEUE_SIZE_MAX:
-            return f"{waiting_size} bytes wait for the disk, which is too slow or hangs"
+            return f"the disk is too slow or not responding: {waiting_size} bytes are waiting to be written"
         return ""
 
     def _note_end(self, why: str) -> None:
         self._is_end_noted = True
-        self._note(LogLevel.WARNING, f"recording to {self._path} has stopped: {why}; what is there can be replayed")
+        self._note(
+            LogLevel.WARNING, f"recording to {self._path} has stopped: {why}; the part recorded so far can be replayed"
+        )
 
 
 class RecordedReplica:
@@ -252,11 +254,11 @@ def _create(path: Path) -> int:
     """
     with contextlib.suppress(FileNotFoundError):
         if not stat.S_ISREG(path.lstat().st_mode):
-            raise OSError(0, "it is no regular file")
+            raise OSError(0, "not a regular file")
         with path.open("rb") as old:
             head = old.read(len(PREFIX))
         if head and head != PREFIX:
-            raise OSError(0, "it is there, and no recording")
+            raise OSError(0, "the file exists and is not a recording")
         path.replace(path.with_name(f"{path.name}.1"))
     return os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
 

@@ -59,5 +59,5 @@ def is_typed(row: tuple[Any, ...], *kinds: type | tuple[type, ...]) -> bool:
 def typed(row: tuple[Any, ...], *kinds: type | tuple[type, ...]) -> tuple[Any, ...]:
     """Return the row if its values have these types. Raises: sqlite3.DatabaseError otherwise."""
     if not is_typed(row, *kinds):
-        raise sqlite3.DatabaseError("a row holds values of other types than were written")
+        raise sqlite3.DatabaseError("a row contains values of unexpected types")
     return row

@@ -20,8 +20,8 @@ from core.defaults import NAME_SERVER
 TIMEOUT_S = 5.0
 """For an answer of Docker. One that hangs must not keep weavenet from ending."""
 SHIM_KEPT = """\
-Containers that were created through the proxy now start without the network. They need {0} for that.
-When the last of them is removed: rm -r {0}"""
+Containers that were created through the proxy now start without the network. They still need {0} to start.
+After removing the last of them, run: rm -r {0}"""
 
 Description = Mapping[str, Any]
 
@@ -39,7 +39,7 @@ def release(settings: Settings) -> None:
         try:
             install_shims(shim, is_waiting=False)
         except ProxyError as error:
-            raise Failure(f"containers would wait for the network for ever: {error}; repair that, and retry") from error
+            raise Failure(f"containers would wait for the network forever: {error}; fix that and retry") from error
         print(SHIM_KEPT.format(shlex.quote(str(shim))))
     for found in asyncio.run(_containers(settings, only_running=False)):
         _restore(found, is_for_good=True)
@@ -64,16 +64,16 @@ def _restore(found: Description, *, is_for_good: bool) -> None:
         if container in found["HostsPath"] and (config.get("Entrypoint") or [""])[0] == SHIM:
             change_file(found["HostsPath"], container, "hosts", change_hosts)
     except HostsError as error:
-        tell(f"WARNING: container {found['Name'][1:]} may find no names until it is restarted: {error}")
+        tell(f"WARNING: DNS may not work in container {found['Name'][1:]} until it is restarted: {error}")
 
 
 def _trouble(found: Description, domain: str) -> str:
     """Return what a container's own settings still need of weavenet, and what to do; empty for nothing."""
     if "weave" in (found["NetworkSettings"].get("Networks") or ()):
-        return "is on Docker's network weave, and cannot start without weavenet: create it anew on another network"
+        return "is on the Docker network weave and cannot start without weavenet: recreate it on another network"
     servers = found["HostConfig"].get("Dns") or []
     if len(servers) == 1 and (servers == [NAME_SERVER] or domain in (found["HostConfig"].get("DnsSearch") or ())):
-        return f"has weavenet's name server {servers[0]} in its settings, and finds no names: create it anew"
+        return f"is configured to use weavenet's DNS server {servers[0]} and cannot resolve names: recreate it"
     return ""
 
 
@@ -96,5 +96,5 @@ async def _described(docker: Docker, container: str) -> Description | None:
         return await docker.container(container)
     except DockerError as error:
         if not isinstance(error, Missing):
-            tell(f"WARNING: container {container[:12]} may find no names until it is restarted: {error}")
+            tell(f"WARNING: DNS may not work in container {container[:12]} until it is restarted: {error}")
         return None

@@ -35,6 +35,8 @@ def summary(findings: Sequence[Finding]) -> str:
             same = [finding for finding in findings if (finding.verdict, finding.what) == (verdict, what)]
             text += "".join(map(finding_text, same[:SAME_CHECK_MAX]))
             if len(same) > SAME_CHECK_MAX:
-                text += finding_text(Finding(verdict, what, f"{len(same) - SAME_CHECK_MAX} more; --json lists all"))
+                text += finding_text(
+                    Finding(verdict, what, f"{len(same) - SAME_CHECK_MAX} more; use --json to list all")
+                )
     count = sum(finding.verdict == OK for finding in findings)
     return f"{text}{count} {'check is' if count == 1 else 'checks are'} ok"

@@ -23,7 +23,7 @@ def stop(_words: list[str]) -> int:
     try:
         docker_containers.restore_dns_servers(last_settings())
     except Failure as error:
-        tell(f"WARNING: Docker's containers may find no names until the next launch: {error}")
+        tell(f"WARNING: DNS may not work in Docker containers until the next launch: {error}")
     return 0
 
 

@@ -17,7 +17,7 @@ def setup(_words: list[str]) -> int:
     missing = main.lacking()
     if missing:
         raise Failure("\n".join(missing))
-    print("This host has all that is needed; there is nothing to download. Next: weave launch", file=sys.stderr)
+    print("This host meets all requirements; there is nothing to download. Next: weave launch", file=sys.stderr)
     return 0
 
 

@@ -67,7 +67,5 @@ class PeriodicJob(AgentPart):
         while True:
             before, self._trouble = self._trouble, await asyncio.to_thread(self._job)
             if self._trouble != before:
-                self._note(
-                    LogLevel.WARNING if self._trouble else LogLevel.INFO, self._trouble or f"no longer so: {before}"
-                )
+                self._note(LogLevel.WARNING if self._trouble else LogLevel.INFO, self._trouble or f"resolved: {before}")
             await asyncio.sleep(self._pause_s)

@@ -209,7 +209,9 @@ def _ended(task: asyncio.Task[None]) -> None:
     """Pass a task's exception to the event loop's handler. Otherwise the web UI would silently stop updating."""
     error = None if task.cancelled() else task.exception()
     if error is not None:
-        task.get_loop().call_exception_handler({"message": "the page failed", "exception": error, "task": task})
+        task.get_loop().call_exception_handler(
+            {"message": "the web UI's event stream failed", "exception": error, "task": task}
+        )
 
 
 def event(name: str, about: object) -> bytes:

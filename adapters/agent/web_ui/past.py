@@ -83,12 +83,12 @@ class TopologyHistory:
 
     def _file(self) -> Path:
         if self.path is None:
-            raise QueryError("this host keeps no history: it was launched with --history-size 0")
+            raise QueryError("history is disabled: this host was launched with --history-size 0")
         return self.path
 
 
 def _milliseconds(text: str) -> int:
     """Parse a Unix time in milliseconds. Raises: QueryError."""
     if not (text.isascii() and text.isdigit()) or len(text) > 15 or int(text) > WALL_MAX_MS:
-        raise QueryError(f"{text[:30]!r} is no time: milliseconds since 1970")
+        raise QueryError(f"invalid time {text[:30]!r}: expected milliseconds since 1970")
     return int(text)

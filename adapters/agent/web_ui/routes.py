@@ -87,7 +87,7 @@ class WebUiRoutes(AgentPart):
     def _answer_file(self, request: web.Request, path: str) -> web.Response:
         file = self._files.get(path)
         if file is None:
-            return web.Response(status=404, text="there is no such file\n")
+            return web.Response(status=404, text="file not found\n")
         headers = {"ETag": file.tag, "Cache-Control": "no-cache"}
         if request.headers.get("If-None-Match") == file.tag:
             return web.Response(status=304, headers=headers)
@@ -102,7 +102,7 @@ class WebUiRoutes(AgentPart):
     async def _live(self, request: web.Request) -> web.StreamResponse:
         client = self._event_stream.join()
         if client is None:
-            return web.Response(status=503, text=f"{CLIENTS_MAX} pages look already; close one\n")
+            return web.Response(status=503, text=f"too many web UI clients (limit {CLIENTS_MAX}); close one\n")
         task = asyncio.current_task()
         assert task is not None, "handlers run in tasks"
         self._streams[task] = None
@@ -138,7 +138,9 @@ class WebUiRoutes(AgentPart):
 
     async def _answer_from_history(self, look: Callable[[], str]) -> web.Response:
         if self._open_lookups >= LOOKUPS_MAX:
-            return web.Response(status=503, text=f"{LOOKUPS_MAX} looks into the past wait already; ask again later\n")
+            return web.Response(
+                status=503, text=f"too many pending history queries (limit {LOOKUPS_MAX}); try again later\n"
+            )
         self._open_lookups += 1
         try:
             response = await self._look(look)

@@ -59,15 +59,17 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInter
     """
     config = call.config
     if config.get("isGateway"):
-        raise CniError(UNSUPPORTED, "isGateway is not supported: the host is a gateway without it; remove the key")
+        raise CniError(UNSUPPORTED, "isGateway is not supported: the host acts as a gateway without it; remove the key")
     if config.get("ipMasq"):
-        raise CniError(UNSUPPORTED, "ipMasq is not supported: see the option masquerade of 'weave expose'")
+        raise CniError(UNSUPPORTED, "ipMasq is not supported: see the masquerade option of 'weave expose'")
     if config.get("bridge", bridge) not in ("", bridge):
-        raise CniError(BAD_CONFIGURATION, f"bridge is {config['bridge']!r}, but the agent's is {bridge}")
+        raise CniError(BAD_CONFIGURATION, f"bridge is {config['bridge']!r}, but the agent uses {bridge}")
     ipam, runtime = part(config, "ipam"), part(config, "runtimeConfig")
     kind = str(ipam.get("type") or "")
     if kind not in OWN_ADDRESSES:
-        raise CniError(UNSUPPORTED, f"ipam.type {kind!r} is not supported: leave it out, and weave gives the addresses")
+        raise CniError(
+            UNSUPPORTED, f"ipam.type {kind!r} is not supported: omit it, because weave allocates the addresses"
+        )
     try:
         subnet = str(subnet_of(str(ipam["subnet"]))) if ipam.get("subnet") else ""
         inside = (subnet_of(subnet),) if subnet else subnets
@@ -81,7 +83,7 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInter
     mac = runtime.get("mac") or _arguments(config).get("mac") or call.arguments.get("MAC") or ""
     mtu = config.get("mtu") or 0
     if not isinstance(mtu, int) or isinstance(mtu, bool) or not 0 <= mtu <= NUMBER_MAX:
-        raise CniError(BAD_CONFIGURATION, f"mtu is {mtu!r}, and no number of bytes")
+        raise CniError(BAD_CONFIGURATION, f"invalid mtu {mtu!r}: expected a number of bytes")
     return RequestedInterface(
         addresses=addresses or ((f"net:{subnet}",) if subnet else ()),
         gateway=gateway,
@@ -105,7 +107,7 @@ def part(config: Json, name: str) -> Json:
     """Return an object in the configuration; an empty one if it is missing. Raises: CniError."""
     found = config.get(name)
     if found is not None and not isinstance(found, dict):
-        raise CniError(BAD_CONFIGURATION, f"{name} is no JSON object")
+        raise CniError(BAD_CONFIGURATION, f"{name} must be a JSON object")
     return found or {}
 
 
@@ -121,9 +123,11 @@ def _limits(asked: Json) -> tuple[int, ...]:
         if not all(
             isinstance(number, int) and not isinstance(number, bool) and number >= 0 for number in (rate, burst)
         ):
-            raise CniError(BAD_CONFIGURATION, f"bandwidth: {direction}Rate and {direction}Burst are numbers of bits")
+            raise CniError(
+                BAD_CONFIGURATION, f"bandwidth: {direction}Rate and {direction}Burst must be numbers of bits"
+            )
         if rate > NUMBER_MAX:
-            raise CniError(BAD_CONFIGURATION, f"bandwidth: {direction}Rate is more than {NUMBER_MAX} bits per second")
+            raise CniError(BAD_CONFIGURATION, f"bandwidth: {direction}Rate exceeds {NUMBER_MAX} bits per second")
         if not 0 < burst < BURST_UNKNOWN:
             # Kubernetes has no burst setting, so its runtimes pass the largest possible value.
             burst = rate * BURST_MS // 1000
@@ -150,7 +154,7 @@ def _whole(text: str, subnets: Sequence[Subnet]) -> str:
     for subnet in subnets:
         if address in subnet:
             return f"{ipaddress.ip_address(text)}/{subnet.prefix}"
-    raise ValueError(f"{text} is in no subnet of the network; write it with the length of its prefix")
+    raise ValueError(f"{text} is not in any subnet of the network; specify it with a prefix length")
 
 
 def _routes(routes: Sequence[Json]) -> Iterator[tuple[str, str]]:

@@ -53,7 +53,9 @@ def install_plugin(directory: Path) -> Path:
     try:
         data = source.read_bytes()
     except OSError as error:
-        raise InstallError(f"there is no CNI plugin for {platform.machine()}, only for x86_64 and aarch64") from error
+        raise InstallError(
+            f"the CNI plugin is not available for {platform.machine()}, only for x86_64 and aarch64"
+        ) from error
     target = directory / PLUGIN
     replace_file(target, data, 0o755)
     return target

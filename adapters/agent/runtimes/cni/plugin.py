@@ -77,12 +77,15 @@ class CniPlugin(AgentPart):
             version = call.version
             command = _COMMANDS.get(call.command)
             if command is None:
-                raise CniError(BAD_VARIABLE, f"CNI_COMMAND is {call.command[:64]!r}, which is no command")
+                raise CniError(BAD_VARIABLE, f"unknown CNI_COMMAND {call.command[:64]!r}")
             if not is_known(call.command, version):
                 since = FIRST_WITH[call.command]
-                raise CniError(INCOMPATIBLE, f"{call.command} is there since version {since}, not in {version}")
+                raise CniError(INCOMPATIBLE, f"{call.command} requires CNI version {since} or later, not {version}")
             if call.command != "VERSION" and not NAME.fullmatch(call.network):
-                raise CniError(BAD_CONFIGURATION, f"{call.network[:64]!r} is no name of a network; give it a name")
+                raise CniError(
+                    BAD_CONFIGURATION,
+                    f"invalid network name {call.network[:64]!r}; set 'name' in the network configuration",
+                )
             return True, await command(self, call)
         except CniError as error:
             return False, error_text(error.code, str(error), version)
@@ -95,7 +98,7 @@ class CniPlugin(AgentPart):
         async with self._connector.turns.at(*attachment):
             present = self._state.attachment(attachment)
             if present is not None and present.netns == netns:
-                raise CniError(REFUSED, f"{call.container} has {call.ifname} already")
+                raise CniError(REFUSED, f"{call.container} already has an interface {call.ifname}")
             try:
                 pod = partial(self._workload, call)
                 result = await self._connector.connect(attachment, netns, call.network, asked, pod)
@@ -125,7 +128,9 @@ class CniPlugin(AgentPart):
         async with self._connector.turns.at(*attachment):
             record = self._state.attachment(attachment)
             if record is None or record.netns != netns:
-                raise CniError(DIFFERS, f"{call.container} has no {call.ifname} of ours; remove and add it again")
+                raise CniError(
+                    DIFFERS, f"{call.container} has no weave interface {call.ifname}; remove and add it again"
+                )
             lost = [cidr for cidr in before if cidr not in record.addresses]
             if lost:
                 raise CniError(
@@ -133,14 +138,16 @@ class CniPlugin(AgentPart):
                 )
             lack = await self._state.lacks(attachment)
         if lack:
-            raise CniError(DIFFERS, f"{call.ifname} of {call.container} lacks: {lack}; weave repairs that by itself")
+            raise CniError(
+                DIFFERS, f"{call.ifname} of {call.container} is incomplete: {lack}; weave repairs this automatically"
+            )
 
     async def _status(self, _call: Call) -> None:
         try:
             async with asyncio.timeout(STATUS_TIMEOUT_S):
                 reply = await self._ask(lambda number: CommandReceived(number, Prime()))
         except TimeoutError:
-            reply = Refusal("the hosts have not agreed on who gives which addresses; see 'weave status ipam'")
+            reply = Refusal("the peers have not yet agreed on how to divide the IP range; see 'weave status ipam'")
         if isinstance(reply, Refusal):
             raise CniError(NOT_AVAILABLE, reply.why)
         # If the marker cannot be written, the plugin binary queries the agent again next time.
@@ -174,7 +181,7 @@ def _valid(call: Call) -> Iterator[AttachmentId]:
         for item in call.config[name] or ():
             yield str(item["containerID"]), str(item["ifname"])
     except (TypeError, KeyError) as error:
-        raise CniError(BAD_CONFIGURATION, f"{name} is no list of objects with containerID and ifname") from error
+        raise CniError(BAD_CONFIGURATION, f"{name} must be a list of objects with containerID and ifname") from error
 
 
 def _addresses_in(result: object, ifname: str, netns: str) -> Iterator[str]:
@@ -187,7 +194,7 @@ def _addresses_in(result: object, ifname: str, netns: str) -> Iterator[str]:
             if (interface.get("name"), interface.get("sandbox")) == (ifname, netns):
                 yield str(item["address"])
     except (AssertionError, AttributeError, IndexError, KeyError, TypeError) as error:
-        raise CniError(BAD_CONFIGURATION, "prevResult is missing, or no result of ADD") from error
+        raise CniError(BAD_CONFIGURATION, "prevResult is missing or is not a result of ADD") from error
 
 
 _COMMANDS: dict[str, Callable[[CniPlugin, Call], Awaitable[dict[str, Any] | None]]] = {

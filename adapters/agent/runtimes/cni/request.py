@@ -85,7 +85,7 @@ class Call:
     def _variable(self, name: str, is_good: bool) -> str:
         value = self.variables.get(name, "")
         if not is_good:
-            raise CniError(BAD_VARIABLE, f"{name} is wrong: {value[:64]!r}" if value else f"{name} is missing")
+            raise CniError(BAD_VARIABLE, f"invalid {name}: {value[:64]!r}" if value else f"{name} is missing")
         return value
 
 
@@ -99,7 +99,7 @@ def parse(body: bytes) -> Call:
     # Early configurations have no `cniVersion`.
     version = found.get("cniVersion") or OLDEST
     if version not in SUPPORTED:
-        raise CniError(INCOMPATIBLE, f"version {version!r} of CNI is not supported; {OLDEST} to {NEWEST} are")
+        raise CniError(INCOMPATIBLE, f"CNI version {version!r} is not supported; use {OLDEST} to {NEWEST}")
     return Call(command, variables, found, version)
 
 
@@ -115,9 +115,9 @@ def read_object(config: bytes) -> dict[str, Any]:
     try:
         found = json.loads(config)
     except (ValueError, RecursionError) as error:
-        raise CniError(BAD_JSON, f"the configuration on standard input is no JSON: {error}") from error
+        raise CniError(BAD_JSON, f"the configuration on standard input is not valid JSON: {error}") from error
     if not isinstance(found, dict):
-        raise CniError(BAD_JSON, "the configuration on standard input is no JSON object")
+        raise CniError(BAD_JSON, "the configuration on standard input must be a JSON object")
     return found
 
 

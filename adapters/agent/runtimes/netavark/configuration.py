@@ -43,16 +43,16 @@ def created(network: Json, config: Config) -> dict[str, Any]:
     if network.get("network_interface"):
         raise _wrong("--interface-name is not supported: all networks of this driver share one bridge")
     if part(network, "ipam_options").get("driver"):
-        raise _wrong("--ipam-driver is not supported: leave it out, and weave gives the addresses")
+        raise _wrong("--ipam-driver is not supported: omit it, because weave allocates the addresses")
     for item in objects(network, "subnets"):
         if item.get("gateway"):
             raise _wrong("--gateway is not supported: each host is the gateway of its own containers")
         if item.get("lease_range"):
-            raise _wrong("--ip-range is not supported: take a smaller --subnet")
+            raise _wrong("--ip-range is not supported: use a smaller --subnet")
     subnets = _subnets(network)
     for subnet in subnets:
         why = (
-            "addresses are off: --ipalloc-range"
+            "IP address allocation is disabled: no --ipalloc-range"
             if config.universe is None
             else unusable_subnet_reason(config.universe, subnet)
         )
@@ -60,7 +60,7 @@ def created(network: Json, config: Config) -> dict[str, Any]:
             raise _wrong(f"--subnet {subnet}: {why}")
     has_ipv6 = any(not is_v4(subnet.lo) for subnet in subnets or config.subnets)
     if network.get("ipv6_enabled") and not has_ipv6:
-        raise _wrong("--ipv6 needs a --subnet of IPv6, or a network with IPv6 ('weave launch --ipalloc-range')")
+        raise _wrong("--ipv6 requires an IPv6 --subnet, or an IPv6 range in 'weave launch --ipalloc-range'")
     # What is wrong with routes and options must be said now, not to the first container.
     _routes(network, options, subnets)
     _mtu(options)
@@ -97,21 +97,21 @@ def _options(of: Json) -> Json:
     options = part(of, "options")
     for name in options:
         if name not in OPTIONS:
-            raise _wrong(f"there is no option {name!r}; there are {', '.join(OPTIONS)}")
+            raise _wrong(f"unknown option {name!r}; valid options are {', '.join(OPTIONS)}")
     return options
 
 
 def _is_true(options: Json, name: str, *, usual: bool) -> bool:
     text = str(options.get(name, usual)).lower()
     if text not in TRUTH:
-        raise _wrong(f"the option {name} is true or false, not {text!r}")
+        raise _wrong(f"the option {name} must be true or false, not {text!r}")
     return TRUTH[text]
 
 
 def _mtu(options: Json) -> int:
     text = str(options.get(MTU) or 0)
     if not re.fullmatch("[0-9]{1,12}", text) or int(text) > NUMBER_MAX:
-        raise _wrong(f"the option {MTU} is a number of bytes, not {text!r}")
+        raise _wrong(f"the option {MTU} must be a number of bytes, not {text!r}")
     return int(text)
 
 
@@ -119,14 +119,14 @@ def objects(of: Json, name: str) -> Sequence[Json]:
     """Return a list of JSON objects; an empty one if it is missing. Raises: CniError."""
     found = _list(of, name)
     if not all(isinstance(item, dict) for item in found):
-        raise _wrong(f"{name} is no list of JSON objects")
+        raise _wrong(f"{name} must be a list of JSON objects")
     return found
 
 
 def _list(of: Json, name: str) -> list[Any]:
     found = of.get(name) or []
     if not isinstance(found, list):
-        raise _wrong(f"{name} is no list")
+        raise _wrong(f"{name} must be a list")
     return found
 
 
@@ -148,7 +148,10 @@ def _addresses(own: Json, subnets: Sequence[Subnet], usual: Sequence[Subnet]) ->
             raise _wrong(f"--ip: {error}") from error
         subnet = next((one for one in there if address in one), None)
         if subnet is None:
-            raise _wrong(f"--ip {text} is in no subnet of the network; it has {', '.join(map(str, there)) or 'none'}")
+            raise _wrong(
+                f"--ip {text} is not in any subnet of the network; its subnets are: "
+                f"{', '.join(map(str, there)) or 'none'}"
+            )
         left.pop(subnet, None)
         found[f"{address_text(address)}/{subnet.prefix}"] = None
     if not subnets and not found:
@@ -163,7 +166,7 @@ def _routes(network: Json, options: Json, subnets: Sequence[Subnet]) -> tuple[tu
         found += [(DEFAULT_ROUTES[is_ipv6], "") for is_ipv6 in sorted({not is_v4(subnet.lo) for subnet in subnets})]
     for item in objects(network, "routes"):
         if item.get("metric") or not item.get("gateway"):
-            raise _wrong("--route takes a destination and a gateway, and nothing else")
+            raise _wrong("--route takes only a destination and a gateway")
         try:
             found.append((str(subnet_of(str(item.get("destination")))), address_text(address_of(str(item["gateway"])))))
         except ValueError as error:

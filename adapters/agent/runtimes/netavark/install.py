@@ -31,7 +31,7 @@ def install(plugins: Path, networks: Path, runtime: str) -> tuple[Path, Path]:
     driver = _driver(target)
     if driver not in ("", PLUGIN):
         raise InstallError(
-            f"Podman has a network {NAME} of the driver {driver} already: remove it by 'podman network rm {NAME}'"
+            f"Podman already has a network {NAME} with the driver {driver}: remove it with 'podman network rm {NAME}'"
         )
     plugin = install_plugin(plugins)
     if not driver:
@@ -75,4 +75,4 @@ def _driver(network: Path) -> str:
     except OSError as error:
         raise InstallError(f"cannot read {network}: {error.strerror}") from error
     except (ValueError, LookupError, TypeError) as error:
-        raise InstallError(f"{network} is no network of Podman: remove the file") from error
+        raise InstallError(f"{network} is not a valid Podman network: remove the file") from error

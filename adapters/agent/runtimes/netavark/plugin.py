@@ -82,7 +82,7 @@ class NetavarkPlugin(AgentPart):
         try:
             command = _COMMANDS.get(variables.get("COMMAND", ""))
             if command is None:
-                raise CniError(BAD_VARIABLE, "the subcommands are create, setup and teardown")
+                raise CniError(BAD_VARIABLE, "unknown subcommand: expected create, setup or teardown")
             return True, await command(self, Call(variables.get("NETNS", ""), pid), read_object(given))
         except CniError as error:
             return False, {"error": f"weave: {with_short_ids(str(error))}"}

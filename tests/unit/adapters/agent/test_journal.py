@@ -435,5 +435,5 @@ def test_a_place_where_nothing_can_be_is_an_error_for_people(tmp_path: Path) -> 
     with pytest.raises(JournalError, match=r"cannot open .*: file exists; it must be a place we may write"):
         Desk(tmp_path / "file" / "journal.db")
     (tmp_path / "dir.db").mkdir()
-    with pytest.raises(JournalError, match="is a directory; it must be a file we may write"):
+    with pytest.raises(JournalError, match="is a directory; it must be a writable file"):
         Desk(tmp_path / "dir.db")

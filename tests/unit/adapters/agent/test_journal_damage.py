@@ -118,7 +118,7 @@ def test_garbage_is_set_aside_and_a_new_journal_begun(path: Path, content: bytes
     path.write_bytes(content)
     desk = Desk(path)
     (note,) = desk.journal.recovered_notes
-    assert "was set aside as journal.db.corrupt-1" in note
+    assert "was moved to journal.db.corrupt-1" in note
     assert path.with_name("journal.db.corrupt-1").read_bytes() == content
     assert desk.me == Origin(ME, BORN_S)
     assert desk.commit(desk.say("a")) is None
@@ -134,7 +134,7 @@ def test_damaged_tables_are_set_aside(path: Path, new: bytes) -> None:
     filled(path)
     overwrite(path, b"checksum BLOB", new)
     desk = Desk(path)
-    assert "was set aside" in desk.journal.recovered_notes[0]
+    assert "was moved to" in desk.journal.recovered_notes[0]
     assert desk.recovered.streams == ()
     assert desk.me == Origin(ME, BORN_S) or desk.me == Origin(ME, BORN_S + 1)
     desk.close()
@@ -152,7 +152,7 @@ def test_the_journal_of_another_peer_is_set_aside(path: Path) -> None:
     filled(path, peer=PeerName("7e:00:00:00:00:99"))
     desk = Desk(path)
     (note,) = desk.journal.recovered_notes
-    assert f"it belongs to the peer 7e:00:00:00:00:99, this one is {ME}" in note
+    assert f"it belongs to peer 7e:00:00:00:00:99, but this host is {ME}" in note
     assert desk.recovered.streams == ()
     desk.close()
 
@@ -189,7 +189,7 @@ def test_a_new_life_never_takes_an_old_ones_name_though_the_clock_went_back(path
         # The last pages are gone, the first ones, with our name, are not.
         file.truncate(size - 8192)
     desk = Desk(path, at=lambda: Instant(0, 5_000))
-    assert "set aside" in desk.journal.recovered_notes[0]
+    assert "was moved to" in desk.journal.recovered_notes[0]
     assert desk.me.incarnation == BORN_S + 1
     desk.close()
 

@@ -110,7 +110,7 @@ def test_services_are_shown_with_hosts_endpoints_and_what_is_wrong(say: Say) -> 
     assert asked == []
     web = "nothing answers at 3f3f3f3f3f3f:8080: attach a container of that name or address on any host"
     assert shown.splitlines() == [
-        "NAME  KIND    PORT     HOSTS  LEADS TO",
+        "NAME  KIND    PORT     HOSTS  ENDPOINTS",
         "time  import  123/udp  me     192.0.2.7:123",
         "  ! nothing answers at 192.0.2.7:123; 'weave service ls' says why on a host that serves it",
         "web   export  80/tcp   all    3f3f3f3f3f3f:8080",
@@ -124,9 +124,9 @@ def test_services_are_shown_with_hosts_endpoints_and_what_is_wrong(say: Say) -> 
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        ("ls nobody", "there is no service 'nobody'"),
+        ("ls nobody", "no such service: 'nobody'"),
         ("route gate 81 web", "web is an export"),
-        ("bind nobody x", "there is no service 'nobody'"),
+        ("bind nobody x", "no such service: 'nobody'"),
     ],
 )
 def test_what_is_not_there_is_said(say: Say, words: str, why: str) -> None:

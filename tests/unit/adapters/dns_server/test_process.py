@@ -111,7 +111,7 @@ async def serve_die_and_serve_again(folder: Path) -> None:
     agent.tells = False
     os.kill(first, signal.SIGKILL)
     await until(lambda: agent.asked == 2)
-    assert "WARN name server: its process died (status -9), another one starts" in agent.said
+    assert "WARN DNS server: its process died (status -9); restarting it" in agent.said
     await until(lambda: not agent.server.status.trouble)
     waiting = asyncio.ensure_future(answers(options))
     agent.tell()

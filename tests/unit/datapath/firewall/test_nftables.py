@@ -32,7 +32,7 @@ def test_nft_without_json_counts_as_missing_and_the_error_says_what_to_install(t
     install(tools, WITHOUT_JSON)
     assert nftables.list_table("inet", "weave-guard") is None
     assert not nftables.remove_table("inet", "weave-guard")
-    with pytest.raises(OSError, match="without JSON: install a package nftables that has it") as caught:
+    with pytest.raises(OSError, match="without JSON support: install an nftables package that has it") as caught:
         nftables.transact([])
     assert caught.value.errno == errno.ENOPKG
     assert nftables.run("-f", "-", script="") == "", "scripts in its own language are no trouble"
@@ -41,7 +41,7 @@ def test_nft_without_json_counts_as_missing_and_the_error_says_what_to_install(t
 @pytest.mark.parametrize("answer", ["", "{", "[]", "{}", "null", "7"])
 def test_an_answer_that_is_not_understood_is_an_error_of_one_request(tools: Path, answer: str) -> None:
     install(tools, f"#!/bin/sh\necho '{answer}'\n")
-    with pytest.raises(OSError, match="not understood") as caught:
+    with pytest.raises(OSError, match="cannot parse") as caught:
         nftables.list_table("inet", "weave-guard")
     assert caught.value.errno == errno.EPROTO
 
@@ -55,5 +55,5 @@ def test_a_timeout_of_nft_is_not_blamed_on_missing_modules(tools: Path, monkeypa
     install(tools, "#!/bin/sh\nexec sleep 60\n")
     monkeypatch.setattr(nftables, "TIMEOUT_S", 0.05)
     for finding in diagnostics.nftables_findings():
-        assert finding.result == "nft did not answer within 0.05 s"
+        assert finding.result == "nft timed out after 0.05 s"
         assert "run this again" in finding.advice

@@ -52,7 +52,7 @@ def test_what_is_late_is_said_and_comes_later(tmp_path: Path, monkeypatch: pytes
     async def play() -> None:
         async with asyncio.timeout(LIMIT_S):
             beside = Launch(tmp_path, "--proxy", "--plugin")
-            what = "the proxy for Docker and the plugin for Docker's networks"
+            what = "the Docker proxy and the Docker plugin"
             assert await beside.start() == f"ok\nnot ready yet: {what}; who asks for it waits"
             assert (tmp_path / "run/weave.sock").is_socket(), "clients may come, and wait"
             while not beside.log.getvalue().endswith(": ready\n"):

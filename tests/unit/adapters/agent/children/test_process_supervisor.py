@@ -45,6 +45,6 @@ def test_a_process_is_started_once_the_system_permits_it(monkeypatch: pytest.Mon
 
     asyncio.run(run())
     assert notes == [
-        "proxy: its process cannot be started: no memory",
-        "proxy: its process cannot be started: can't start new thread",
+        "proxy: cannot start the process: no memory",
+        "proxy: cannot start the process: can't start new thread",
     ]

@@ -16,8 +16,8 @@ from core.health.diagnostic import LOOK, OK, WRONG, Finding
     [
         (("10-weave.conflist", ".10-weave.conflist.new", "cni.lock"), OK, "10-weave.conflist"),
         ((), LOOK, "has no 10-weave.conflist"),
-        (("10-weave.conflist", "87-podman-bridge.conflist"), LOOK, "other networks, too: 87-podman-bridge.conflist"),
-        (("10-flannel.conflist", "10-weave.conflist"), WRONG, "10-flannel.conflist comes before"),
+        (("10-weave.conflist", "87-podman-bridge.conflist"), LOOK, "other networks: 87-podman-bridge.conflist"),
+        (("10-flannel.conflist", "10-weave.conflist"), WRONG, "10-flannel.conflist takes precedence over"),
     ],
 )
 def test_the_first_configuration_by_name_is_that_of_the_pods(
@@ -35,4 +35,4 @@ def test_what_is_wrong_comes_first_and_what_is_ok_is_counted() -> None:
     found = [Finding(OK, "kernel", "6.1"), *many, Finding(WRONG, "disk", "full", "make room"), Finding(OK, "MTU", "1")]
     lines = summary(found).splitlines()
     assert lines[:3] == ["wrong  disk: full", "       → make room", "look   peers: h0 is away"]
-    assert lines[12:] == ["look   peers: 2 more; --json lists all", "2 checks are ok"]
+    assert lines[12:] == ["look   peers: 2 more; use --json to list all", "2 checks are ok"]

@@ -117,10 +117,10 @@ def test_of_a_name_those_addresses_count_that_answer_and_it_may_move() -> None:
         with listener() as one:
             async with watch(db=Resolved((LOOPBACK, "127.0.0.2"))) as seen:
                 check, nobody = Check("db", port_of(one), "tcp"), Check("nobody", 1, "none")
-                seen.names["nobody"] = Resolved((), "nobody leads to no address")
+                seen.names["nobody"] = Resolved((), "cannot resolve nobody")
                 seen.checker.check(CheckEndpoints((check, nobody), ()))
                 await seen.until(lambda: len(seen.results()) == 2)
-                expected = [CheckResult(check, (LOOPBACK,), ""), CheckResult(nobody, (), "nobody leads to no address")]
+                expected = [CheckResult(check, (LOOPBACK,), ""), CheckResult(nobody, (), "cannot resolve nobody")]
                 assert sorted(seen.results(), key=lambda result: result.check) == expected
 
     asyncio.run(look())
@@ -151,9 +151,9 @@ def test_a_program_of_the_host_decides_if_root_put_it_there(tmp_path: Path) -> N
             await seen.until(lambda: len(seen.results()) == 5)
             found = {result.check: result for result in seen.results()}
             assert found[odd].addresses == ("192.0.2.7",)
-            assert found[even].why == "is-odd ended with status 1"
-            assert "'../evil' is no name of a program" in found[bad[0]].why
-            assert "evil is not run" in found[bad[1]].why
+            assert found[even].why == "is-odd exited with status 1"
+            assert "'../evil' is not a valid program name" in found[bad[0]].why
+            assert "evil: it must be owned by root" in found[bad[1]].why
             assert "no such file" in found[bad[2]].why
 
     asyncio.run(look())

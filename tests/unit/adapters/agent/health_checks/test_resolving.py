@@ -17,10 +17,10 @@ def test_containers_are_not_led_to_what_is_the_host_s_own_to_itself(host: str) -
     found = resolve(host)
     assert found.addresses == ()
     assert found.why.startswith(host)
-    assert "containers cannot be led there" in found.why
+    assert "containers cannot be forwarded to it" in found.why
 
 
 def test_a_name_that_cannot_be_one_leads_nowhere() -> None:
     found = resolve("a" * 64 + ".example")
     assert found.addresses == ()
-    assert "leads to no address" in found.why
+    assert "cannot resolve" in found.why

@@ -108,15 +108,15 @@ def ask(path: Path, second: int, what: str, argument: str = "") -> str:
 
 def test_services_are_as_they_were(path: Path) -> None:
     before, after = (ask(path, second, "status", "services").splitlines() for second in (65, 75))
-    assert before[1:] == ["# why an endpoint did not answer is no fact"]
-    assert after[2:4] == ["NAME  KIND    PORT    HOSTS  LEADS TO", "web   export  80/tcp  all    app:80"]
+    assert before[1:] == ["# the reasons for failed health checks are not recorded"]
+    assert after[2:4] == ["NAME  KIND    PORT    HOSTS  ENDPOINTS", "web   export  80/tcp  all    app:80"]
     assert "bob made it so (service export)" in ask(path, 75, "why", "web")
 
 
 def test_status_is_as_it_was(path: Path) -> None:
     early, linked, cut = (ask(path, second, "status") for second in (15, 35, 45))
     assert early.startswith(
-        "# as of 2023-11-14 22:13:35 UTC on this host; it had learnt the last of it at 2023-11-14 22:13:30\n"
+        "# as of 2023-11-14 22:13:35 UTC on this host; the last change arrived at 2023-11-14 22:13:30\n"
     )
     assert "Name: 7e:00:00:00:00:01(ann)" in early, "the nickname of then"
     assert "Connections: 0\n" in early
@@ -195,7 +195,7 @@ def test_why_needs_no_history(path: Path, tmp_path: Path) -> None:
     assert why(CONFIG, None, NOW_MS, diary.streams(), "ann").headline == f"ann ({ME}) is this host"
     path.write_bytes(b"rubbish" * 1000)
     found = why(CONFIG, path, NOW_MS, diary.streams(), "10.32.0.7")
-    assert any("cannot be read" in step.text for step in found.steps)
+    assert any("cannot read the history" in step.text for step in found.steps)
 
 
 def test_what_cannot_be_asked_is_refused(path: Path) -> None:

@@ -95,7 +95,7 @@ def test_who_can_never_be_found_is_refused_by_name_and_not_called(tmp_path: Path
 
     async def look(_around: Surroundings, get: Get) -> None:
         status, text = await get(str(tmp_path / "control.sock"), f"POST /connect?peer={name}&peer=127.0.0.1")
-        assert (status, text) == (400, f'cannot find peer "{name}": it is no host name\n')
+        assert (status, text) == (400, f'cannot find peer "{name}": not a valid host name\n')
 
     (asked,) = with_server(tmp_path, (), look)
     assert asked == CommandReceived(RequestId(1), Connect(("127.0.0.1",), replace=False))

@@ -101,7 +101,7 @@ def test_the_shares_are_followed_by_what_is_blocked_and_why() -> None:
     ipam = replace(status.ipam, pending=waits, alarms=("h3 is removing h2",), conflicts=("10.32.0.9 is used by two",))
     assert status_text.ipam_text(replace(status, ipam=ipam)).splitlines()[1:] == [
         "",
-        "web waits for 10.32.0.0/24: no free address: wait for h2",
+        "web is waiting for 10.32.0.0/24: no free address: wait for h2",
         "h3 is removing h2",
         "10.32.0.9 is used by two",
     ]
@@ -110,7 +110,7 @@ def test_the_shares_are_followed_by_what_is_blocked_and_why() -> None:
     waiting = replace(no_ring, pending=waits)
     assert (
         status_text.ipam_text(replace(status, ipam=waiting))
-        == "web waits for 10.32.0.0/24: no free address: wait for h2\n"
+        == "web is waiting for 10.32.0.0/24: no free address: wait for h2\n"
     )
 
 

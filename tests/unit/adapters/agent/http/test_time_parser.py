@@ -64,7 +64,7 @@ def test_the_future_is_not_known(text: str) -> None:
     ],
 )
 def test_what_is_no_time_is_refused_with_the_forms(text: str) -> None:
-    with pytest.raises(ValueError, match="a time is 2026-11-25T10:15:00Z"):
+    with pytest.raises(ValueError, match="expected 2026-11-25T10:15:00Z"):
         moment(text, NOW_MS)
 
 

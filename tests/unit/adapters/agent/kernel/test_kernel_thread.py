@@ -77,7 +77,7 @@ def test_a_look_that_fails_is_taken_again_and_said(monkeypatch: pytest.MonkeyPat
     assert told == KernelDumped(HELD)
     assert kernel.looks == 4
     assert len(said) == 3
-    assert "WARN the kernel cannot be looked at" in said[0]
+    assert "WARN cannot read kernel state" in said[0]
     assert "too many open files" in said[0]
 
 

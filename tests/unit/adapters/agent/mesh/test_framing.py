@@ -67,7 +67,7 @@ def test_the_largest_stream_passes_in_one_frame() -> None:
 @pytest.mark.parametrize("size", [0, FRAME_SIZE_MAX + 1, (1 << 32) - 1])
 def test_a_length_out_of_bounds_is_refused_before_anything_of_the_frame_is_kept(size: int) -> None:
     frames = FrameReader(PlaintextChannel())
-    with pytest.raises(PeerFault, match=f"a frame of {size} bytes; 1 to {FRAME_SIZE_MAX} are allowed"):
+    with pytest.raises(PeerFault, match=f"invalid frame size: {size} bytes .expected 1 to {FRAME_SIZE_MAX}"):
         list(frames.feed(struct.pack(">I", size)))
 
 

@@ -54,7 +54,7 @@ def test_a_changed_byte_anywhere_is_a_fault() -> None:
         one, other = pair()
         sealed = bytearray(one.seal(b"frame"))
         sealed[place] ^= 0x10
-        with pytest.raises(PeerFault, match="not sealed"):
+        with pytest.raises(PeerFault, match="failed authentication"):
             other.open(bytes(sealed))
 
 
@@ -142,5 +142,5 @@ def test_the_largest_frame_passes_the_reader_and_a_larger_one_does_not() -> None
     frames = FrameReader(other)
     assert list(frames.feed(packed(one.seal(encode(Heartbeat()))))) == [Heartbeat()]
     assert list(frames.feed((FRAME_SIZE_MAX + OVERHEAD).to_bytes(4, "big"))) == []
-    with pytest.raises(PeerFault, match="are allowed"):
+    with pytest.raises(PeerFault, match="invalid frame size"):
         list(FrameReader(other).feed((FRAME_SIZE_MAX + OVERHEAD + 1).to_bytes(4, "big")))

@@ -286,10 +286,10 @@ def test_a_port_in_use_is_said_with_what_to_do() -> None:
 @pytest.mark.parametrize(
     ("sent", "rule"),
     [
-        (struct.pack(">I", 0), "a frame of 0 bytes"),
-        (struct.pack(">I", FRAME_SIZE_MAX + 1), f"1 to {FRAME_SIZE_MAX} are allowed"),
+        (struct.pack(">I", 0), "invalid frame size: 0 bytes"),
+        (struct.pack(">I", FRAME_SIZE_MAX + 1), f"expected 1 to {FRAME_SIZE_MAX}"),
         (packed(b"\xc1"), "no MessagePack"),
-        (b"GET / HTTP/1.1\r\n\r\n", "are allowed"),
+        (b"GET / HTTP/1.1\r\n\r\n", "invalid frame size"),
         (packed(b"\x91\xcc\xff"), "unknown type 255"),
     ],
 )

@@ -247,7 +247,7 @@ def test_nothing_can_be_put_into_a_sealed_connection() -> None:
             await saw.next(LinkUp)
             # What a peer without the seal would say.
             writer.write(packed(encode(Heartbeat())) * 3)
-            assert "sealed frame" in (await saw.next(ProtocolViolated)).reason
+            assert "encrypted frame" in (await saw.next(ProtocolViolated)).reason
             assert not saw.all(Received)
             writer.transport.abort()
 
@@ -284,13 +284,13 @@ def test_a_stranger_that_says_nothing_is_hung_up_on(monkeypatch: pytest.MonkeyPa
         monkeypatch.setattr(authenticator, "HANDSHAKE_TIMEOUT_S", 0.05)
         async with listening(KEY) as (one, one_saw, _), listening(KEY) as (transport, saw, _):
             reader, _ = await asyncio.open_connection(LOOPBACK, transport.port)
-            assert (await saw.next(LinkDown)).reason == "nothing heard for 0.05 seconds before the handshake"
+            assert (await saw.next(LinkDown)).reason == "timed out after 0.05 seconds before the handshake"
             assert await reader.read() == b""
 
             # The other way round: somebody takes our call and is silent.
             async with silent_server() as place:
                 one.dial(place)
-                assert "nothing heard" in (await one_saw.next(DialFailed)).reason
+                assert "timed out after" in (await one_saw.next(DialFailed)).reason
 
     run(test)
 

@@ -60,12 +60,12 @@ def test_capabilities_mac_and_dns_come_first() -> None:
         ({"isGateway": True}, UNSUPPORTED, "isGateway"),
         ({"ipMasq": True}, UNSUPPORTED, "ipMasq"),
         ({"ipam": {"type": "host-local"}}, UNSUPPORTED, "host-local"),
-        ({"bridge": "br0"}, BAD_CONFIGURATION, "the agent's is weave"),
+        ({"bridge": "br0"}, BAD_CONFIGURATION, "the agent uses weave"),
         ({"mtu": "big"}, BAD_CONFIGURATION, "mtu"),
         ({"mtu": 1 << 64}, BAD_CONFIGURATION, "mtu"),
         ({"runtimeConfig": {"bandwidth": {"ingressRate": 1 << 64}}}, BAD_CONFIGURATION, "ingressRate"),
         ({"ipam": []}, BAD_CONFIGURATION, "ipam"),
-        ({"ipam": {"ips": ["10.9.0.1"]}}, BAD_CONFIGURATION, "in no subnet"),
+        ({"ipam": {"ips": ["10.9.0.1"]}}, BAD_CONFIGURATION, "not in any subnet"),
         ({"ipam": {"gateway": "x"}}, BAD_CONFIGURATION, "x"),
         ({"ipam": {"routes": ["x"]}}, BAD_CONFIGURATION, "ipam"),
         ({"ipam": {"routes": [{"gw": "10.32.0.1"}]}}, BAD_CONFIGURATION, "dst"),
@@ -92,5 +92,5 @@ def test_bandwidth_has_a_burst_that_lets_packets_pass(bandwidth: dict[str, int],
 
 
 def test_bandwidth_is_a_number() -> None:
-    with pytest.raises(CniError, match="ingressRate and ingressBurst are numbers"):
+    with pytest.raises(CniError, match="ingressRate and ingressBurst must be numbers"):
         asked({"runtimeConfig": {"bandwidth": {"ingressRate": "8M"}}})

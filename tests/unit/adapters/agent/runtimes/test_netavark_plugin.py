@@ -161,7 +161,10 @@ def test_a_container_gets_an_address_of_each_subnet() -> None:
     is_good, printed = agent.container(network={"subnets": subnets}, static_ips=["10.32.7.7"])
     assert (is_good, printed) == (
         False,
-        {"error": "weave: --ip 10.32.7.7 is in no subnet of the network; it has 10.40.0.0/16, 10.41.0.0/16"},
+        {
+            "error": "weave: --ip 10.32.7.7 is not in any subnet of the network; "
+            "its subnets are: 10.40.0.0/16, 10.41.0.0/16"
+        },
     )
 
 
@@ -312,14 +315,14 @@ def test_a_network_remembers_that_it_has_no_names() -> None:
         ({"subnets": [{"subnet": "10.40.0.0/16", "gateway": "10.40.0.9"}]}, "--gateway is not supported"),
         ({"subnets": [{"subnet": "10.40.0.0/16", "lease_range": {"start_ip": "10.40.0.9"}}]}, "--ip-range is not"),
         ({"subnets": [{}]}, "--subnet: "),
-        ({"subnets": "10.40.0.0/16"}, "subnets is no list"),
-        ({"ipv6_enabled": True}, "--ipv6 needs"),
+        ({"subnets": "10.40.0.0/16"}, "subnets must be a list"),
+        ({"ipv6_enabled": True}, "--ipv6 requires"),
         ({"ipam_options": {"driver": "host-local"}}, "--ipam-driver is not supported"),
         ({"network_interface": "br0"}, "--interface-name is not supported"),
-        ({"options": {"vlan": "7"}}, "there is no option 'vlan'"),
-        ({"options": {"mtu": "big"}}, "mtu is a number of bytes, not 'big'"),
-        ({"options": {"no_default_route": "yes"}}, "no_default_route is true or false, not 'yes'"),
-        ({"options": []}, "options is no JSON object"),
+        ({"options": {"vlan": "7"}}, "unknown option 'vlan'"),
+        ({"options": {"mtu": "big"}}, "mtu must be a number of bytes, not 'big'"),
+        ({"options": {"no_default_route": "yes"}}, "no_default_route must be true or false, not 'yes'"),
+        ({"options": []}, "options must be a JSON object"),
         ({"routes": [{"destination": "10.9.0.0/16", "gateway": "10.32.0.9", "metric": 5}]}, "--route takes"),
         ({"routes": [{"destination": "there", "gateway": "10.32.0.9"}]}, "--route: "),
     ],

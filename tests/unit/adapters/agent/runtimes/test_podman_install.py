@@ -34,7 +34,10 @@ def test_a_network_that_people_have_changed_stays(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("text", "said"),
-    [('{"driver": "bridge"}', "a network weave of the driver bridge already"), ("{", "is no network of Podman")],
+    [
+        ('{"driver": "bridge"}', "already has a network weave with the driver bridge"),
+        ("{", "is not a valid Podman network"),
+    ],
 )
 def test_a_network_of_somebody_else_is_not_touched(text: str, said: str, tmp_path: Path) -> None:
     (tmp_path / "weave.json").write_text(text)

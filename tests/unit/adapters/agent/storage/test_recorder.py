@@ -151,10 +151,12 @@ def test_the_file_stays_within_its_limit_and_says_that_it_ended(tmp_path: Path) 
     events = [entry.told.event for entry in recording.entries()]
     assert events == stage.replica.told[: len(events)]
     assert len(events) > 3
-    assert recording.ended == f"the limit of {size_max} bytes is reached"
+    assert recording.ended == f"the limit of {size_max} bytes was reached"
     assert recording.torn_size == 0
     (warning,) = stage.warnings
-    assert warning == f"recording to {stage.path} has stopped: {recording.ended}; what is there can be replayed"
+    assert (
+        warning == f"recording to {stage.path} has stopped: {recording.ended}; the part recorded so far can be replayed"
+    )
 
 
 def test_the_last_recording_is_put_aside(tmp_path: Path) -> None:
@@ -180,7 +182,7 @@ def test_only_recordings_are_put_aside(tmp_path: Path) -> None:
         assert stage.tell(Started()) == [DumpKernel()]
         stage.recorder.close()
         (warning,) = stage.warnings
-        assert warning.startswith(f"nothing is recorded to {tmp_path / name}: ")
+        assert warning.startswith(f"cannot record to {tmp_path / name}: ")
         assert "None" not in warning
     assert kept.read_bytes() == b"something else"
     assert sorted(path.name for path in tmp_path.iterdir()) == ["directory", "fifo", "link", "precious"]
@@ -197,7 +199,7 @@ def test_a_journal_too_large_for_the_file_is_said(tmp_path: Path) -> None:
     stage.tell(Started())
     stage.recorder.close()
     assert stage.warnings == [
-        f"nothing is recorded to {stage.path}: what the journal holds does not fit into {END_SIZE + 100} bytes"
+        f"cannot record to {stage.path}: the journal's contents exceed the limit of {END_SIZE + 100} bytes"
     ]
     assert not stage.path.exists()
 
@@ -207,7 +209,7 @@ def test_a_full_disk_ends_the_recording_before_it_begins(tmp_path: Path) -> None
     stage.begin()
     assert stage.tell(Started()) == [DumpKernel()]
     stage.recorder.close()
-    assert stage.warnings == [f"nothing is recorded to {stage.path}: No space left on device"]
+    assert stage.warnings == [f"cannot record to {stage.path}: No space left on device"]
 
 
 def test_a_disk_that_breaks_later_is_said_once(tmp_path: Path) -> None:
@@ -220,7 +222,9 @@ def test_a_disk_that_breaks_later_is_said_once(tmp_path: Path) -> None:
         assert stage.tell(KernelChanged()) == [DumpKernel()]
     stage.tell(KernelChanged())
     stage.recorder.close()
-    assert stage.warnings == [f"recording to {stage.path} has stopped: Broken pipe; what is there can be replayed"]
+    assert stage.warnings == [
+        f"recording to {stage.path} has stopped: Broken pipe; the part recorded so far can be replayed"
+    ]
     with pytest.raises(OSError, match="Bad file descriptor"):
         os.fstat(writing)
 
@@ -247,7 +251,7 @@ def test_a_disk_that_hangs_does_not_block_the_agent(tmp_path: Path, monkeypatch:
         assert stage.tell(LinkDown(LinkId(1), text)) == [DumpKernel()]
     stage.recorder.close()
     (warning,) = stage.warnings
-    assert "wait for the disk, which is too slow or hangs" in warning
+    assert "the disk is too slow or not responding" in warning
     with os.fdopen(reading, "rb") as stuck:
         # The pipe is read now, so that the thread comes to its end.
         data = stuck.read()

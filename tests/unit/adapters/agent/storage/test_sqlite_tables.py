@@ -102,6 +102,6 @@ def test_values_of_other_types_are_found_without_strict_tables(
         database.execute(f"UPDATE facts SET {change}")
     database.close()
     again = Desk(path)
-    assert "do not fit their checksums" in again.journal.recovered_notes[0]
+    assert "checksum mismatch" in again.journal.recovered_notes[0]
     assert again.store.origins() == ()
     again.close()

@@ -27,7 +27,7 @@ def test_this_machine_is_found_under_its_own_names(host: str) -> None:
 )
 def test_other_names_are_refused(host: str) -> None:
     assert not is_ours(host, "127.0.0.1")
-    assert "open the page by address" in why_refused({"Host": host}, "127.0.0.1")
+    assert "use the IP address" in why_refused({"Host": host}, "127.0.0.1")
 
 
 def test_an_address_or_name_that_was_asked_for_is_ours_and_all_addresses_mean_no_name() -> None:
@@ -63,7 +63,7 @@ def test_a_host_knows_its_names_from_its_files(tmp_path: Path) -> None:
     ],
 )
 def test_requests_of_foreign_pages_are_refused(headers: dict[str, str]) -> None:
-    assert "may not ask here" in why_refused({"Host": "127.0.0.1:6784", **headers}, "127.0.0.1")
+    assert "not allowed" in why_refused({"Host": "127.0.0.1:6784", **headers}, "127.0.0.1")
 
 
 @pytest.mark.parametrize(

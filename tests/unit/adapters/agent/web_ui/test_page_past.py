@@ -71,7 +71,7 @@ def test_a_clock_that_was_set_back_loses_no_column(history: TopologyHistory) -> 
 
 @pytest.mark.parametrize("at", ["", "x", "-1", "1e9", "²", "9" * 16, "١٢٣", str(sys.maxsize)])
 def test_what_is_no_time_is_said(history: TopologyHistory, at: str) -> None:
-    with pytest.raises(QueryError, match="is no time"):
+    with pytest.raises(QueryError, match="invalid time"):
         history.then(at)
 
 
