@@ -53,6 +53,7 @@ LINKS = {"usr/bin/python3": "python3.11", "var/run": "/run"}
 SITE = "usr/lib/python3/dist-packages"
 MODULES = (
     "adapters.agent.__main__",
+    "adapters.agent.main",
     "adapters.docker_proxy.__main__",
     "adapters.dns_server.worker",
     "datapath.sleeve.worker",
@@ -191,7 +192,7 @@ def _copy_distribution(name: str, site: Path) -> None:
     there = distribution(name)
     for file in there.files or ():
         is_noise = file.parts[0] == ".." or "__pycache__" in file.parts or file.suffix in (".pyi", ".pyx", ".c", ".h")
-        is_record = file.parts[0].endswith(".dist-info") and file.name not in ("METADATA", "LICENSE", "LICENSE.txt")
+        is_record = file.parts[0].endswith(".dist-info") and not file.name.startswith(("METADATA", "LICENSE"))
         if is_noise or is_record:
             continue
         target = site / file

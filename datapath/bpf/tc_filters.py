@@ -1,7 +1,8 @@
-"""Attaches eBPF programs to interfaces, at the clsact hooks of traffic control, and finds out what is attached.
+"""Finds out which of our eBPF programs are attached to an interface's tc (clsact) hooks.
 
-`attach` and `attach_to_container` are called for each device when it is created or repaired, `runs` and
-`has_container_programs` when it is observed. Of attached programs, only what matters is read, such as the program's id.
+The driver checks this whenever it observes a device; `datapath.netlink.changes` attaches the programs. The filter dump
+is parsed without pyroute2, which does not know TCA_BPF_ID and must not be imported by the sleeve worker. The worker
+uses this module to find the maps with the traffic counters.
 """
 
 from __future__ import annotations
@@ -14,7 +15,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from datapath.bpf import syscall
-from datapath.devices import bridge_ports
 from datapath.netlink import client
 from datapath.netlink.client import attributes
 
@@ -23,11 +23,12 @@ INGRESS, EGRESS = 0xFFFFFFF2, 0xFFFFFFF3
 PRIORITY = 1
 HANDLE = 1
 NAME_PREFIX = "weave:"
-OF_CONTAINERS = ((INGRESS, "from_container"), (EGRESS, "to_container"))
+CONTAINER_PROGRAMS = ((INGRESS, "from_container"), (EGRESS, "to_container"))
 """Hooks and programs on the outer end of a container's veth pair."""
-GET_FILTER = 46
-KIND, OPTIONS, BPF_NAME, BPF_ID = 1, 2, 7, 11
-FILTER_SIZE = 20
+RTM_GETTFILTER = 46
+TCA_OPTIONS, TCA_BPF_NAME, TCA_BPF_ID = 2, 7, 11
+TCMSG = struct.Struct("=BxxxiIII")
+"""`struct tcmsg`: family, interface index, handle, parent, info."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,24 +41,9 @@ class Filter:
     """The program's id in the kernel."""
 
 
-def attach(ifindex: int, parent: int, name: str, prog_fd: int) -> None:
-    """Attach a program to a hook. It replaces an older one of ours atomically, so no packet passes without a program.
-
-    Raises: OSError.
-    """
-    if not runs(ifindex, parent, name, prog_fd):
-        bridge_ports.set_program(ifindex, parent, HANDLE, PRIORITY, NAME_PREFIX + name, prog_fd)
-
-
-def attach_to_container(ifindex: int, programs: Mapping[str, int]) -> None:
-    """Attach the programs to the outer end of a container's veth pair. Raises: OSError."""
-    for parent, name in OF_CONTAINERS:
-        attach(ifindex, parent, name, programs[name])
-
-
 def has_container_programs(ifindex: int, programs: Mapping[str, int]) -> bool:
     """Say whether the outer end of a container's veth pair runs exactly these programs. Raises: OSError."""
-    return all(runs(ifindex, parent, name, programs[name]) for parent, name in OF_CONTAINERS)
+    return all(runs(ifindex, parent, name, programs[name]) for parent, name in CONTAINER_PROGRAMS)
 
 
 def runs(ifindex: int, parent: int, name: str, prog_fd: int) -> bool:
@@ -69,7 +55,7 @@ def runs(ifindex: int, parent: int, name: str, prog_fd: int) -> bool:
 def attached(ifindex: int, parent: int) -> Filter | None:
     """Return our program on a hook; None when there is none. Raises: OSError."""
     found = _filters(ifindex, parent)
-    ours = [item for item in (_ours(body[FILTER_SIZE:]) for body in found) if item is not None]
+    ours = [item for item in (_ours(body[TCMSG.size :]) for body in found) if item is not None]
     return ours[-1] if ours else None
 
 
@@ -96,9 +82,9 @@ def attached_maps(ifindex: int) -> dict[str, int]:
 
 def _filters(ifindex: int, parent: int) -> tuple[bytes, ...]:
     """Return a message for each filter on a hook. Raises: OSError."""
-    request = struct.pack("<BBHiIII", socket.AF_UNSPEC, 0, 0, ifindex, 0, parent, 0)
+    request = TCMSG.pack(socket.AF_UNSPEC, ifindex, 0, parent, 0)
     try:
-        return client.dump(socket.NETLINK_ROUTE, GET_FILTER, request).bodies
+        return client.dump(socket.NETLINK_ROUTE, RTM_GETTFILTER, request).bodies
     except OSError as error:
         if error.errno in (errno.EINVAL, errno.ENODEV, errno.ENOENT):
             # The interface has no clsact hooks, or does not exist.
@@ -133,11 +119,11 @@ def _is_same(present: Filter, name: str, prog_fd: int) -> bool:
 
 
 def _ours(data: bytes) -> Filter | None:
-    options = attributes(data).get(OPTIONS)
+    options = attributes(data).get(TCA_OPTIONS)
     if options is None:
         return None
     values = attributes(options)
-    name = values.get(BPF_NAME, b"").split(b"\0")[0].decode(errors="replace")
-    if not name.startswith(NAME_PREFIX) or BPF_ID not in values:
+    name = values.get(TCA_BPF_NAME, b"").split(b"\0")[0].decode(errors="replace")
+    if not name.startswith(NAME_PREFIX) or TCA_BPF_ID not in values:
         return None
-    return Filter(name.removeprefix(NAME_PREFIX), int(struct.unpack("<I", values[BPF_ID])[0]))
+    return Filter(name.removeprefix(NAME_PREFIX), int(struct.unpack("<I", values[TCA_BPF_ID])[0]))

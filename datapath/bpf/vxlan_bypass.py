@@ -37,9 +37,8 @@ from datapath.netlink import client
 
 DIRECT = struct.Struct("=I4s2s2x")
 """`struct direct`: index of the device, this host's address and the UDP port, both in network byte order."""
-GET_ROUTE, NETLINK_XFRM, GET_POLICY = 26, 6, 0x15
-ROUTE_DESTINATION, ROUTE_DEVICE, ROUTE_SOURCE, ROUTE_MARK = 1, 4, 7, 16
-"""Source: linux/rtnetlink.h, linux/xfrm.h."""
+NETLINK_XFRM, GET_POLICY = 6, 0x15
+"""Source: linux/netlink.h, linux/xfrm.h."""
 ETHERNET_SIZE = len("02:00:00:00:00:01")
 """Of a MAC address as text. Addresses of other links have another length, or there is none."""
 FORWARDING = "/proc/sys/net/ipv4/conf/vxlan-{}/forwarding"
@@ -181,13 +180,8 @@ def _allow_lookups(port: int) -> None:
 
 def _kernel_route(address: str) -> Route | None:
     """Return how the kernel would send VXLAN to an address; None if it would not. Raises: OSError."""
-    request = interfaces.ROUTE.pack(socket.AF_INET, 32, 0, 0, 0, 0, 0, 0, 0)
-    request += struct.pack("=HH4s", 8, ROUTE_DESTINATION, socket.inet_aton(address))
-    request += struct.pack("=HHI", 8, ROUTE_MARK, MARK)
-    found = client.attributes(client.ask(socket.NETLINK_ROUTE, GET_ROUTE, request)[interfaces.ROUTE.size :])
-    if ROUTE_DEVICE not in found or ROUTE_SOURCE not in found:
-        return None
-    return Route(struct.unpack("=I", found[ROUTE_DEVICE])[0], socket.inet_ntoa(found[ROUTE_SOURCE]))
+    index, source = interfaces.route_to(address, MARK)
+    return Route(index, source) if index and source else None
 
 
 def _is_sent_from(source: str, address: str, port: int) -> bool:

@@ -11,7 +11,7 @@ import os
 from collections.abc import Callable
 
 from datapath.bpf import syscall
-from datapath.devices import bridge_ports, host_devices, interfaces, tap
+from datapath.devices import host_devices, interfaces, tap
 from datapath.firewall import overlay_firewall
 from datapath.ipsec import xfrm
 from datapath.ipsec.xfrm import KEY_SIZE, SALT_SIZE, SecurityAssociation, Selector
@@ -95,8 +95,8 @@ def _missing_devices() -> list[str]:
     missing = []
     name = f"{TRIAL_PREFIX}{os.getpid()}"
     devices: tuple[tuple[Callable[[], None], str, str], ...] = (
-        (lambda: changes.create(name, "bridge"), "bridges", "CONFIG_BRIDGE"),
-        (lambda: bridge_ports.create_pair(name, f"{name}x", mtu=TRIAL_MTU), "veth pairs", "CONFIG_VETH"),
+        (lambda: changes.add_link(name, "bridge"), "bridges", "CONFIG_BRIDGE"),
+        (lambda: changes.add_veth(name, f"{name}x", mtu=TRIAL_MTU), "veth pairs", "CONFIG_VETH"),
         (lambda: host_devices.create_overlay(name, TRIAL_PORT), "VXLAN devices in external mode", "CONFIG_VXLAN"),
     )
     for create, what, option in devices:
@@ -120,7 +120,7 @@ def _try_device(name: str, create: Callable[[], None], *, with_clsact: bool) -> 
         return ""
     try:
         if with_clsact:
-            bridge_ports.add_hooks(link.index)
+            changes.add_clsact(link.index)
     except OSError as error:
         # The device is gone already, as above, or the kernel has no clsact.
         return "" if error.errno == errno.ENODEV else "clsact"

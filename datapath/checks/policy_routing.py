@@ -8,23 +8,15 @@ from __future__ import annotations
 
 import ipaddress
 import socket
-import struct
 from collections.abc import Iterator
 
 from core.health.diagnostic import WRONG, Finding
 from datapath.devices import exposed_addresses, interfaces
-from datapath.devices.interfaces import ROUTE, Interface
-from datapath.firewall.policy_gate import RULE_PRIORITY
-from datapath.netlink import client
+from datapath.devices.interfaces import TABLE_LOCAL, Interface
 
-GET_RULE, RULE_DESTINATION = 34, 1
-"""Source: linux/rtnetlink.h, linux/fib_rules.h. The header of a rule has the layout of a route's."""
-TABLE_LOCAL = 255
 PRIORITY_MAX = 2_500
 """Of the rule that is suggested: before those that VPNs add later (Tailscale's begin at 5210)."""
 LOOKUPS_MAX = 1_024
-
-Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 def routing_findings(bridge_name: str) -> Iterator[Finding]:
@@ -35,17 +27,19 @@ def routing_findings(bridge_name: str) -> Iterator[Finding]:
     own = [ipaddress.ip_interface(item.cidr) for item in exposed_addresses.observe(bridge)]
     for subnet in dict.fromkeys(address.network for address in own):
         family = socket.AF_INET if subnet.version == 4 else socket.AF_INET6
-        rules = list(_rules(family))
+        rules = interfaces.routing_rules(family)
         routes = [route.destination for route in interfaces.routes(family) if route.table != TABLE_LOCAL]
         # Within the subnet, the result can change only where a route or a rule begins or ends.
         parts = [
-            part for part in (subnet, *routes, *(to for _, to in rules)) if part[0] in subnet and part[-1] in subnet
+            part
+            for part in (subnet, *routes, *(rule.destination for rule in rules))
+            if part[0] in subnet and part[-1] in subnet
         ]
         ends = (part[index] for part in parts for index in ((1, 2, -2) if part.num_addresses > 2 else (0,)))
         targets = [str(end) for end in dict.fromkeys(ends) if all(end != address.ip for address in own)]
         detour = next(filter(None, (_detour(target, bridge) for target in targets[:LOOKUPS_MAX])), "")
         if detour:
-            priority = min((PRIORITY_MAX, *(max(1, priority - 1) for priority, _ in rules if priority)))
+            priority = min((PRIORITY_MAX, *(max(1, rule.priority - 1) for rule in rules if rule.priority)))
             command = f"ip{' -6' * (subnet.version == 6)} rule add to {subnet} lookup main priority {priority}"
             advice = f"see 'ip rule' and 'ip route show table all'; if the rule of a VPN is the cause, run: {command}"
             yield Finding(WRONG, "routing", f"this host does not reach containers in {subnet}: {detour}", advice)
@@ -57,15 +51,6 @@ def _detour(address: str, bridge: Interface) -> str:
         link = interfaces.find_by_index(interfaces.route_to(address)[0])
     except OSError as error:
         return f"packets to {address} are rejected ({error.strerror})"
-    if link is None or link.index == bridge.index or link.flags & interfaces.IFF_LOOPBACK:
+    if link is None or link.index == bridge.index or link.is_loopback:
         return ""
     return f"packets to {address} leave by {link.name} instead of {bridge.name}"
-
-
-def _rules(family: int) -> Iterator[tuple[int, Network]]:
-    """Yield priority and destination of each routing rule. Raises: OSError."""
-    for body in client.dump(socket.NETLINK_ROUTE, GET_RULE, ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)).bodies:
-        values = client.attributes(body[ROUTE.size :])
-        address = values.get(RULE_DESTINATION, bytes(4 if family == socket.AF_INET else 16))
-        (priority,) = struct.unpack("=I", values.get(RULE_PRIORITY, bytes(4)))
-        yield priority, ipaddress.ip_network((address, body[1]), strict=False)

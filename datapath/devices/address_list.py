@@ -19,7 +19,8 @@ PREFIX = "by weave:"
 """Does not begin like our other aliases: an agent may run inside a container, and use this interface as its link."""
 ALL = f"{PREFIX}all"
 """Stands for a list that is too long, with more than 49 addresses."""
-ALIAS_SIZE_MAX = 255
+ALIAS_SIZE_MAX = 254
+"""The kernel's limit, minus the terminating zero that pyroute2 sends."""
 
 
 def is_there(link: Interface) -> bool:
@@ -40,7 +41,7 @@ def write(link: Interface, cidrs: Iterable[str]) -> None:
     """Replace the list. Raises: OSError."""
     alias = PREFIX + ",".join(dict.fromkeys(map(_digest, cidrs)))
     if alias != link.alias:
-        changes.set_alias(link.index, alias if len(alias) <= ALIAS_SIZE_MAX else ALL)
+        changes.set_link(link.index, ifalias=alias if len(alias) <= ALIAS_SIZE_MAX else ALL)
 
 
 def _digest(cidr: str) -> str:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import os
 
-from datapath.devices import bridge_ports
 from datapath.devices.container_interfaces import wait_for_forwarding
 from datapath.devices.host_devices import delete, find_created
 from datapath.devices.interfaces import find, interfaces
@@ -76,11 +75,11 @@ def _create(other: str, ours: tuple[int, int], theirs: tuple[int, int]) -> None:
         link = None
     if link is None:
         # A bridge may lower its MTU to the smallest of its ports, so use the larger MTU of the two bridges.
-        bridge_ports.create_pair(near, far, mtu=max(ours[1], theirs[1]))
-        changes.set_alias(find_created(near).index, ALIAS)
+        changes.add_veth(near, far, mtu=max(ours[1], theirs[1]))
+        changes.set_link(find_created(near).index, ifalias=ALIAS)
     for name, master in ((near, ours[0]), (far, theirs[0])):
         index = find_created(name).index
-        changes.set_master(index, master)
-        changes.set_up(index, is_up=True)
+        changes.set_link(index, master=master)
+        changes.set_link(index, state="up")
     for name in (near, far):
         wait_for_forwarding(find_created(name).index)

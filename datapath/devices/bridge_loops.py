@@ -23,13 +23,11 @@ from dataclasses import dataclass, field
 from datapath.devices import bridge_link
 from datapath.devices.container_interfaces import FORWARDING
 from datapath.devices.host_devices import is_overlay
-from datapath.devices.interfaces import LINK, PORT_STATE, Interface, find, find_by_index, interfaces
-from datapath.netlink import client
+from datapath.devices.interfaces import Interface, find, find_by_index, interfaces
+from datapath.netlink import changes
 
 BLOCKED = 1
 """`BR_STATE_LISTENING`. Without a spanning tree, the kernel undoes `BLOCKING` at once and never sets this one."""
-SET_LINK, PORT_SETTINGS = 19, 12 | 0x8000
-"""`RTM_SETLINK`, and `IFLA_PROTINFO` with nested attributes."""
 ETHERTYPE = 0x9000
 """Ethernet's loopback test."""
 FRAME_SIZE = 60
@@ -120,8 +118,7 @@ class LoopDetector:
                 return
 
     def _set_state(self, link: Interface, state: int) -> None:
-        settings = client.attribute(PORT_SETTINGS, client.attribute(PORT_STATE, bytes((state,))))
-        client.do(socket.NETLINK_ROUTE, SET_LINK, 0, LINK.pack(socket.AF_BRIDGE, 0, link.index, 0, 0) + settings)
+        changes.set_bridge_port_state(link.index, state)
         for port in self._ports.values():
             port.token = os.urandom(len(port.token))
 

@@ -26,13 +26,13 @@ from dataclasses import dataclass
 from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, EndpointUp, KernelObject
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
-from datapath.devices import address_list, bridge_ports, ipv6
+from datapath.devices import address_list, ipv6
 from datapath.devices.gratuitous_arp import announce
 from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of, routes
 from datapath.devices.rate_limits import limits_of, set_limits
 from datapath.netlink import changes
-from datapath.netlink.changes import BY_ADMINISTRATOR, OURS
+from datapath.netlink.changes import RTPROT_STATIC, RTPROT_WEAVE
 from datapath.netns import is_own, opened, run_in
 
 ALIAS_PREFIX = "weave:"
@@ -45,9 +45,6 @@ PORT_WAIT_S = 0.5
 PORT_POLL_S = 0.001
 FORWARDING = 3
 """State of a port that passes frames. Source: linux/if_bridge.h."""
-STICKY, NUD_NOARP = 0x04 | 0x40, 0x40
-"""Flags and state of a container's entry in the bridge. With `NTF_MASTER | NTF_STICKY`, a frame that returns through a
-loop does not move it to another port."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,22 +128,22 @@ def ensure(wanted: Endpoint, bridge: str, programs: Programs) -> None:
         _make_pair(wanted)
         # The namespace may be gone already, and the pair with it.
         link = find_created(wanted.host_ifname)
-        changes.set_alias(link.index, alias)
+        changes.set_link(link.index, ifalias=alias)
     index = link.index
     run_in(wanted.netns, lambda: _set_up_inner_end(wanted))
     if link.mtu != wanted.mtu:
-        changes.set_mtu(index, wanted.mtu)
+        changes.set_link(index, mtu=wanted.mtu)
     if limits != wanted.limits:
         run_in(wanted.netns, lambda: set_limits(wanted.ifname, wanted.limits))
     programs.set_membership(index, wanted.membership)
     programs.mac_owners.set_own(index, wanted.mac)
-    tc_filters.attach_to_container(index, programs.fds)
+    changes.attach_container_programs(index, programs.fds)
     if link.master != master.index:
-        changes.set_master(index, master.index)
+        changes.set_link(index, master=master.index)
     # Our programs redirect unicast past the bridge, so the bridge would forget where the container is.
-    bridge_ports.set_bridge_entry(index, wanted.mac, flags=STICKY, state=NUD_NOARP)
+    changes.set_fdb_entry(index, wanted.mac)
     if not link.is_up:
-        changes.set_up(index, is_up=True)
+        changes.set_link(index, state="up")
 
 
 def remove(host_ifname: str, programs: Programs) -> bool:
@@ -197,7 +194,7 @@ def bring_up(item: EndpointUp) -> bool:
     def bring() -> Interface:
         link = find_created(item.ifname)
         if not link.is_up:
-            changes.set_up(link.index, is_up=True)
+            changes.set_link(link.index, state="up")
         return link
 
     before = run_in(item.netns, bring)
@@ -226,7 +223,7 @@ def bring_down(item: EndpointUp) -> bool:
         link = find(item.ifname)
         if link is None or not link.is_up:
             return False
-        changes.set_up(link.index, is_up=False)
+        changes.set_link(link.index, state="down")
         return True
 
     return _in_namespace_if_there(item.netns, bring)
@@ -238,8 +235,7 @@ def add_route(item: EndpointRoute) -> bool:
     def add() -> bool:
         index = index_of(item.ifname)
         if item.gateway:
-            through = lambda: changes.add_route_through(index, item.destination, item.gateway)  # noqa: E731
-            return _unless_error(errno.EEXIST, through)
+            return _unless_error(errno.EEXIST, lambda: changes.add_gateway_route(index, item.destination, item.gateway))
         on_link = changes.add_route if item.destination == str(MULTICAST) else changes.append_route
         return _unless_error(errno.EEXIST, lambda: on_link(index, item.destination))
 
@@ -263,7 +259,7 @@ def _make_pair(wanted: Endpoint) -> None:
         if is_own(fd):
             # No container lives here, whoever asks for it and whatever a peer says.
             raise ObjectConflict(f"{wanted.netns} is the network namespace of this host itself")
-        bridge_ports.create_pair(
+        changes.add_veth(
             wanted.host_ifname, wanted.ifname, fd, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX
         )
 
@@ -273,7 +269,7 @@ def _set_up_inner_end(wanted: Endpoint) -> None:
     link = find_created(wanted.ifname)
     address_list.write(link, address_list.ours(link))
     if link.mtu != wanted.mtu:
-        changes.set_mtu(link.index, wanted.mtu)
+        changes.set_link(link.index, mtu=wanted.mtu)
     if not link.is_up or link.mtu != wanted.mtu:
         # IPv6 may be enabled in a container that never asked for it. Below an MTU of 1280 it loses its settings.
         ipv6.refuse_router_advertisements(wanted.ifname)
@@ -288,9 +284,9 @@ def _observe_inner_end(netns: str, ifname: str, outer_index: int) -> InnerEnd | 
             return None
         cidrs, has_list = address_list.ours(link), address_list.is_there(link)
         families = (socket.AF_INET, socket.AF_INET6) if any(":" in cidr for cidr in cidrs) else (socket.AF_INET,)
-        found = [route for family in families for route in routes(family) if route.index == link.index]
-        ours = tuple((str(route.destination), route.gateway) for route in found if route.protocol == OURS)
-        has_route = any(route.destination == MULTICAST and route.protocol == BY_ADMINISTRATOR for route in found)
+        found = [route for family in families for route in routes(family, link.index)]
+        ours = tuple((str(route.destination), route.gateway) for route in found if route.protocol == RTPROT_WEAVE)
+        has_route = any(route.destination == MULTICAST and route.protocol == RTPROT_STATIC for route in found)
         return InnerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits_of(link))
 
     try:

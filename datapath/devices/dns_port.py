@@ -24,7 +24,7 @@ from typing import TypeVar
 from core.kernel.objects import DnsPort
 from datapath.bpf import syscall, tc_filters
 from datapath.bpf.programs import Programs
-from datapath.devices import bridge_ports, ipv6
+from datapath.devices import ipv6
 from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of
 from datapath.netlink import changes
@@ -89,14 +89,14 @@ def ensure(wanted: DnsPort, namespace: Namespace, programs: Programs) -> None:
         delete(link.index)
         link = None
     if link is None:
-        bridge_ports.create_pair(wanted.name, INNER, namespace.fileno(), mac=MAC, mtu=wanted.mtu)
+        changes.add_veth(wanted.name, INNER, namespace.fileno(), mac=MAC, mtu=wanted.mtu)
         link = find_created(wanted.name)
         ipv6.disable(wanted.name)
         namespace.run(lambda: _set_up(wanted.addresses))
     namespace.run(_answer_all_arp)
-    tc_filters.attach(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM])
-    changes.set_master(link.index, bridge.index)
-    changes.set_up(link.index, is_up=True)
+    changes.attach_program(link.index, tc_filters.INGRESS, PROGRAM, programs.fds[PROGRAM])
+    changes.set_link(link.index, master=bridge.index)
+    changes.set_link(link.index, state="up")
     programs.set_dns_port(link.index)
 
 
@@ -108,7 +108,7 @@ def is_port(link: Interface) -> bool:
 def _enter_new_namespace() -> int:
     syscall.unshare(CLONE_NEWNET)
     # Without any local route, the kernel takes a socket's address for a broadcast one, and does not send from it.
-    changes.set_up(index_of("lo"), is_up=True)
+    changes.set_link(index_of("lo"), state="up")
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
 
@@ -132,7 +132,7 @@ def _set_up(hosts: tuple[str, ...]) -> None:
         ipv6.enable(INNER)
     else:
         ipv6.disable(INNER)
-    changes.set_up(index, is_up=True)
+    changes.set_link(index, state="up")
     for everything in ("0.0.0.0/0", "::/0") if has_ipv6 else ("0.0.0.0/0",):
         changes.add_route(index, everything)
     for host in hosts:

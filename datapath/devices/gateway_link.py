@@ -6,7 +6,7 @@ of `datapath.devices.bridge_link`: loop detection watches it, and `weave reset` 
 
 from __future__ import annotations
 
-from datapath.devices import bridge_link, bridge_ports, checksum_offload
+from datapath.devices import bridge_link, checksum_offload
 from datapath.devices.host_devices import delete, find_bridge, find_created
 from datapath.devices.interfaces import find
 from datapath.netlink import changes
@@ -28,9 +28,9 @@ def ensure(bridge: str, netns: str) -> bool:
     if link is not None:
         delete(link.index)
     with opened(netns) as fd:
-        bridge_ports.create_pair(OUTER, INNER, fd, mtu=MTU)
+        changes.add_veth(OUTER, INNER, fd, mtu=MTU)
     checksum_offload.disable(OUTER)
-    changes.set_alias(find_created(OUTER).index, bridge_link.ALIAS)
+    changes.set_link(find_created(OUTER).index, ifalias=bridge_link.ALIAS)
     run_in(netns, lambda: _plug(INNER, GATEWAY_BRIDGE))
     _plug(OUTER, bridge)
     return True
@@ -38,5 +38,5 @@ def ensure(bridge: str, netns: str) -> bool:
 
 def _plug(ifname: str, bridge: str) -> None:
     index = find_created(ifname).index
-    changes.set_master(index, find_bridge(bridge).index)
-    changes.set_up(index, is_up=True)
+    changes.set_link(index, master=find_bridge(bridge).index)
+    changes.set_link(index, state="up")

@@ -12,14 +12,12 @@ from collections.abc import Callable
 from core.kernel.objects import Bridge, VxlanPort
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
-from datapath.devices import bridge_ports, ipv6
+from datapath.devices import ipv6
 from datapath.devices.interfaces import Interface, find, find_by_index
 from datapath.netlink import changes
 
-VXLAN_LEARNING, VXLAN_PORT, VXLAN_EXTERNAL = 7, 15, 25
-BRIDGE_FORWARD_DELAY, BRIDGE_STP, BRIDGE_SNOOPING = 1, 5, 23
-"""Settings of these kinds of interfaces: linux/if_link.h."""
-OFF, ON = b"\0", b"\1"
+IFLA_VXLAN_PORT, IFLA_VXLAN_COLLECT_METADATA, IFLA_BR_MCAST_SNOOPING = 15, 25, 23
+"""Keys of `Interface.settings`. Source: linux/if_link.h."""
 
 
 class ObjectConflict(Exception):
@@ -55,22 +53,20 @@ def ensure_bridge(wanted: Bridge, programs: Programs) -> None:
     if link is not None and not is_bridge(link):
         raise ObjectConflict(f"{wanted.name} is a device of kind {link.kind or 'hardware'}, not a bridge")
     if link is None:
-        none = bytes(4)
-        settings = ((BRIDGE_SNOOPING, OFF), (BRIDGE_STP, none), (BRIDGE_FORWARD_DELAY, none))
-        changes.create(wanted.name, "bridge", *settings)
+        changes.add_link(wanted.name, "bridge", br_mcast_snooping=0, br_stp_state=0, br_forward_delay=0)
         link = find_created(wanted.name)
     index = link.index
-    if link.number(BRIDGE_SNOOPING):
+    if link.number(IFLA_BR_MCAST_SNOOPING):
         # With snooping, the bridge would not send multicast to the overlay for members on other hosts.
-        changes.set_of_kind(index, "bridge", (BRIDGE_SNOOPING, OFF))
+        changes.set_link(index, kind="bridge", br_mcast_snooping=0)
     programs.set_bridge(index, wanted.mac)
     if link.mac != wanted.mac:
-        changes.set_mac(index, wanted.mac)
+        changes.set_link(index, address=wanted.mac)
     if link.mtu != wanted.mtu:
-        changes.set_mtu(index, wanted.mtu)
+        changes.set_link(index, mtu=wanted.mtu)
     ipv6.refuse_router_advertisements(wanted.name)
     if not link.is_up:
-        changes.set_up(index, is_up=True)
+        changes.set_link(index, state="up")
 
 
 def observe_port(link: Interface | None, programs: Programs) -> VxlanPort | None:
@@ -101,21 +97,20 @@ def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
         link = find_created(wanted.name)
     index = link.index
     if link.mtu != wanted.mtu:
-        changes.set_mtu(index, wanted.mtu)
+        changes.set_link(index, mtu=wanted.mtu)
     programs.set_port(index)
     programs.set_bridge(bridge.index, bridge.mac)
-    tc_filters.attach(index, tc_filters.EGRESS, "vxlan_out", programs.fds["vxlan_out"])
-    tc_filters.attach(index, tc_filters.INGRESS, "vxlan_in", programs.fds["vxlan_in"])
+    changes.attach_program(index, tc_filters.EGRESS, "vxlan_out", programs.fds["vxlan_out"])
+    changes.attach_program(index, tc_filters.INGRESS, "vxlan_in", programs.fds["vxlan_in"])
     if link.master != bridge.index:
-        changes.set_master(index, bridge.index)
+        changes.set_link(index, master=bridge.index)
     if not link.is_up:
-        changes.set_up(index, is_up=True)
+        changes.set_link(index, state="up")
 
 
 def create_overlay(name: str, port: int) -> None:
     """Create a VXLAN device that takes the remote address from each packet's metadata. Raises: OSError."""
-    settings = ((VXLAN_EXTERNAL, ON), (VXLAN_PORT, port.to_bytes(2, "big")), (VXLAN_LEARNING, OFF))
-    changes.create(name, "vxlan", *settings)
+    changes.add_link(name, "vxlan", vxlan_collect_metadata=1, vxlan_port=port, vxlan_learning=0)
 
 
 def remove(name: str, is_ours: Callable[[Interface], bool]) -> bool:
@@ -132,7 +127,7 @@ def remove(name: str, is_ours: Callable[[Interface], bool]) -> bool:
 def delete(index: int) -> None:
     """Delete an interface. It may be gone already, for example together with its container. Raises: OSError."""
     try:
-        bridge_ports.delete(index)
+        changes.delete_link(index)
     except OSError as error:
         if error.errno != errno.ENODEV:
             raise
@@ -145,9 +140,9 @@ def is_bridge(link: Interface) -> bool:
 
 def is_overlay(link: Interface) -> bool:
     """Say whether a link is a VXLAN device such as ours, which takes the remote address from each packet's metadata."""
-    return link.kind == "vxlan" and bool(link.number(VXLAN_EXTERNAL))
+    return link.kind == "vxlan" and bool(link.number(IFLA_VXLAN_COLLECT_METADATA))
 
 
 def vxlan_port(link: Interface) -> int:
     """Return the UDP port of a VXLAN device."""
-    return int.from_bytes(link.settings.get(VXLAN_PORT, b""), "big")
+    return int.from_bytes(link.settings.get(IFLA_VXLAN_PORT, b""), "big")

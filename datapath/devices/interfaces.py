@@ -1,8 +1,7 @@
-"""Reads interfaces, addresses and routes in the network namespace of the calling thread.
+"""Reads links, addresses, routes and routing rules in the calling thread's network namespace.
 
-It decodes only the fields that the data path needs, so it takes microseconds for each entry. A host may have thousands
-of interfaces, and some are read again after each change. Lists that change during the read are handled by
-`datapath.netlink.client.dump`.
+Links are parsed here, and only the attributes that the datapath needs: a host may have thousands, and dumping 600 takes
+21 ms this way against 260 ms with pyroute2. Everything else is decoded by pyroute2.
 """
 
 from __future__ import annotations
@@ -14,28 +13,27 @@ import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from datapath.netlink import client
+from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE, RTM_GETRULE, rt_scope
+from pyroute2.netlink.rtnl.fibmsg import fibmsg
+from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
+from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOOPBACK, IFF_UP
+from pyroute2.netlink.rtnl.rtmsg import rtmsg
+
+from datapath.netlink import client, iproute
 from datapath.netlink.client import attribute, attributes
 
-NEW_LINK, DEL_LINK, GET_LINK, GET_ADDRESS, GET_ROUTE = 16, 17, 18, 22, 26
-"""Source of all numbers: linux/rtnetlink.h, linux/if_link.h, linux/if_addr.h."""
-LINK = struct.Struct("=BxHiII")
-"""`struct ifinfomsg`: family, hardware type, index, flags, mask."""
-ADDRESS_HEAD = struct.Struct("=BBBBI")
-"""`struct ifaddrmsg`: family, length of prefix, flags, scope, index."""
-ROUTE = struct.Struct("=BBBBBBBBI")
-"""`struct rtmsg`: family, lengths of destination and source, TOS, table, protocol, scope, type, flags."""
-MAC, NAME, MTU, PEER, MASTER, QUEUE, INFO, ALIAS, EXTENDED = 1, 3, 4, 5, 10, 13, 18, 20, 29
-KIND, DATA, PORT_DATA = 1, 2, 5
-"""Attributes inside `INFO`."""
-PORT_STATE = 1
-WITHOUT_STATISTICS = struct.pack("=HHI", 8, EXTENDED, 1 << 3)
-IFF_UP, IFF_LOOPBACK = 1, 8
-ADDRESS, LOCAL, LABEL, FLAGS = 1, 2, 3, 8
-DESTINATION, VIA_INDEX, GATEWAY, SOURCE, TABLE = 1, 4, 5, 7, 15
-TABLE_MAIN = 254
-SCOPE_UNIVERSE = 0
-"""Scope of addresses that other hosts can reach. A link-local IPv6 address, which every link has, has another scope."""
+IFINFOMSG = struct.Struct("=BxHiII")
+"""`struct ifinfomsg`: family, device type, index, flags, change mask."""
+IFLA_ADDRESS, IFLA_IFNAME, IFLA_MTU, IFLA_LINK, IFLA_MASTER = 1, 3, 4, 5, 10
+IFLA_TXQLEN, IFLA_LINKINFO, IFLA_IFALIAS, IFLA_EXT_MASK = 13, 18, 20, 29
+IFLA_INFO_KIND, IFLA_INFO_DATA, IFLA_INFO_SLAVE_DATA, IFLA_BRPORT_STATE = 1, 2, 5, 1
+RTEXT_FILTER_SKIP_STATS = 1 << 3
+"""Source: linux/if_link.h, linux/rtnetlink.h."""
+WITHOUT_STATISTICS = attribute(IFLA_EXT_MASK, struct.pack("=I", RTEXT_FILTER_SKIP_STATS))
+TABLE_MAIN, TABLE_LOCAL = 254, 255
+SCOPE_UNIVERSE: int = rt_scope["universe"]
+"""The scope of addresses that other hosts can reach, which excludes IPv6 link-local addresses."""
+Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +68,10 @@ class Interface:
         """Whether it was set up; it may still lack a carrier."""
         return bool(self.flags & IFF_UP)
 
+    @property
+    def is_loopback(self) -> bool:
+        return bool(self.flags & IFF_LOOPBACK)
+
     def number(self, attribute: int) -> int:
         """Return a setting of one byte as a number; 0 when it is missing."""
         return (self.settings.get(attribute) or b"\0")[0]
@@ -95,7 +97,7 @@ class IpAddress:
 class Route:
     """An entry of a routing table."""
 
-    destination: ipaddress.IPv4Network | ipaddress.IPv6Network
+    destination: Network
     index: int
     """Index of the interface; 0 when it has several."""
     table: int
@@ -106,15 +108,28 @@ class Route:
     """Number of who made it, as in `/etc/iproute2/rt_protos`."""
 
 
+@dataclass(frozen=True, slots=True)
+class RoutingRule:
+    """A policy routing rule, as shown by `ip rule`."""
+
+    priority: int
+    destination: Network
+    input_device: str
+    """Empty if the rule matches any."""
+    mark: int
+    action: int
+    """`FR_ACT_*`."""
+
+
 def find(name: str) -> Interface | None:
     """Return an interface by name; None when there is none. Raises: OSError."""
-    name_attribute = attribute(NAME, name.encode() + b"\0")
-    return _get(LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + name_attribute + WITHOUT_STATISTICS)
+    name_attribute = attribute(IFLA_IFNAME, name.encode() + b"\0")
+    return _get(IFINFOMSG.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + name_attribute + WITHOUT_STATISTICS)
 
 
 def find_by_index(index: int) -> Interface | None:
     """Return an interface by index; None when there is none. Raises: OSError."""
-    return _get(LINK.pack(socket.AF_UNSPEC, 0, index, 0, 0) + WITHOUT_STATISTICS)
+    return _get(IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, 0, 0) + WITHOUT_STATISTICS)
 
 
 def index_of(name: str) -> int:
@@ -138,101 +153,140 @@ def is_there(index: int) -> bool:
 
 def interfaces(*, master: int = 0, kind: str = "") -> tuple[Interface, ...]:
     """Return all interfaces, or only the ports of a bridge, or only those of one kind. Raises: OSError."""
-    head = LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0)
+    head = IFINFOMSG.pack(socket.AF_UNSPEC, 0, 0, 0, 0)
     if master:
-        head += attribute(MASTER, struct.pack("=I", master))
+        head += attribute(IFLA_MASTER, struct.pack("=I", master))
     if kind:
-        head += attribute(INFO, attribute(KIND, kind.encode() + b"\0"))
-    found = client.dump(socket.NETLINK_ROUTE, GET_LINK, head + WITHOUT_STATISTICS)
+        head += attribute(IFLA_LINKINFO, attribute(IFLA_INFO_KIND, kind.encode() + b"\0"))
+    found = client.dump(socket.NETLINK_ROUTE, RTM_GETLINK, head + WITHOUT_STATISTICS)
     by_index = {link.index: link for link in map(parse, found.bodies)}
     # A list of several attempts may contain deleted interfaces, which must not be taken for existing ones.
     return tuple(link for link in by_index.values() if found.is_consistent or is_there(link.index))
 
 
 def addresses(index: int = 0) -> tuple[IpAddress, ...]:
-    """Return the addresses of an interface, or of all. Raises: OSError."""
-    request = ADDRESS_HEAD.pack(socket.AF_UNSPEC, 0, 0, 0, index)
-    try:
-        bodies = client.dump(socket.NETLINK_ROUTE, GET_ADDRESS, request).bodies
-    except OSError as error:
-        if error.errno == errno.ENODEV:
-            return ()
-        raise
-    found = (_parse_address(body) for body in bodies)
-    return tuple(dict.fromkeys(item for item in found if item is not None and index in (0, item.index)))
+    """Return the IP addresses of one interface, or of all. Raises: OSError."""
+    messages = _dump_of_interface(RTM_GETADDR, iproute.message(ifaddrmsg, index=index))
+    parsed = (_parse_address(each) for each in messages if each["family"] in (socket.AF_INET, socket.AF_INET6))
+    return tuple(dict.fromkeys(address for address in parsed if index in (0, address.index)))
 
 
-def routes(family: int) -> tuple[Route, ...]:
-    """Return the routes of IPv4 or IPv6, in all tables. Raises: OSError."""
-    bodies = client.dump(socket.NETLINK_ROUTE, GET_ROUTE, ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)).bodies
-    return tuple(dict.fromkeys(_parse_route(body) for body in bodies if body[0] == family))
+def routes(family: int, index: int = 0) -> tuple[Route, ...]:
+    """Return the IPv4 or IPv6 routes of all tables, through one interface or through any. Raises: OSError."""
+    request = iproute.message(rtmsg, [("RTA_OIF", index)] if index else [], family=family)
+    parsed = (_parse_route(each) for each in _dump_of_interface(RTM_GETROUTE, request) if each["family"] == family)
+    return tuple(dict.fromkeys(route for route in parsed if index in (0, route.index)))
 
 
-def route_to(address: str) -> tuple[int, str]:
-    """Return by which interface, given by index, and from which of this host's addresses packets leave for another.
+def default_routes(family: int) -> tuple[Route, ...]:
+    """Return the default routes of all tables. Raises: OSError."""
+    payloads = client.dump(socket.NETLINK_ROUTE, RTM_GETROUTE, iproute.encode(iproute.message(rtmsg, family=family)))
+    # A router may have a million routes, so check the first two fields, family and prefix length, before decoding.
+    prefix = bytes((family, 0))
+    return tuple(_parse_route(iproute.decode(rtmsg, each)) for each in payloads.bodies if each.startswith(prefix))
 
-    Raises: OSError, without a route.
+
+def route_to(address: str, mark: int = 0) -> tuple[int, str]:
+    """Return the egress interface's index and the source address for a destination, like `ip route get`.
+
+    Raises: OSError, also if there is no route.
     """
-    target = ipaddress.ip_address(address)
+    target = ipaddress.ip_address(address.partition("%")[0])
     family = socket.AF_INET if target.version == 4 else socket.AF_INET6
-    request = ROUTE.pack(family, target.max_prefixlen, 0, 0, 0, 0, 0, 0, 0) + attribute(DESTINATION, target.packed)
-    values = attributes(client.ask(socket.NETLINK_ROUTE, GET_ROUTE, request)[ROUTE.size :])
-    source = values.get(SOURCE)
-    return _number(values.get(VIA_INDEX)), "" if source is None else socket.inet_ntop(family, source)
+    selectors = (("RTA_DST", str(target)), ("RTA_MARK", mark))
+    route = iproute.get(RTM_GETROUTE, iproute.message(rtmsg, selectors, family=family, dst_len=target.max_prefixlen))
+    return route.get_attr("RTA_OIF", 0), route.get_attr("RTA_PREFSRC", "")
+
+
+def routing_rules(family: int) -> tuple[RoutingRule, ...]:
+    """Return the IPv4 or IPv6 policy routing rules. Raises: OSError."""
+    messages = iproute.dump(RTM_GETRULE, iproute.message(fibmsg, family=family))
+    return tuple(_parse_rule(each) for each in messages if each["family"] == family)
+
+
+def parse_rule(body: bytes) -> RoutingRule | None:
+    """Return the routing rule in a notification; None if it is not an IPv4 or IPv6 rule. Raises: OSError."""
+    message = iproute.decode(fibmsg, body)
+    return _parse_rule(message) if message["family"] in (socket.AF_INET, socket.AF_INET6) else None
 
 
 def parse(body: bytes) -> Interface:
     """Return the interface that a message describes."""
-    _, _, index, flags, _ = LINK.unpack_from(body)
-    values = attributes(body[LINK.size :])
-    info = attributes(values.get(INFO, b""))
-    state = attributes(info.get(PORT_DATA, b"")).get(PORT_STATE)
+    _, _, index, flags, _ = IFINFOMSG.unpack_from(body)
+    values = attributes(body[IFINFOMSG.size :])
+    info = attributes(values.get(IFLA_LINKINFO, b""))
+    state = attributes(info.get(IFLA_INFO_SLAVE_DATA, b"")).get(IFLA_BRPORT_STATE)
     return Interface(
         index=index,
-        name=_text(values.get(NAME)),
+        name=_text(values.get(IFLA_IFNAME)),
         flags=flags,
-        kind=_text(info.get(KIND)),
-        alias=_text(values.get(ALIAS)),
-        mac=values.get(MAC, b"").hex(":"),
-        mtu=_number(values.get(MTU)),
-        master=_number(values.get(MASTER)),
-        peer=_number(values.get(PEER)),
-        queue=_number(values.get(QUEUE)),
+        kind=_text(info.get(IFLA_INFO_KIND)),
+        alias=_text(values.get(IFLA_IFALIAS)),
+        mac=values.get(IFLA_ADDRESS, b"").hex(":"),
+        mtu=_number(values.get(IFLA_MTU)),
+        master=_number(values.get(IFLA_MASTER)),
+        peer=_number(values.get(IFLA_LINK)),
+        queue=_number(values.get(IFLA_TXQLEN)),
         port_state=state[0] if state else None,
-        settings=attributes(info.get(DATA, b"")),
+        settings=attributes(info.get(IFLA_INFO_DATA, b"")),
     )
 
 
 def _get(request: bytes) -> Interface | None:
     try:
-        return parse(client.ask(socket.NETLINK_ROUTE, GET_LINK, request))
+        return parse(client.get(socket.NETLINK_ROUTE, RTM_GETLINK, request))
     except OSError as error:
         if error.errno == errno.ENODEV:
             return None
         raise
 
 
-def _parse_address(body: bytes) -> IpAddress | None:
-    family, prefix, flags, scope, index = ADDRESS_HEAD.unpack_from(body)
-    if family not in (socket.AF_INET, socket.AF_INET6):
-        return None
-    values = attributes(body[ADDRESS_HEAD.size :])
-    # On a point-to-point link, ADDRESS is that of the other end.
-    address = socket.inet_ntop(family, values.get(LOCAL) or values[ADDRESS])
-    label = values.get(LABEL)
-    all_flags = _number(values[FLAGS]) if FLAGS in values else flags
-    return IpAddress(index, f"{address}/{prefix}", scope, all_flags, None if label is None else _text(label))
+def _dump_of_interface(message_type: int, request: iproute.Message) -> list[iproute.Message]:
+    """Return a dump that may be filtered by interface; empty if that interface does not exist."""
+    try:
+        return iproute.dump(message_type, request)
+    except OSError as error:
+        if error.errno == errno.ENODEV:
+            return []
+        raise
 
 
-def _parse_route(body: bytes) -> Route:
-    family, length, _, _, table, protocol, *_ = ROUTE.unpack_from(body)
-    values = attributes(body[ROUTE.size :])
-    is_ipv4 = family == socket.AF_INET
-    address = values.get(DESTINATION, bytes(4 if is_ipv4 else 16))
-    network = (ipaddress.IPv4Network if is_ipv4 else ipaddress.IPv6Network)((address, length))
-    table = _number(values[TABLE]) if TABLE in values else table
-    gateway = socket.inet_ntop(family, values[GATEWAY]) if GATEWAY in values else ""
-    return Route(network, _number(values.get(VIA_INDEX)), table, gateway, protocol)
+def _parse_address(message: iproute.Message) -> IpAddress:
+    # On a point-to-point link, IFA_ADDRESS is the peer's address.
+    address = message.get_attr("IFA_LOCAL") or message.get_attr("IFA_ADDRESS")
+    flags, label = message.get_attr("IFA_FLAGS", message["flags"]), message.get_attr("IFA_LABEL")
+    cidr = f"{address}/{message['prefixlen']}"
+    return IpAddress(message["index"], cidr, message["scope"], flags, None if label is None else _name(label))
+
+
+def _parse_route(message: iproute.Message) -> Route:
+    return Route(
+        destination=_destination(message, "RTA_DST"),
+        index=message.get_attr("RTA_OIF", 0),
+        table=message.get_attr("RTA_TABLE", message["table"]),
+        gateway=message.get_attr("RTA_GATEWAY", ""),
+        protocol=message["proto"],
+    )
+
+
+def _parse_rule(message: iproute.Message) -> RoutingRule:
+    return RoutingRule(
+        priority=message.get_attr("FRA_PRIORITY", 0),
+        destination=_destination(message, "FRA_DST"),
+        input_device=_name(message.get_attr("FRA_IIFNAME", "")),
+        mark=message.get_attr("FRA_FWMARK", 0),
+        action=message["action"],
+    )
+
+
+def _destination(message: iproute.Message, name: str) -> Network:
+    address = message.get_attr(name, "0.0.0.0" if message["family"] == socket.AF_INET else "::")
+    return ipaddress.ip_network((address, message["dst_len"]), strict=False)
+
+
+def _name(value: str | bytes) -> str:
+    """Return a string attribute; pyroute2 leaves it as bytes if it is not valid UTF-8."""
+    return value if isinstance(value, str) else _text(value)
 
 
 def _number(value: bytes | None) -> int:

@@ -13,8 +13,8 @@ import re
 from core.kernel.objects import LibnetworkVeth
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
-from datapath.devices import bridge_ports, ipv6
-from datapath.devices.container_interfaces import GSO_SIZE_MAX, NUD_NOARP, STICKY, wait_for_forwarding
+from datapath.devices import ipv6
+from datapath.devices.container_interfaces import GSO_SIZE_MAX, wait_for_forwarding
 from datapath.devices.gratuitous_arp import announce
 from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.interfaces import Interface, find
@@ -61,16 +61,16 @@ def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
     index = link.index
     addresses = ",".join(wanted.addresses)
     alias = f"weave-handed:{wanted.container}/{wanted.ifname}>{wanted.inner_ifname}@{wanted.mac}={addresses}"
-    changes.set_alias(index, alias)
+    changes.set_link(index, ifalias=alias)
     programs.set_membership(index, wanted.membership)
     programs.mac_owners.set_own(index, wanted.mac)
-    tc_filters.attach_to_container(index, programs.fds)
+    changes.attach_container_programs(index, programs.fds)
     if link.master != master.index:
-        changes.set_master(index, master.index)
+        changes.set_link(index, master=master.index)
     # As in `endpoints`: our programs redirect unicast past the bridge, so it would forget where the container is.
-    bridge_ports.set_bridge_entry(index, wanted.mac, flags=STICKY, state=NUD_NOARP)
+    changes.set_fdb_entry(index, wanted.mac)
     if not link.is_up:
-        changes.set_up(index, is_up=True)
+        changes.set_link(index, state="up")
     if inner is not None:
         _announce(index, inner, wanted)
 
@@ -89,9 +89,7 @@ def remove(host_ifname: str, programs: Programs) -> bool:
 
 def _create(wanted: LibnetworkVeth) -> int:
     """Create a pair; return the index of its inner end."""
-    bridge_ports.create_pair(
-        wanted.host_ifname, wanted.inner_ifname, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX
-    )
+    changes.add_veth(wanted.host_ifname, wanted.inner_ifname, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX)
     return find_created(wanted.inner_ifname).index
 
 
@@ -99,7 +97,7 @@ def _announce(outer: int, inner: int, wanted: LibnetworkVeth) -> None:
     """Announce the addresses from the inner end while it is still in this namespace."""
     # Disable IPv6 first, or the interface would send packets of its own when it comes up.
     ipv6.disable(wanted.inner_ifname)
-    changes.set_up(inner, is_up=True)
+    changes.set_link(inner, state="up")
     wait_for_forwarding(outer)
     announce(wanted.inner_ifname, wanted.mac, wanted.addresses)
-    changes.set_up(inner, is_up=False)
+    changes.set_link(inner, state="down")

@@ -9,10 +9,11 @@ import ipaddress
 import socket
 from collections.abc import Iterable
 
+from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TEMPORARY
+
 from core.types import host_port_of
 from datapath.devices.host_devices import is_overlay
 from datapath.devices.interfaces import (
-    IFF_LOOPBACK,
     SCOPE_UNIVERSE,
     TABLE_MAIN,
     Interface,
@@ -30,8 +31,6 @@ OUR_ALIASES = "weave"
 """Prefix of all our aliases: on containers' interfaces, on the sleeve's device, and on links to other bridges."""
 LOCAL_KINDS = ("bridge", "dummy")
 """Devices whose addresses are often the same on all hosts, such as `docker0` and `kube-ipvs0`."""
-TEMPORARY = 1
-"""Flag of an IPv6 address that is replaced daily. Source: `IFA_F_TEMPORARY`, linux/if_addr.h."""
 
 
 def overlapping_route(subnet: str, *, ignore_device: str) -> str | None:
@@ -62,7 +61,7 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
     used = dict.fromkeys(egress_ifindex(host.partition("%")[0]) for host in neighbours)
     outward = {*used, egress_ifindex(ANYWHERE)}
     own = [item for item in addresses() if item.scope == SCOPE_UNIVERSE]
-    own = [item for item in own if not (":" in item.cidr and item.flags & TEMPORARY)]
+    own = [item for item in own if not (":" in item.cidr and item.flags & IFA_F_TEMPORARY)]
     found = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
     links = [link for link in found if link is not None and _may_lead_to_hosts(link, bridge)]
     known = [link for link in links if link.index in outward or link.kind not in LOCAL_KINDS]
@@ -106,4 +105,4 @@ def egress_ifindex(host: str) -> int:
 def _may_lead_to_hosts(link: Interface, bridge: str) -> bool:
     """Say whether a link may lead to other hosts: it is up, not loopback, and not ours."""
     is_ours = link.name == bridge or is_overlay(link) or link.alias.startswith(OUR_ALIASES)
-    return link.is_up and not link.flags & IFF_LOOPBACK and not is_ours
+    return link.is_up and not link.is_loopback and not is_ours

@@ -36,8 +36,6 @@ TUN_TYPE, TYPE_TAP = 3, 2
 """Attribute IFLA_TUN_TYPE, and its value for TAP devices. The other type, TUN, has no Ethernet header."""
 TUN_OWNER, ROOT = 1, bytes(4)
 """Attribute IFLA_TUN_OWNER, and its value for root. It is missing if there is no owner."""
-ADDRESSES_NONE = 1
-"""IN6_ADDR_GEN_MODE_NONE: without an address IPv6 sends nothing."""
 
 
 def is_tap(link: Interface) -> bool:
@@ -82,24 +80,24 @@ def ensure(wanted: Tap, programs: Programs) -> None:
     index = link.index
     alias, mtu = f"{ALIAS_PREFIX}{wanted.port}", wanted.mtu + TAGS_SIZE
     if link.alias != alias:
-        changes.set_alias(index, alias)
+        changes.set_link(index, ifalias=alias)
     if link.mtu != mtu:
-        changes.set_mtu(index, mtu)
+        changes.set_link(index, mtu=mtu)
     if link.queue != QUEUE_MAX:
-        changes.set_queue(index, QUEUE_MAX)
+        changes.set_link(index, txqlen=QUEUE_MAX)
     if link.master:
-        changes.set_master(index, 0)
-    tc_filters.attach(index, tc_filters.INGRESS, "tap_in", programs.fds["tap_in"])
+        changes.set_link(index, master=0)
+    changes.attach_program(index, tc_filters.INGRESS, "tap_in", programs.fds["tap_in"])
     programs.set_tap(index)
     if not link.is_up:
-        changes.set_up(index, is_up=True)
+        changes.set_link(index, state="up")
 
 
 def set_down() -> None:
     """Take the device down, because the host leaves the network; does nothing if there is none. Raises: OSError."""
     link = find(NAME)
     if link is not None and is_tap(link) and link.is_up:
-        changes.set_up(link.index, is_up=False)
+        changes.set_link(link.index, state="down")
 
 
 def _attach(name: str) -> None:
@@ -122,7 +120,7 @@ def _attach(name: str) -> None:
 
 def _disable_ipv6(index: int) -> None:
     try:
-        changes.set_ipv6_addresses(index, ADDRESSES_NONE)
+        changes.disable_ipv6_link_local(index)
     except OSError as error:
         if error.errno != errno.EAFNOSUPPORT:
             raise

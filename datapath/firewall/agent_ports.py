@@ -78,8 +78,8 @@ def remove() -> bool:
 def _to_guard(bridges: ContainerBridges, guarded: Iterable[str], peers: Collection[str]) -> list[str]:
     """Return the names of all bridges of containers, sorted. `guarded` are those that the table has now."""
     present = {name: index for index, name in socket.if_nameindex()}
-    routes = (route for family in (socket.AF_INET, socket.AF_INET6) for route in interfaces.routes(family))
-    uplinks = [route.index for route in routes if not route.destination.prefixlen]
+    families = (socket.AF_INET, socket.AF_INET6)
+    uplinks = [route.index for family in families for route in interfaces.default_routes(family)]
     names = dict.fromkeys((*bridges.configured, *filter(RUNTIME_BRIDGE.fullmatch, present)))
     others = [name for name in (*bridges.reported, *guarded) if name in present and name not in names]
     if others:

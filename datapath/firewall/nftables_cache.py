@@ -16,21 +16,21 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import struct
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from datapath.firewall.iptables_accept import CHAIN, PROGRAMS, chains, has_legacy
-from datapath.firewall.nftables_netlink import (
-    BATCH_BEGIN,
-    BATCH_END,
-    GENERATION_AT,
-    GET_GENERATION,
-    NETLINK_NETFILTER,
-    NFT_TABLE,
-    NFTABLES,
-    request,
+from pyroute2.netlink import NETLINK_NETFILTER
+from pyroute2.netlink.nfnetlink.nftsocket import (
+    NFT_MSG_DELCHAIN,
+    NFT_MSG_GETGEN,
+    NFT_MSG_NEWCHAIN,
+    NFT_MSG_NEWGEN,
+    nft_gen_msg,
 )
+
+from datapath.firewall.iptables_accept import CHAIN, PROGRAMS, chains, has_legacy
+from datapath.firewall.nftables_netlink import NFT_TABLE, NFTABLES, transaction
+from datapath.netlink import client, iproute
 from datapath.netlink.client import RECEIVE_SIZE, messages, subscribe, text_of
 
 T = TypeVar("T")
@@ -39,9 +39,9 @@ NFT_HEADER_SIZE = 4
 NFT_CHAIN_OF_RULE, NFT_CHAIN_NAME = 2, 3
 FOREIGN_TABLE = "filter"
 """The table of iptables. Its chain FORWARD may need a rule of ours (`datapath.firewall.iptables_accept`)."""
-NEW_GENERATION = NFTABLES << 8 | 15
-CHAINS = (NFTABLES << 8 | 3, NFTABLES << 8 | 5)
-"""Message types: a chain was created or changed, a chain was deleted."""
+GET_GENERATION = client.message(NFTABLES | NFT_MSG_GETGEN, client.REQUEST, iproute.encode(iproute.message(nft_gen_msg)))
+NEW_GENERATION = NFTABLES | NFT_MSG_NEWGEN
+CHAINS = (NFTABLES | NFT_MSG_NEWCHAIN, NFTABLES | NFT_MSG_DELCHAIN)
 TIMEOUT_S = 1.0
 """Time limit for an answer; the kernel answers each request before it accepts the next one."""
 
@@ -129,16 +129,15 @@ class NftablesCache:
         """Return the current generation; None when the kernel has no nftables. Raises: OSError."""
         if self._requests is None:
             return None
-        self._requests.send(request(GET_GENERATION, 0))
+        self._requests.send(GET_GENERATION)
         for kind, body in messages(self._requests.recv(RECEIVE_SIZE)):
             if kind == NEW_GENERATION:
-                number: int = struct.unpack_from("!I", body, GENERATION_AT)[0]
-                return number
+                return int(iproute.decode(nft_gen_msg, body).get_attr("NFTA_GEN_ID"))
         return None
 
     def _wait_for_commit(self) -> None:
         assert self._requests is not None, "there is a generation"
-        self._requests.send(request(BATCH_BEGIN, NFTABLES) + request(BATCH_END, NFTABLES))
+        self._requests.send(transaction())
 
 
 def forward_chains(rules: NftablesCache) -> tuple[tuple[str, list[str]], ...]:

@@ -1,37 +1,38 @@
-"""Finds and deletes whole nftables tables through netlink, which starts no process and works where `nft` crashes.
-
-Source: linux/netfilter/nfnetlink.h, linux/netfilter/nf_tables.h.
-"""
+"""Looks up and deletes whole nftables tables over netlink, which needs no subprocess and works where `nft` crashes."""
 
 from __future__ import annotations
 
-import socket
-import struct
+from pyroute2.netlink import NETLINK_NETFILTER
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
+from pyroute2.netlink.nfnetlink.nftsocket import (
+    NFT_MSG_DELTABLE,
+    NFT_MSG_GETGEN,
+    NFT_MSG_GETTABLE,
+    nft_gen_msg,
+    nft_table_msg,
+)
 
-from datapath.netlink import client
+from datapath.netlink import client, iproute
 
-NETLINK_NETFILTER = 12
-NFTABLES = 10
-"""The netlink subsystem: the upper byte of message types."""
-GET_TABLE, DELETE_TABLE, GET_GENERATION = NFTABLES << 8 | 1, NFTABLES << 8 | 2, NFTABLES << 8 | 16
-GENERATION_AT = 8
-"""Offset of the generation in the body of a response, behind two headers."""
-BATCH_BEGIN, BATCH_END = 16, 17
+NFTABLES: int = NFNL_SUBSYS_NFTABLES << 8
+"""The upper byte of all nftables message types."""
+NFNL_MSG_BATCH_BEGIN, NFNL_MSG_BATCH_END = 16, 17
 NFT_TABLE = 1
-"""The attribute with the table's name, in all messages."""
+"""The attribute with the table's name, which has the same number in all message types."""
 FAMILIES = {"inet": 1, "ip": 2, "ip6": 10}
+"""`NFPROTO_*`. Source: linux/netfilter.h."""
 
 
 def generation() -> int:
-    """Return a number that changes whenever any table does. Raises: OSError."""
-    body = client.ask(NETLINK_NETFILTER, GET_GENERATION, _header(socket.AF_UNSPEC, 0))
-    return int.from_bytes(body[GENERATION_AT : GENERATION_AT + 4], "big")
+    """Return the ruleset's generation ID, which changes with every transaction. Raises: OSError."""
+    response = iproute.get(NFTABLES | NFT_MSG_GETGEN, iproute.message(nft_gen_msg), NETLINK_NETFILTER)
+    return int(response.get_attr("NFTA_GEN_ID"))
 
 
 def has_table(family: str, table: str) -> bool:
     """Return whether a table exists. Raises: OSError."""
     try:
-        client.ask(NETLINK_NETFILTER, GET_TABLE, _table(family, table))
+        iproute.get(NFTABLES | NFT_MSG_GETTABLE, _table(family, table), NETLINK_NETFILTER)
     except FileNotFoundError:
         return False
     return True
@@ -39,23 +40,21 @@ def has_table(family: str, table: str) -> bool:
 
 def delete_table(family: str, table: str) -> bool:
     """Delete a table with its content; return whether it existed. Raises: OSError."""
-    deletion = client.message(DELETE_TABLE, client.REQUEST | client.ACK, _table(family, table))
+    payload = iproute.encode(_table(family, table))
+    deletion = client.message(NFTABLES | NFT_MSG_DELTABLE, client.REQUEST | client.ACK, payload)
     try:
-        client.do_batch(NETLINK_NETFILTER, request(BATCH_BEGIN, NFTABLES) + deletion + request(BATCH_END, NFTABLES))
+        client.do_batch(NETLINK_NETFILTER, transaction(deletion))
     except FileNotFoundError:
         return False
     return True
 
 
-def request(kind: int, subsystem: int) -> bytes:
-    """Return a message without attributes."""
-    return client.message(kind, client.REQUEST, _header(socket.AF_UNSPEC, subsystem))
+def transaction(messages: bytes = b"") -> bytes:
+    """Return messages wrapped in a batch, which the kernel commits atomically."""
+    payload = iproute.encode(iproute.message(nfgen_msg, res_id=NFNL_SUBSYS_NFTABLES))
+    begin, end = (client.message(kind, client.REQUEST, payload) for kind in (NFNL_MSG_BATCH_BEGIN, NFNL_MSG_BATCH_END))
+    return begin + messages + end
 
 
-def _table(family: str, table: str) -> bytes:
-    return _header(FAMILIES[family], 0) + client.attribute(NFT_TABLE, table.encode() + b"\0")
-
-
-def _header(family: int, subsystem: int) -> bytes:
-    """Return `struct nfgenmsg`."""
-    return struct.pack("!BBH", family, 0, subsystem)
+def _table(family: str, table: str) -> iproute.Message:
+    return iproute.message(nft_table_msg, [("NFTA_TABLE_NAME", table)], nfgen_family=FAMILIES[family])

@@ -28,19 +28,20 @@ import errno
 import os
 import re
 import socket
-import struct
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
 
+from pyroute2.netlink.rtnl.fibmsg import FR_ACT_BLACKHOLE
+
 from core.kernel.policy_objects import ANY_PROTOCOL, EgressFirewall, EgressRule, EgressRules, PolicyDrop, SetId
+from datapath.devices import interfaces
 from datapath.devices.host_devices import ObjectConflict
 from datapath.firewall import nftables
 from datapath.firewall.nat import VOUCHED
 from datapath.firewall.nftables_cache import NftablesCache
 from datapath.firewall.services import PLAIN_NAME
-from datapath.netlink import client
-from datapath.netlink.client import CREATE, attributes
+from datapath.netlink import changes
 
 FAMILY, TABLE = "inet", "weave-policy"
 PENDING = 1 << 25
@@ -60,13 +61,9 @@ RULE = re.compile(r"(allow|deny) (\S+) (\d+) (\d+) (\d+)")
 PROTOCOL_NUMBERS = {"icmp": 1, "tcp": 6, "udp": 17, "ipv6-icmp": 58, "icmpv6": 58, "sctp": 132}
 """By the names that nft may print."""
 
-NEW_RULE, DEL_RULE, GET_RULE = 32, 33, 34
-RULE_HEAD = struct.Struct("=BBBBBBBBI")
-"""`struct fib_rule_hdr`: family first, action and flags last. Source: linux/fib_rules.h."""
-BLACKHOLE = 6
-RULE_DEVICE, RULE_PRIORITY, RULE_MARK, RULE_MASK = 3, 6, 10, 16
 PREFERENCE = 50
 """Place of the routing rule: after local destinations, before all other tables."""
+ROUTING_RULE = {"priority": PREFERENCE, "fwmark": PENDING, "fwmask": PENDING, "action": FR_ACT_BLACKHOLE}
 FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 
@@ -132,10 +129,9 @@ def ensure_routing_rule(bridge: str) -> None:
         found = _devices_of_rules(family)
         if found != [bridge]:
             # Versions up to 0.4.0 name no device. A new rule comes last, and each deletion takes the first.
-            device = client.attribute(RULE_DEVICE, bridge.encode() + b"\0")
-            client.do(socket.NETLINK_ROUTE, NEW_RULE, CREATE, _routing_rule(family) + device)
+            changes.append_rule(family, iifname=bridge, **ROUTING_RULE)
             for _ in found:
-                client.do(socket.NETLINK_ROUTE, DEL_RULE, 0, _routing_rule(family))
+                changes.remove_rule(family, **ROUTING_RULE)
 
 
 def remove_routing_rule() -> None:
@@ -143,7 +139,7 @@ def remove_routing_rule() -> None:
     for family in _families():
         try:
             for _ in _devices_of_rules(family):
-                client.do(socket.NETLINK_ROUTE, DEL_RULE, 0, _routing_rule(family))
+                changes.remove_rule(family, **ROUTING_RULE)
         except OSError as error:
             # A kernel without routing rules (CONFIG_IP_MULTIPLE_TABLES) does not have this one either.
             if error.errno not in (*nftables.NO_TABLE, errno.EAFNOSUPPORT):
@@ -155,25 +151,18 @@ def has_routing_rule() -> bool:
     return all(found and all(found) for found in map(_devices_of_rules, _families()))
 
 
-def is_our_routing_rule(body: bytes) -> bool:
-    """Say whether the kernel speaks of that rule."""
-    return body[7] == BLACKHOLE and attributes(body[RULE_HEAD.size :]).get(RULE_MARK) == struct.pack("=I", PENDING)
+def is_our_routing_rule(rule: interfaces.RoutingRule | None) -> bool:
+    """Return whether this is our blackhole rule."""
+    return rule is not None and (rule.action, rule.mark) == (FR_ACT_BLACKHOLE, PENDING)
 
 
 def _devices_of_rules(family: int) -> list[str]:
-    """Return the device that each routing rule of ours names; empty for one that names none. Raises: OSError."""
-    found = client.dump(socket.NETLINK_ROUTE, GET_RULE, RULE_HEAD.pack(family, 0, 0, 0, 0, 0, 0, 0, 0)).bodies
-    return [client.text_of(body[RULE_HEAD.size :], RULE_DEVICE) for body in found if is_our_routing_rule(body)]
+    """Return the input device of each of our routing rules; empty for a rule without one. Raises: OSError."""
+    return [rule.input_device for rule in interfaces.routing_rules(family) if is_our_routing_rule(rule)]
 
 
 def _families() -> tuple[int, ...]:
     return FAMILIES if os.path.exists("/proc/net/if_inet6") else FAMILIES[:1]
-
-
-def _routing_rule(family: int) -> bytes:
-    values = ((RULE_PRIORITY, PREFERENCE), (RULE_MARK, PENDING), (RULE_MASK, PENDING))
-    head = RULE_HEAD.pack(family, 0, 0, 0, 0, 0, 0, BLACKHOLE, 0)
-    return head + b"".join(struct.pack("=HHI", 8, kind, value) for kind, value in values)
 
 
 # The table.

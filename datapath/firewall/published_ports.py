@@ -104,7 +104,7 @@ def _reset_udp_flows(had: tuple[Listener, ...], wanted: tuple[Listener, ...]) ->
     """Remove UDP flows to changed ports from conntrack: their packets would go on where they went. Raises: OSError."""
     changed = [item for item in (*had, *wanted) if item.protocol == "udp" and (item not in had or item not in wanted)]
     targets = {(item.address, item.port): item.targets for item in wanted if item.protocol == "udp"}
-    conntrack.forget(
+    conntrack.delete_stale_udp(
         tuple({item.port: None for item in changed}),
         lambda port, target: target not in targets.get(port, targets.get(("", port[1]), ())),
     )

@@ -171,7 +171,9 @@ def _reset_udp_flows(wanted: Services, changed: tuple[Listener, ...]) -> None:
     """Remove UDP flows to changed ports from conntrack if their endpoint is no longer a target of the port."""
     targets = {(item.address, item.port): item.targets for item in wanted.listeners if item.protocol == "udp"}
     ports = tuple({listener.port: None for listener in changed if listener.protocol == "udp"})
-    conntrack.forget(ports, lambda port, target: target not in targets.get(port, targets.get(("", port[1]), ())))
+    conntrack.delete_stale_udp(
+        ports, lambda port, target: target not in targets.get(port, targets.get(("", port[1]), ()))
+    )
 
 
 def _change(old_listeners: tuple[Listener, ...], new_listeners: tuple[Listener, ...]) -> str:

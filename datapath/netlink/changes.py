@@ -1,176 +1,145 @@
-"""Changes interfaces, addresses and routes in the network namespace of the calling thread.
+"""Creates and changes links, addresses, routes, routing rules, FDB entries and tc filters with pyroute2.
 
-It builds the netlink messages by hand, as `datapath.devices.interfaces` does to read. A request takes some 20 µs this
-way.
+Every function works in the calling thread's network namespace, and raises OSError with the kernel's error code.
+`datapath.devices.interfaces` reads the same objects.
 """
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
-import socket
-import struct
+from collections.abc import Mapping
 
-from datapath.devices.interfaces import (
-    ADDRESS,
-    ADDRESS_HEAD,
-    ALIAS,
-    DATA,
-    DESTINATION,
-    FLAGS,
-    GATEWAY,
-    IFF_UP,
-    INFO,
-    KIND,
-    LABEL,
-    LINK,
-    LOCAL,
-    MAC,
-    MASTER,
-    MTU,
-    NAME,
-    NEW_LINK,
-    QUEUE,
-    ROUTE,
-    SCOPE_UNIVERSE,
-    TABLE_MAIN,
-    VIA_INDEX,
-)
-from datapath.netlink import client
-from datapath.netlink.client import CREATE, EXCLUSIVE, attribute
+from pyroute2.netlink import NLM_F_ACK, NLM_F_CREATE, NLM_F_REQUEST
+from pyroute2.netlink.rtnl import RTM_NEWRULE, rt_proto
+from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_STICKY, NUD_NOARP
 
-NEW_ADDRESS, DEL_ADDRESS, NEW_ROUTE, DEL_ROUTE = 20, 21, 24, 25
-BROADCAST = 4
-BY_FAMILY, IPV6_ADDRESSES = 26, 8
-"""Settings of an interface for one family of addresses. Source: linux/if_link.h."""
-SCOPE_LINK, UNICAST, BY_ADMINISTRATOR = 253, 1, 4
-"""Fields of a route: destinations are on the link itself, each is one host, and `proto static`."""
-APPEND = 0x800
-OURS = 87
-"""`proto` of routes through gateways, by which we recognise them. Nobody else uses it in iproute2's list."""
-ANY_SCOPE = 255
-"""Matches every route that is to be removed (RT_SCOPE_NOWHERE)."""
-ON_LINK = 4
-"""Flag of a route: the gateway is on the link, whatever the addresses say."""
+from datapath.bpf import tc_filters
+from datapath.netlink import iproute
 
-Setting = tuple[int, bytes]
-"""A setting that only one kind of interface has: its number, and its value."""
+RTPROT_STATIC: int = rt_proto["static"]
+RTPROT_WEAVE = 87
+"""The routing protocol number that identifies our routes in containers. It is unassigned in iproute2's `rt_protos`."""
+IN6_ADDR_GEN_MODE_NONE = 1
 
 
-def create(name: str, kind: str, *settings: Setting) -> None:
-    """Create an interface. Raises: OSError (FileExistsError if the name is in use)."""
-    head = LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0) + attribute(NAME, name.encode() + b"\0")
-    _do(NEW_LINK, CREATE | EXCLUSIVE, head + _of_kind(kind, settings))
+def add_link(name: str, kind: str, **options: object) -> None:
+    """Create a link. `options` are pyroute2's link attributes. Raises FileExistsError if the name is in use."""
+    iproute.run(lambda ip: ip.link("add", ifname=name, kind=kind, **options))
 
 
-def set_of_kind(index: int, kind: str, *settings: Setting) -> None:
-    """Change settings that only this kind of interface has. Raises: OSError."""
-    _change(index, _of_kind(kind, settings))
+def add_veth(
+    name: str, peer_name: str, netns: int | None = None, *, mac: str = "", mtu: int, gso_size_max: int = 0
+) -> None:
+    """Create a veth pair. `netns` (a descriptor), `mac` and `gso_size_max` apply to the peer."""
+    optional = {"net_ns_fd": netns, "address": mac or None, "gso_max_size": gso_size_max or None}
+    peer = {"ifname": peer_name, "mtu": mtu} | {key: value for key, value in optional.items() if value is not None}
+    add_link(name, "veth", mtu=mtu, peer=peer)
 
 
-def set_up(index: int, *, is_up: bool) -> None:
-    """Bring an interface up or down. Raises: OSError."""
-    _do(NEW_LINK, 0, LINK.pack(socket.AF_UNSPEC, 0, index, IFF_UP if is_up else 0, IFF_UP))
+def set_link(index: int, **options: object) -> None:
+    """Change a link. `options` are pyroute2's link attributes, such as `mtu`, `master`, `ifalias` or `state`."""
+    iproute.run(lambda ip: ip.link("set", index=index, **options))
 
 
-def set_alias(index: int, alias: str) -> None:
-    """Set the alias of an interface. Raises: OSError."""
-    _change(index, attribute(ALIAS, alias.encode()))
+def delete_link(index: int) -> None:
+    """Delete a link, and its peer if it is a veth. Fails with ENODEV if it does not exist."""
+    iproute.run(lambda ip: ip.link("del", index=index))
 
 
-def set_mac(index: int, mac: str) -> None:
-    """Set the MAC address of an interface. Raises: OSError."""
-    _change(index, attribute(MAC, bytes.fromhex(mac.replace(":", ""))))
+def disable_ipv6_link_local(index: int) -> None:
+    """Stop the kernel from generating a link-local address. Fails with EAFNOSUPPORT without IPv6."""
+    inet6 = {"attrs": [("IFLA_INET6_ADDR_GEN_MODE", IN6_ADDR_GEN_MODE_NONE)]}
+    set_link(index, af_spec={"attrs": [("AF_INET6", inet6)]})
 
 
-def set_mtu(index: int, mtu: int) -> None:
-    """Set the MTU of an interface. Raises: OSError."""
-    _change(index, attribute(MTU, _number(mtu)))
+def set_bridge_port_state(index: int, state: int) -> None:
+    """Set the STP state (`BR_STATE_*`) of a bridge port."""
+    # pyroute2's `brport` would take `state` for the administrative state of the link.
+    port = {"attrs": [("IFLA_BRPORT_STATE", state)]}
+    set_link(index, linkinfo={"attrs": [("IFLA_INFO_SLAVE_KIND", "bridge"), ("IFLA_INFO_SLAVE_DATA", port)]})
 
 
-def set_queue(index: int, frames_max: int) -> None:
-    """Set how many frames may wait to be sent. Raises: OSError."""
-    _change(index, attribute(QUEUE, _number(frames_max)))
-
-
-def set_master(index: int, master: int) -> None:
-    """Make an interface a port of a bridge, or of none if `master` is 0. Raises: OSError."""
-    _change(index, attribute(MASTER, _number(master)))
-
-
-def set_ipv6_addresses(index: int, mode: int) -> None:
-    """Set how the kernel makes the link-local address of an interface. Raises: OSError (EAFNOSUPPORT without IPv6)."""
-    by_family = attribute(socket.AF_INET6, attribute(IPV6_ADDRESSES, bytes((mode,))))
-    _change(index, attribute(BY_FAMILY, by_family))
+def set_fdb_entry(index: int, mac: str) -> None:
+    """Pin a MAC address to a bridge port. The entry is sticky, so a frame that returns through a loop cannot move
+    it."""
+    flags = NTF_MASTER | NTF_STICKY
+    iproute.run(lambda ip: ip.fdb("replace", ifindex=index, lladdr=mac, state=NUD_NOARP, flags=flags))
 
 
 def add_address(index: int, cidr: str, flags: int = 0, label: str = "") -> None:
-    """Add an address to an interface; only IPv4 addresses have labels.
-
-    Raises: OSError (FileExistsError if it has the address already).
-    """
+    """Add an address; only IPv4 addresses can have a label. Raises FileExistsError if the link already has it."""
     address = ipaddress.ip_interface(cidr)
-    more = attribute(FLAGS, _number(flags)) if flags else b""
-    if address.version == 4 and address.network.prefixlen < 31:
-        more += attribute(BROADCAST, address.network.broadcast_address.packed)
-    if label:
-        more += attribute(LABEL, label.encode() + b"\0")
-    _do(NEW_ADDRESS, CREATE | EXCLUSIVE, _address(index, address) + more)
+    has_broadcast = address.version == 4 and address.network.prefixlen < 31
+    broadcast = str(address.network.broadcast_address) if has_broadcast else None
+    iproute.run(
+        lambda ip: ip.addr(
+            "add", index=index, address=str(address), broadcast=broadcast, flags=flags, label=label or None
+        )
+    )
 
 
 def remove_address(index: int, cidr: str) -> None:
-    """Remove an address from an interface. Raises: OSError (EADDRNOTAVAIL if it is not there)."""
-    _do(DEL_ADDRESS, 0, _address(index, ipaddress.ip_interface(cidr)))
+    """Remove an address. Fails with EADDRNOTAVAIL if the link does not have it."""
+    iproute.run(lambda ip: ip.addr("del", index=index, address=str(ipaddress.ip_interface(cidr)), flags=0))
 
 
 def add_route(index: int, destination: str) -> None:
-    """Add a route to destinations on the link itself. Raises: OSError (FileExistsError if there is one)."""
-    _do(NEW_ROUTE, CREATE | EXCLUSIVE, _route(index, destination, BY_ADMINISTRATOR))
+    """Add a static link-scope route. Raises FileExistsError if the destination already has a route."""
+    _route("add", index, destination, proto=RTPROT_STATIC, scope="link")
 
 
 def append_route(index: int, destination: str) -> None:
-    """Add a route of ours to destinations on the link, behind those through other interfaces.
-
-    Raises: OSError (FileExistsError if this interface has it).
-    """
-    _do(NEW_ROUTE, CREATE | APPEND, _route(index, destination, OURS))
+    """Add a link-scope route after those through other links. Raises FileExistsError if this link already has it."""
+    _route("append", index, destination, proto=RTPROT_WEAVE, scope="link")
 
 
-def add_route_through(index: int, destination: str, gateway: str) -> None:
-    """Add a route through a gateway on the link. Raises: OSError (FileExistsError if the destination has a route)."""
-    body = _route(index, destination, OURS, SCOPE_UNIVERSE, ON_LINK)
-    _do(NEW_ROUTE, CREATE | EXCLUSIVE, body + attribute(GATEWAY, ipaddress.ip_address(gateway).packed))
+def add_gateway_route(index: int, destination: str, gateway: str) -> None:
+    """Add a route via an on-link gateway. Raises FileExistsError if the destination already has a route."""
+    _route("add", index, destination, proto=RTPROT_WEAVE, gateway=gateway, flags=["onlink"])
 
 
 def remove_route(index: int, destination: str) -> None:
-    """Remove a route. Raises: OSError (ProcessLookupError if there is none)."""
-    _do(DEL_ROUTE, 0, _route(index, destination, 0, ANY_SCOPE))
+    """Remove a route of any scope. Raises ProcessLookupError if there is none."""
+    _route("del", index, destination, scope="nowhere")
 
 
-def _address(index: int, address: ipaddress.IPv4Interface | ipaddress.IPv6Interface) -> bytes:
-    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
-    head = ADDRESS_HEAD.pack(family, address.network.prefixlen, 0, 0, index)
-    return head + attribute(LOCAL, address.ip.packed) + attribute(ADDRESS, address.ip.packed)
+def _route(command: str, index: int, destination: str, **options: object) -> None:
+    iproute.run(lambda ip: ip.route(command, oif=index, dst=str(ipaddress.ip_network(destination)), **options))
 
 
-def _route(index: int, destination: str, protocol: int, scope: int = SCOPE_LINK, flags: int = 0) -> bytes:
-    network = ipaddress.ip_network(destination)
-    family = socket.AF_INET if network.version == 4 else socket.AF_INET6
-    head = ROUTE.pack(family, network.prefixlen, 0, 0, TABLE_MAIN, protocol, scope, UNICAST, flags)
-    return head + attribute(DESTINATION, network.network_address.packed) + attribute(VIA_INDEX, _number(index))
+def append_rule(family: int, **rule: object) -> None:
+    """Add a routing rule after those with the same priority, even if an equal one exists."""
+    iproute.run(lambda ip: ip.rule((RTM_NEWRULE, NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE), family=family, **rule))
 
 
-def _number(value: int) -> bytes:
-    return struct.pack("=I", value)
+def remove_rule(family: int, **rule: object) -> None:
+    """Remove the first routing rule with these attributes. Raises FileNotFoundError if there is none."""
+    iproute.run(lambda ip: ip.rule("del", family=family, **rule))
 
 
-def _of_kind(kind: str, settings: tuple[Setting, ...]) -> bytes:
-    data = b"".join(attribute(number, value) for number, value in settings)
-    return attribute(INFO, attribute(KIND, kind.encode() + b"\0") + attribute(DATA, data))
+def add_clsact(index: int) -> None:
+    """Add the clsact qdisc, which provides the ingress and egress hooks. Raises FileExistsError if it is there."""
+    iproute.run(lambda ip: ip.tc("add", "clsact", index))
 
 
-def _change(index: int, settings: bytes) -> None:
-    _do(NEW_LINK, 0, LINK.pack(socket.AF_UNSPEC, 0, index, 0, 0) + settings)
+def replace_bpf_filter(index: int, parent: int, handle: int, priority: int, name: str, prog_fd: int) -> None:
+    """Attach a direct-action eBPF filter to a clsact hook, atomically replacing the one with the same handle."""
+    with contextlib.suppress(FileExistsError):
+        add_clsact(index)
+    options = {"parent": parent, "prio": priority, "fd": prog_fd, "name": name, "direct_action": True}
+    iproute.run(lambda ip: ip.tc("replace-filter", "bpf", index, handle, **options))
 
 
-def _do(kind: int, flags: int, body: bytes) -> None:
-    client.do(socket.NETLINK_ROUTE, kind, flags, body)
+def attach_program(index: int, parent: int, name: str, prog_fd: int) -> None:
+    """Attach one of our programs, unless it is already there. No packet passes unfiltered while one is replaced."""
+    if not tc_filters.runs(index, parent, name, prog_fd):
+        replace_bpf_filter(
+            index, parent, tc_filters.HANDLE, tc_filters.PRIORITY, tc_filters.NAME_PREFIX + name, prog_fd
+        )
+
+
+def attach_container_programs(index: int, programs: Mapping[str, int]) -> None:
+    """Attach our programs to the host side of a container's veth pair. `programs` are descriptors by name."""
+    for parent, name in tc_filters.CONTAINER_PROGRAMS:
+        attach_program(index, parent, name, programs[name])

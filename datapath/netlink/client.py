@@ -1,12 +1,12 @@
-"""A small netlink client: sends requests, reads lists (dumps), and subscribes to notifications of the kernel.
+"""A minimal netlink socket client: requests, dumps, and multicast subscriptions, in the calling thread's namespace.
 
-It is written by hand because a library would take longer than the kernel itself. All other modules send their requests
-through it: `dump` reads a list, `ask` one thing, and `do` changes something. Each works in the network namespace of the
-calling thread. Errors have the text that the kernel sends with them, if it sends one.
+It carries the messages that we encode ourselves (link and tc filter dumps, notifications, XFRM), and those that
+`datapath.netlink.iproute` encodes with pyroute2. It needs only the standard library, so the sleeve worker can use it.
+Errors include the kernel's extended ACK message, if there is one.
 
-The kernel returns a list in parts, and sets a flag if the list has changed between two of them (`NLM_F_DUMP_INTR`).
-Then an entry may be missing that existed all the time. That is common on a host where interfaces come and go. Therefore
-all lists are read by `dump`, which reads such a list again. After some attempts it returns everything that it has seen.
+The kernel sends a dump in several parts, and sets NLM_F_DUMP_INTR if the objects changed in between. Such a dump may
+miss an object that existed all along, which is common on hosts where containers start and stop. `dump` therefore
+retries, and if every attempt is interrupted, returns the entries of all attempts.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def dump(family: int, kind: int, body: bytes) -> Dump:
     return Dump(tuple(seen), is_consistent=False)
 
 
-def ask(family: int, kind: int, body: bytes) -> bytes:
+def get(family: int, kind: int, body: bytes) -> bytes:
     """Send a request and return the body of its answer. Raises: OSError with the kernel's error."""
     for _, _, answer in _answers(family, kind, REQUEST, body):
         return answer

@@ -26,11 +26,14 @@ import struct
 from functools import reduce
 from operator import or_
 
+from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_XFRM, rtnl
+from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_UP
+
 from core.defaults import DNS_SERVER_DEVICE
 from core.kernel.desired import HOST_IFNAME_PREFIX
 from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from datapath.devices import interfaces, tap
-from datapath.devices.interfaces import DEL_LINK, IFF_UP, NEW_LINK, Interface
+from datapath.devices.interfaces import IFINFOMSG, IFLA_IFNAME, Interface
 from datapath.firewall import agent_ports, policy_gate
 from datapath.firewall.iptables_accept import CHAIN
 from datapath.firewall.nat import TABLE as EDGE_TABLE
@@ -41,26 +44,27 @@ from datapath.firewall.nftables_cache import (
     NFT_GROUPS,
     NFT_HEADER_SIZE,
 )
-from datapath.firewall.nftables_netlink import NETLINK_NETFILTER, NFT_TABLE
+from datapath.firewall.nftables_netlink import NFT_TABLE
 from datapath.firewall.overlay_firewall import TABLE as GUARD_TABLE
 from datapath.firewall.services import TABLE as SERVICES_TABLE
 from datapath.netlink.client import RECEIVE_SIZE, messages, subscribe, text_of, value_of
 
-GROUPS = 1 | 0x10 | 0x100 | 0x80 | 1 << 18 | 1 << 23 | 1 << 24
-"""Notifications about links, and about addresses, routing rules and settings of IPv4 and IPv6."""
-DEL_ADDRESS, NEW_SETTINGS = 21, 80
-SETTINGS_SIZE = 4
-SETTINGS_OF, SETTINGS_FORWARDING = 1, 2
+GROUPS = sum(
+    1 << group - 1
+    for group in (
+        *(rtnl.RTNLGRP_LINK, rtnl.RTNLGRP_IPV4_IFADDR, rtnl.RTNLGRP_IPV6_IFADDR),
+        *(rtnl.RTNLGRP_IPV4_RULE, rtnl.RTNLGRP_IPV6_RULE, rtnl.RTNLGRP_IPV4_NETCONF, rtnl.RTNLGRP_IPV6_NETCONF),
+    )
+)
+NETCONFMSG_SIZE = 4
+NETCONFA_IFINDEX, NETCONFA_FORWARDING = 1, 2
 ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
 """Values of these attributes. Source: linux/netconf.h."""
-IFF_LOWER_UP = 1 << 16
-"""Set if both ends of a veth pair are up."""
 READS_MAX = 64
 """Datagrams read from a socket in one call; the others wait for the next."""
 OUR_PREFIX = HOST_IFNAME_PREFIX
 OUR_TABLES = (GUARD_TABLE, EDGE_TABLE, SERVICES_TABLE, policy_gate.TABLE, agent_ports.TABLE)
 
-NETLINK_XFRM = 6
 XFRM_GROUPS = 1 << 2 | 1 << 3
 """Notifications about associations and policies. Those about acquisitions are left out, because the kernel expects
 their subscribers to provide keys."""
@@ -127,24 +131,24 @@ class Monitor:
 
     def _part_of(self, family: int, kind: int, body: bytes) -> Part:
         """Return the part that has changed according to a notification."""
-        if family == socket.NETLINK_ROUTE and kind in (NEW_LINK, DEL_LINK):
+        if family == socket.NETLINK_ROUTE and kind in (rtnl.RTM_NEWLINK, rtnl.RTM_DELLINK):
             return self._part_of_link(kind, body)
         if family == NETLINK_XFRM:
             is_ours = kind in XFRM_CHANGES
         elif family == NETLINK_NETFILTER:
             is_ours = _is_ours_in_nftables(kind, body[NFT_HEADER_SIZE:])
-        elif kind == DEL_ADDRESS:
+        elif kind == rtnl.RTM_DELADDR:
             # The host may send to its neighbours from another address now.
             is_ours = body[0] == socket.AF_INET or self._is_bridge(struct.unpack_from("<I", body, 4)[0])
-        elif kind == policy_gate.DEL_RULE:
-            is_ours = policy_gate.is_our_routing_rule(body)
+        elif kind == rtnl.RTM_DELRULE:
+            is_ours = policy_gate.is_our_routing_rule(interfaces.parse_rule(body))
         else:
-            settings = body[SETTINGS_SIZE:]
-            is_off = (value_of(settings, SETTINGS_OF), value_of(settings, SETTINGS_FORWARDING)) == (
+            settings = body[NETCONFMSG_SIZE:]
+            is_off = (value_of(settings, NETCONFA_IFINDEX), value_of(settings, NETCONFA_FORWARDING)) == (
                 ALL_INTERFACES,
                 DISABLED,
             )
-            is_ours = kind == NEW_SETTINGS and is_off
+            is_ours = kind == rtnl.RTM_NEWNETCONF and is_off
         return HOST_SCOPE if is_ours else NOTHING
 
     def _read_all(self) -> None:
@@ -157,7 +161,7 @@ class Monitor:
 
     def _part_of_link(self, kind: int, body: bytes) -> Part:
         """Return the part that has changed according to a notification about an interface."""
-        name = text_of(body[interfaces.LINK.size :], interfaces.NAME)
+        name = text_of(body[IFINFOMSG.size :], IFLA_IFNAME)
         if name in self._names:
             # All interfaces depend on the bridge. Nothing depends on the other devices.
             part = EVERYTHING if name == self._names[0] else HOST_SCOPE
@@ -167,13 +171,13 @@ class Monitor:
             part = HOST_SCOPE
         else:
             return NOTHING
-        _, _, index, flags, _ = interfaces.LINK.unpack_from(body)
-        is_new = kind == NEW_LINK and name.startswith(OUR_PREFIX) and index not in self._known_links
+        _, _, index, flags, _ = IFINFOMSG.unpack_from(body)
+        is_new = kind == rtnl.RTM_NEWLINK and name.startswith(OUR_PREFIX) and index not in self._known_links
         if is_new and not flags & IFF_LOWER_UP:
             # A pair brings ten notifications while it is made; only the last one is worth reading.
             return NOTHING
         link = interfaces.parse(body)
-        if kind == DEL_LINK:
+        if kind == rtnl.RTM_DELLINK:
             if body[0] != socket.AF_BRIDGE:
                 self._known_links.pop(link.index, None)
             # With the family AF_BRIDGE, the interface still exists, but has left its bridge.

@@ -37,7 +37,7 @@ def test_the_house_keeps_its_rules() -> None:
         ("datapath/x.py", "from adapters import agent"),
         ("datapath/x.py", "from crdt.store import Store"),
         ("datapath/x.py", "import aiohttp"),
-        ("datapath/x.py", "import pyroute2"),
+        ("core/x.py", "import pyroute2"),
         ("adapters/x.py", "import datapath.devices.host_devices"),
         ("adapters/agent/mesh/agent.py", "import datapath.devices.host_devices"),
         ("adapters/command/x.py", "from adapters.agent.loop import Loop"),

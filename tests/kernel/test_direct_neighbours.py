@@ -16,7 +16,7 @@ from pyroute2.ethtool.ioctl import IoctlEthtool
 
 from core.kernel.objects import OverlayFirewall, Tap, Verb
 from datapath.bpf import tc_filters
-from datapath.devices import bridge_ports
+from datapath.netlink import changes
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, line_of_three, sh
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -240,7 +240,7 @@ def test_the_filters_of_others_see_every_packet(line: tuple[Host, Host, Host]) -
     a, b, _ = line
     passes = b.driver._programs.fds["to_container"]
     index = b.run(lambda: socket.if_nametoindex("to1"))
-    b.run(lambda: bridge_ports.set_program(index, tc_filters.INGRESS, 7, 7, "of others", passes))
+    b.run(lambda: changes.replace_bpf_filter(index, tc_filters.INGRESS, 7, 7, "of others", passes))
     b.observe()
     try:
         with past_the_device(b, is_so=False):

@@ -6,8 +6,8 @@ import json
 import sys
 from pathlib import Path
 
-from datapath.devices.bridge_ports import create_pair
 from datapath.devices.neighbour_table import raise_limits
+from datapath.netlink.changes import add_veth
 
 LIMITS = [Path(f"/proc/sys/net/ipv4/neigh/default/gc_thresh{number}") for number in (1, 2, 3)]
 
@@ -17,7 +17,7 @@ def main() -> None:
     seen = []
     for containers in (0, 40):
         for number in range(containers):
-            create_pair(f"vethwepl{number}", f"inner{number}", mtu=1000)
+            add_veth(f"vethwepl{number}", f"inner{number}", mtu=1000)
         seen.append([raise_limits(), *(int(file.read_text()) for file in LIMITS)])
     Path(sys.argv[1], "seen.json").write_text(json.dumps(seen))
 

@@ -9,6 +9,7 @@ import struct
 from collections.abc import Iterator
 
 import pytest
+from pyroute2.netlink.rtnl import RTM_GETLINK, RTM_NEWLINK
 
 from datapath.devices import interfaces
 from datapath.netlink import client
@@ -28,14 +29,14 @@ class ChangingKernel:
         self.asked += 1
         is_consistent = self._is_consistent_at_last and number == len(self._lists) - 1
         for item in self._lists[number]:
-            yield interfaces.NEW_LINK, 0, item
+            yield RTM_NEWLINK, 0, item
         yield DONE, 0 if is_consistent else INTERRUPTED, b""
 
 
 def link(index: int, name: str) -> bytes:
     text = name.encode() + b"\0"
-    attribute = struct.pack("=HH", 4 + len(text), interfaces.NAME) + text + bytes(-len(text) % 4)
-    return interfaces.LINK.pack(socket.AF_UNSPEC, 0, index, 1, 0) + attribute
+    attribute = struct.pack("=HH", 4 + len(text), interfaces.IFLA_IFNAME) + text + bytes(-len(text) % 4)
+    return interfaces.IFINFOMSG.pack(socket.AF_UNSPEC, 0, index, 1, 0) + attribute
 
 
 def test_a_list_that_changes_is_read_again(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,7 +49,7 @@ def test_a_list_that_changes_is_read_again(monkeypatch: pytest.MonkeyPatch) -> N
 def test_a_list_that_keeps_changing_has_the_entries_of_all_attempts(monkeypatch: pytest.MonkeyPatch) -> None:
     kernel = ChangingKernel((link(1, "lo"), link(2, "missed later")), (link(1, "lo"),), is_consistent_at_last=False)
     monkeypatch.setattr(client, "_answers", kernel.answers)
-    found = client.dump(socket.NETLINK_ROUTE, interfaces.GET_LINK, b"")
+    found = client.dump(socket.NETLINK_ROUTE, RTM_GETLINK, b"")
     assert kernel.asked == DUMPS_MAX, "it ends"
     assert not found.is_consistent
     kernel.asked = 0

@@ -1,0 +1,104 @@
+"""Runs pyroute2 requests synchronously in the calling thread's network namespace, and raises their errors as OSError.
+
+`run` executes a call of pyroute2's IPRoute API, which is how the agent changes network configuration. Each call opens
+its own socket, because a netlink socket belongs to the namespace in which it was created and keeps that namespace
+alive. pyroute2's `netns` argument is never used, because it forks.
+
+`dump`, `get` and `execute` exchange pyroute2 message objects through `datapath.netlink.client`. They serve reads, and
+the attributes that IPRoute lacks. IPRoute is unsuitable for dumps: it filters in userspace, so reading the addresses of
+one interface would decode those of all, and it overlooks errors and NLM_F_DUMP_INTR in the final NLMSG_DONE message.
+
+Importing pyroute2 takes about 0.3 s and 13 MB, so only the agent may import this module.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import Awaitable, Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from socket import NETLINK_ROUTE
+from typing import Any, TypeAlias
+
+from pyroute2 import AsyncIPRoute
+from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupted, NetlinkError
+
+from datapath.netlink import client
+
+Message: TypeAlias = Any
+"""An instance of one of pyroute2's message classes, which have no type annotations."""
+Request: TypeAlias = Callable[[Any], Awaitable[object]]
+"""A function that calls one method of an `AsyncIPRoute`."""
+
+
+def run(request: Request) -> None:
+    """Execute a request and wait for the kernel's acknowledgement. Takes 1 to 2 ms. Raises: OSError."""
+    if _has_running_loop():
+        # Event loops cannot be nested. A new thread inherits the network namespace of its creator.
+        with ThreadPoolExecutor(1, "iproute") as helper:
+            helper.submit(run, request).result()
+        return
+    loop = asyncio.new_event_loop()
+    try:
+        loop.run_until_complete(_execute(request))
+    except NetlinkDumpInterrupted as error:
+        raise OSError(errno.EAGAIN, "netlink dump was interrupted by a concurrent change") from error
+    except NetlinkError as error:
+        raise OSError(*error.args) from error
+    except NetlinkDecodeError as error:
+        raise OSError(errno.EPROTO, f"cannot decode netlink response: {error.exception}") from error
+    except TimeoutError as error:
+        raise OSError(errno.EAGAIN, f"no netlink response within {client.TIMEOUT_S} s") from error
+    finally:
+        loop.close()
+
+
+async def _execute(request: Request) -> None:
+    async with AsyncIPRoute(ext_ack=True) as ip, asyncio.timeout(client.TIMEOUT_S):
+        await request(ip)
+
+
+def _has_running_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+def message(message_class: Any, attributes: Iterable[tuple[str, object]] = (), **fields: int) -> Message:
+    """Return a message with the given attributes and header fields. All other fields are 0."""
+    result = message_class()
+    result.update(fields, attrs=list(attributes))
+    return result
+
+
+def dump(message_type: int, request: Message, protocol: int = NETLINK_ROUTE) -> list[Message]:
+    """Return the entries of a dump; the kernel applies the request's filters. Raises: OSError."""
+    return [decode(type(request), body) for body in client.dump(protocol, message_type, encode(request)).bodies]
+
+
+def get(message_type: int, request: Message, protocol: int = NETLINK_ROUTE) -> Message:
+    """Return the response to a request for one object. Raises: OSError."""
+    return decode(type(request), client.get(protocol, message_type, encode(request)))
+
+
+def execute(message_type: int, request: Message, protocol: int = NETLINK_ROUTE, flags: int = 0) -> None:
+    """Send a request for a change and wait for the acknowledgement. Raises: OSError."""
+    client.do(protocol, message_type, flags, encode(request))
+
+
+def encode(request: Message) -> bytes:
+    """Return the payload of a message, without the netlink header."""
+    request.encode()
+    return bytes(request.data[client.HEADER_SIZE :])
+
+
+def decode(message_class: Any, payload: bytes) -> Message:
+    """Return the message with this payload. Raises: OSError (EPROTO)."""
+    result = message_class(client.message(0, 0, payload))
+    try:
+        result.decode()
+    except NetlinkDecodeError as error:
+        raise OSError(errno.EPROTO, f"cannot decode netlink response: {error.exception}") from error
+    return result

@@ -1,0 +1,206 @@
+"""Changes made through pyroute2, checked with iproute2 in a network namespace of their own."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import functools
+import gc
+import json
+import os
+import socket
+import subprocess
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import pytest
+from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupted
+
+from datapath import kernel_errors
+from datapath.bpf import syscall
+from datapath.devices import interfaces, ipv6, rate_limits
+from datapath.firewall import policy_gate
+from datapath.netlink import changes, client, iproute
+from datapath.netns import CLONE_NEWNET
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
+ETH0 = 7
+"""The index of the veth `eth0` that each test starts with."""
+
+
+def in_new_namespace(test: Callable[..., None]) -> Callable[..., None]:
+    """Run a test on a thread in a new network namespace."""
+
+    def enter_and_run(**arguments: object) -> None:
+        syscall.unshare(CLONE_NEWNET)
+        run(f"ip link add eth0 index {ETH0} up type veth peer name peer0")
+        run("ip link set peer0 up")
+        test(**arguments)
+
+    @functools.wraps(test)
+    def wrapper(**arguments: object) -> None:
+        with ThreadPoolExecutor(1) as thread:
+            thread.submit(enter_and_run, **arguments).result()
+
+    return wrapper
+
+
+def run(command: str) -> str:
+    return subprocess.run(command.split(), check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def show(command: str) -> Any:
+    program, _, arguments = command.partition(" ")
+    return json.loads(run(f"{program} -json -details {arguments}"))
+
+
+@in_new_namespace
+def test_links_get_their_attributes() -> None:
+    changes.add_link("br0", "bridge")
+    bridge = interfaces.index_of("br0")
+    changes.set_link(bridge, kind="bridge", br_mcast_snooping=0)
+    changes.set_link(bridge, state="up")
+    changes.add_veth("a", "b", mac="02:00:00:00:00:0b", mtu=1400, gso_size_max=50_000)
+    changes.set_link(ETH0, master=bridge, ifalias="x" * 254, txqlen=77)
+    changes.set_fdb_entry(ETH0, "02:00:00:00:00:07")
+    changes.set_bridge_port_state(ETH0, 1)
+    changes.disable_ipv6_link_local(interfaces.index_of("a"))
+    links = {link["ifname"]: link for link in show("ip link")}
+    assert links["br0"]["linkinfo"]["info_data"]["mcast_snooping"] == 0
+    assert (links["a"]["mtu"], links["a"]["inet6_addr_gen_mode"]) == (1400, "none")
+    assert [links["b"][key] for key in ("address", "mtu", "gso_max_size")] == ["02:00:00:00:00:0b", 1400, 50_000]
+    assert [links["eth0"][key] for key in ("master", "ifalias", "txqlen")] == ["br0", "x" * 254, 77]
+    assert links["eth0"]["linkinfo"]["info_slave_data"]["state"] == "listening"
+    assert "02:00:00:00:00:07 sticky master br0 static" in run("bridge fdb show dev eth0")
+    changes.set_link(ETH0, master=0, ifalias="", state="down")
+    (link,) = show("ip link show eth0")
+    assert not {"master", "ifalias", "UP"} & {*link, *link["flags"]}
+
+
+@in_new_namespace
+def test_addresses_are_read_as_they_were_added() -> None:
+    changes.add_address(ETH0, "10.32.0.1/12", label="eth0:expose")
+    changes.add_address(ETH0, "10.0.0.0/31")
+    changes.add_address(ETH0, "fd00::1/64", ipv6.NO_DAD)
+    run("ip address add 192.0.2.1 peer 192.0.2.2 dev peer0")
+    shown = {item["local"]: item for item in show("ip address show eth0")[0]["addr_info"]}
+    assert (shown["10.32.0.1"]["broadcast"], shown["10.32.0.1"]["label"]) == ("10.47.255.255", "eth0:expose")
+    assert "broadcast" not in shown["10.0.0.0"]
+    assert shown["fd00::1"]["nodad"]
+    read = {item.cidr: item for item in interfaces.addresses(ETH0) if item.scope == interfaces.SCOPE_UNIVERSE}
+    assert {cidr: item.label for cidr, item in read.items()} == {
+        "10.32.0.1/12": "eth0:expose",
+        "10.0.0.0/31": "eth0",
+        "fd00::1/64": None,
+    }
+    assert read["fd00::1/64"].flags & ipv6.NO_DAD
+    for cidr in read:
+        changes.remove_address(ETH0, cidr)
+    assert [item.cidr for item in interfaces.addresses() if item.scope == interfaces.SCOPE_UNIVERSE] == ["192.0.2.1/32"]
+    assert interfaces.addresses(999) == ()
+
+
+@pytest.mark.parametrize(
+    ("family", "default", "subnet", "gateway"),
+    [(socket.AF_INET, "0.0.0.0/0", "10.9.0.0/16", "10.1.0.1"), (socket.AF_INET6, "::/0", "fd09::/64", "fd01::1")],
+)
+@in_new_namespace
+def test_routes_are_read_as_they_were_added(family: int, default: str, subnet: str, gateway: str) -> None:
+    def ours() -> set[tuple[str, str]]:
+        routes = interfaces.routes(family, ETH0)
+        return {(str(route.destination), route.gateway) for route in routes if route.protocol == changes.RTPROT_WEAVE}
+
+    run("ip link set lo up")
+    changes.add_route(interfaces.index_of("peer0"), subnet)
+    changes.append_route(ETH0, subnet)
+    changes.add_gateway_route(ETH0, default, gateway)
+    assert ours() == {(subnet, ""), (default, gateway)}
+    assert [route.index for route in interfaces.default_routes(family)] == [ETH0]
+    assert interfaces.route_to(gateway)[0] == ETH0
+    with pytest.raises(FileExistsError):
+        changes.add_gateway_route(ETH0, default, gateway)
+    for destination in subnet, default:
+        changes.remove_route(ETH0, destination)
+    assert ours() == set()
+    assert [route["dev"] for route in show(f"ip -{4 if family == socket.AF_INET else 6} route show {subnet}")] == [
+        "peer0"
+    ]
+    with pytest.raises(ProcessLookupError):
+        changes.remove_route(ETH0, subnet)
+
+
+@in_new_namespace
+def test_duplicate_and_outdated_routing_rules_are_replaced() -> None:
+    for device in "", "iif weave":
+        run(f"ip rule add priority 50 fwmark {policy_gate.PENDING}/{policy_gate.PENDING} {device} blackhole")
+    policy_gate.ensure_routing_rule("weave")
+    assert [rule["iif"] for rule in show("ip rule") if rule["priority"] == 50] == ["weave"]
+    assert policy_gate.has_routing_rule()
+    policy_gate.remove_routing_rule()
+    assert not [rule for rule in (*show("ip rule"), *show("ip -6 rule")) if rule["priority"] == 50]
+
+
+@pytest.mark.parametrize(("rate", "burst"), [(8_000_000, 1_000_000), (1_000_000, 2**32 - 1), (10**11, 10**8)])
+@in_new_namespace
+def test_bandwidth_limits_may_exceed_32_bits(rate: int, burst: int) -> None:
+    limits = (rate, burst, 2 * rate, burst)
+    for _ in range(2):
+        rate_limits.set_limits("eth0", limits)
+    rates = {qdisc["dev"]: 8 * qdisc["options"]["rate"] for qdisc in show("tc qdisc") if qdisc["kind"] == "tbf"}
+    assert rates == {"in-eth0": rate, "eth0": 2 * rate}
+    assert "Egress Redirect to device in-eth0" in run("tc filter show dev eth0 ingress")
+    rate_limits.set_limits("eth0", ())
+    assert {qdisc["kind"] for qdisc in show("tc qdisc")} == {"noqueue"}
+
+
+@in_new_namespace
+def test_errors_have_the_code_and_the_message_of_the_kernel() -> None:
+    with pytest.raises(FileExistsError):
+        changes.add_link("eth0", "bridge")
+    with pytest.raises(OSError, match=r"(?i)mtu greater than") as caught:
+        changes.set_link(ETH0, mtu=1 << 20)
+    assert caught.value.errno == errno.EINVAL
+
+
+@pytest.mark.parametrize(
+    ("error", "number"), [(NetlinkDumpInterrupted(), errno.EAGAIN), (NetlinkDecodeError(ValueError()), errno.EPROTO)]
+)
+@in_new_namespace
+def test_errors_of_the_library_are_operating_failures(error: Exception, number: int) -> None:
+    async def fail(_: object) -> None:
+        raise error
+
+    with pytest.raises(kernel_errors.OPERATING_ERRORS) as caught:
+        iproute.run(fail)
+    assert kernel_errors.number_of(caught.value) == number
+
+
+@in_new_namespace
+def test_a_missing_response_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(client, "TIMEOUT_S", 0)
+    with pytest.raises(BlockingIOError, match="no netlink response"):
+        iproute.run(lambda _: asyncio.Event().wait())
+
+
+@in_new_namespace
+def test_a_change_inside_an_event_loop_stays_in_the_namespace() -> None:
+    async def change() -> None:
+        changes.add_link("br0", "bridge")
+
+    asyncio.run(change())
+    assert show("ip link show br0")
+
+
+@in_new_namespace
+def test_no_socket_outlives_a_request() -> None:
+    """A leaked socket would keep the namespace of a removed container alive."""
+    gc.disable()
+    try:
+        before = set(os.listdir("/proc/self/fd"))
+        changes.set_link(ETH0, mtu=1400)
+        with pytest.raises(OSError, match=os.strerror(errno.ENODEV)):
+            changes.delete_link(999)
+        assert set(os.listdir("/proc/self/fd")) <= before
+    finally:
+        gc.enable()
