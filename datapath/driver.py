@@ -15,7 +15,7 @@ import errno
 import functools
 import os
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
@@ -254,6 +254,10 @@ class KernelDriver:
                 return Refused(f"{name}: its container has ended", HINTS[errno.ENOENT], is_over=True)
             return result
         return Unchanged() if changed is False else Done()
+
+    def program_fds(self) -> Mapping[str, int]:
+        """Return the loaded eBPF programs by name; none before the first dump. Any thread may call this."""
+        return {} if self._opened_programs is None else self._opened_programs.fds
 
     def bridge_names(self) -> tuple[str, ...]:
         """Return the names of all bridges but ours. Any thread may call this. Raises: OSError."""

@@ -7,6 +7,7 @@ Every function works in the calling thread's network namespace, and raises OSErr
 from __future__ import annotations
 
 import contextlib
+import errno
 import ipaddress
 from collections.abc import Mapping
 
@@ -99,6 +100,11 @@ def add_gateway_route(index: int, destination: str, gateway: str) -> None:
     _route("add", index, destination, proto=RTPROT_WEAVE, gateway=gateway, flags=["onlink"])
 
 
+def replace_gateway_route(index: int, destination: str, gateway: str) -> None:
+    """Atomically replace the route to a destination with one via an on-link gateway."""
+    _route("replace", index, destination, proto=RTPROT_WEAVE, gateway=gateway, flags=["onlink"])
+
+
 def remove_route(index: int, destination: str) -> None:
     """Remove a route of any scope. Raises ProcessLookupError if there is none."""
     _route("del", index, destination, scope="nowhere")
@@ -129,6 +135,15 @@ def replace_bpf_filter(index: int, parent: int, handle: int, priority: int, name
         add_clsact(index)
     options = {"parent": parent, "prio": priority, "fd": prog_fd, "name": name, "direct_action": True}
     iproute.run(lambda ip: ip.tc("replace-filter", "bpf", index, handle, **options))
+
+
+def remove_bpf_filter(index: int, parent: int, handle: int, priority: int) -> None:
+    """Detach an eBPF filter from a clsact hook, if it is attached."""
+    try:
+        iproute.run(lambda ip: ip.tc("del-filter", "bpf", index, handle, parent=parent, prio=priority))
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.EINVAL):
+            raise
 
 
 def attach_program(index: int, parent: int, name: str, prog_fd: int) -> None:

@@ -8,6 +8,7 @@ import functools
 import gc
 import json
 import os
+import re
 import socket
 import subprocess
 from collections.abc import Callable
@@ -18,7 +19,7 @@ import pytest
 from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupted
 
 from datapath import kernel_errors
-from datapath.bpf import syscall
+from datapath.bpf import syscall, tc_filters
 from datapath.devices import interfaces, ipv6, rate_limits
 from datapath.firewall import policy_gate
 from datapath.netlink import changes, client, iproute
@@ -120,6 +121,8 @@ def test_routes_are_read_as_they_were_added(family: int, default: str, subnet: s
     assert interfaces.route_to(gateway)[0] == ETH0
     with pytest.raises(FileExistsError):
         changes.add_gateway_route(ETH0, default, gateway)
+    changes.replace_gateway_route(ETH0, default, f"{gateway}0")
+    assert ours() == {(subnet, ""), (default, f"{gateway}0")}
     for destination in subnet, default:
         changes.remove_route(ETH0, destination)
     assert ours() == set()
@@ -128,6 +131,18 @@ def test_routes_are_read_as_they_were_added(family: int, default: str, subnet: s
     ]
     with pytest.raises(ProcessLookupError):
         changes.remove_route(ETH0, subnet)
+
+
+@in_new_namespace
+def test_a_filter_is_removed_and_others_stay() -> None:
+    changes.remove_bpf_filter(ETH0, tc_filters.INGRESS, 1, 2)
+    changes.add_clsact(ETH0)
+    for priority in "1", "2":
+        accept_all = ("handle", "1", "bpf", "bytecode", "1,6 0 0 4294967295")
+        subprocess.run(("tc", "filter", "add", "dev", "eth0", "ingress", "prio", priority, *accept_all), check=True)
+    for _ in range(2):
+        changes.remove_bpf_filter(ETH0, tc_filters.INGRESS, 1, 2)
+    assert set(re.findall(r"pref (\d+)", run("tc filter show dev eth0 ingress"))) == {"1"}
 
 
 @in_new_namespace
