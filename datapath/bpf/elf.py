@@ -1,7 +1,8 @@
-"""Reads the compiled eBPF programs from their ELF file: one program per section, and all maps in the section `maps`.
+"""A minimal ELF parser for the compiled eBPF object: one program per section, and all maps in the `maps` section.
 
-`Programs` calls `read` once, before it loads them. Only the output of our own `bpf/build.sh` is supported: 64 bits,
-little-endian, legacy map definitions, no debug information. Any other file means that the installation is damaged.
+`Programs` calls `read` before it loads the programs. Only the output of `bpf/build.sh` is supported: 64-bit,
+little-endian, with legacy map definitions and no debug information. Anything else means that the installation is
+damaged.
 """
 
 from __future__ import annotations
@@ -20,15 +21,15 @@ RELOCATE_MAP = 1
 
 
 class InvalidObjectFile(ValueError):
-    """The file is not an output of `build.sh`."""
+    """The file was not produced by `build.sh`."""
 
 
 @dataclass(frozen=True, slots=True)
 class MapSpec:
-    """A map to be created."""
+    """A map definition."""
 
     name: str
-    """Its name in the source."""
+    """The name in the C source."""
     kind: int
     """BPF_MAP_TYPE_…"""
     key_size: int
@@ -40,19 +41,19 @@ class MapSpec:
 
 @dataclass(frozen=True, slots=True)
 class ProgramSpec:
-    """A program to be loaded."""
+    """A program and its map relocations."""
 
     name: str
-    """Its name in the source."""
+    """The name in the C source."""
     instructions: bytes
-    """Machine code of eBPF, 8 bytes for each instruction."""
+    """The eBPF bytecode, 8 bytes per instruction."""
     uses: tuple[tuple[int, str], ...]
-    """Offset in bytes of each instruction that loads the descriptor of a map, and the map's name."""
+    """The byte offset of each instruction that loads a map's file descriptor, and the name of that map."""
 
 
 @dataclass(frozen=True, slots=True)
 class Object:
-    """The content of the file."""
+    """The parsed object file."""
 
     maps: tuple[MapSpec, ...]
     """In the order of the file."""
@@ -70,7 +71,7 @@ class _Section:
 
 
 def read(path: Path = OBJECT) -> Object:
-    """Read the object. Raises: InvalidObjectFile, OSError."""
+    """Read and parse the object file. Raises: BrokenObject, OSError."""
     data = path.read_bytes()
     try:
         return _parse(data)
@@ -90,7 +91,7 @@ def _parse(data: bytes) -> Object:
     for name_at, _, _, section, value, size in entries:
         if section == by_name[MAPS] and size == MAP_SIZE:
             fields = struct.unpack_from("<IIIII", sections[section].data, value)
-            maps[value] = MapSpec(_text(names, name_at), *fields)
+            maps[value] = MapSpec(_c_string(names, name_at), *fields)
     programs = []
     for name in PROGRAMS:
         index = by_name[f"tc/{name}"]
@@ -115,10 +116,10 @@ def _sections(data: bytes) -> list[_Section]:
     names_at, names_size = headers[names_index][4], headers[names_index][5]
     names = data[names_at : names_at + names_size]
     return [
-        _Section(_text(names, name), kind, data[at : at + length], link, info)
-        for name, kind, _, _, at, length, link, info, _, _ in headers
+        _Section(_c_string(names, name), kind, data[offset : offset + length], link, info)
+        for name, kind, _, _, offset, length, link, info, _, _ in headers
     ]
 
 
-def _text(data: bytes, at: int) -> str:
-    return data[at : data.index(b"\0", at)].decode()
+def _c_string(data: bytes, offset: int) -> str:
+    return data[offset : data.index(b"\0", offset)].decode()

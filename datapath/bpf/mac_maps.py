@@ -1,7 +1,7 @@
-"""The maps by which `from_container` tells whether a container sends from somebody else's MAC address.
+"""The eBPF maps with which `from_container` detects MAC address spoofing.
 
-`taken_macs` holds the addresses of all containers and hosts, `own_macs` that of each container's interface here. Only
-the agent writes them, so it reads them once.
+`taken_macs` holds the MAC addresses of all containers and hosts, and `own_macs` that of each local container interface.
+Only the agent writes these maps, so it reads them once at startup.
 """
 
 from __future__ import annotations
@@ -16,33 +16,33 @@ TAKEN, OWN = NAMES = ("taken_macs", "own_macs")
 
 
 class MacMaps:
-    """Both maps. All methods raise OSError."""
+    """Manages both maps. All methods can raise OSError."""
 
     def __init__(self, maps: Mapping[str, int], taken: Iterable[bytes]) -> None:
-        """`taken` are the keys that an earlier agent has left."""
+        """`taken` are the keys left by a previous agent."""
         self._maps = maps
         self._groups: dict[str, dict[str, None]] = {}
         for mac in (key[:6].hex(":") for key in taken):
             self._groups.setdefault(mac[-2:], {})[mac] = None
 
     def taken(self) -> list[ReservedMacs]:
-        """Return the addresses that belong to somebody."""
+        """Return the reserved MAC addresses, grouped by last octet."""
         return [ReservedMacs(octet, tuple(sorted(macs))) for octet, macs in self._groups.items() if macs]
 
     def set_reserved(self, last_octet: str, macs: Iterable[str]) -> bool:
-        """Set the addresses that end with one octet; say whether anything has changed."""
-        group, wanted = self._groups.setdefault(last_octet, {}), dict.fromkeys(macs)
-        is_changed = group != wanted
-        for mac in [mac for mac in group if mac not in wanted]:
+        """Set the reserved addresses that end with one octet; return whether anything changed."""
+        group, desired = self._groups.setdefault(last_octet, {}), dict.fromkeys(macs)
+        is_changed = group != desired
+        for mac in [mac for mac in group if mac not in desired]:
             syscall.map_delete(self._maps[TAKEN], _packed(mac))
             del group[mac]
-        for mac in [mac for mac in wanted if mac not in group]:
+        for mac in [mac for mac in desired if mac not in group]:
             syscall.map_update(self._maps[TAKEN], _packed(mac), bytes(4))
             group[mac] = None
         return is_changed
 
     def set_own(self, ifindex: int, mac: str) -> None:
-        """Set the address with which an interface was attached; `ifindex` is that of its outer end."""
+        """Record the MAC address with which an interface was attached; `ifindex` is the host side of the veth pair."""
         syscall.map_update(self._maps[OWN], struct.pack("<I", ifindex), _packed(mac))
 
 

@@ -1,8 +1,8 @@
-"""Creates, reads and removes the objects of network policy (`core.kernel.policy_objects`).
+"""Creates, reads and removes the kernel objects of network policy (`core.kernel.policy_objects`).
 
-The driver calls `ensure` and `remove` for each of them, and `observe_port` for each pair that it has observed. Tables
-and interfaces are in the maps of the eBPF programs (`datapath.bpf.policy_maps`), the rules for the outside in nftables
-(`datapath.firewall.policy_gate`).
+The driver calls `ensure` and `remove` for each object, and `observe_port` for each veth pair. The policy tables and
+per-interface state are in eBPF maps (`datapath.bpf.policy_maps`). The rules for egress traffic that leaves the overlay
+are in nftables (`datapath.firewall.policy_gate`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ PolicyObject = PolicyPort | EgressFirewall | PolicyTables | PolicyChange
 
 
 def observe_port(pair: tuple[KernelObject, ...], ifindex: int, maps: PolicyMaps) -> Iterator[PolicyPort]:
-    """Yield the policies of a pair, given its objects and the index of its outer end; nothing if it has none."""
+    """Yield the policy state of a veth pair, if it has any, given its objects and its host-side ifindex."""
     policy = maps.port(ifindex)
     for item in pair[:1]:
         if policy is not None and isinstance(item, Endpoint | LibnetworkVeth):
@@ -38,17 +38,17 @@ def observe_port(pair: tuple[KernelObject, ...], ifindex: int, maps: PolicyMaps)
 
 
 def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
-    """Create or change an object. Raises: OSError, ObjectConflict."""
+    """Create or update an object. Raises: OSError, ObjectConflict."""
     match item:
         case PolicyPort():
             if item.out_of != NO_SET:
-                # First, so that no packet that needs leave goes on without it.
+                # Add the rule first, so that no packet bypasses the egress check.
                 policy_gate.ensure_routing_rule(bridge)
             maps.set_port(find_created(item.host_ifname).index, PortPolicy(item.into, item.out_of, item.addresses))
             if item.out_of == NO_SET:
                 _drop_routing_rule(maps)
         case EgressFirewall():
-            # It creates the routing rule, too, which must go even if no sender ever comes.
+            # This also creates the routing rule, which must be removed even if no interface ever gets an egress policy.
             maps.had_senders = True
             policy_gate.ensure(item, bridge)
         case PolicyChange():
@@ -58,28 +58,28 @@ def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
 
 
 def remove(item: PolicyObject, maps: PolicyMaps) -> bool:
-    """Remove an object; say whether it was there. Raises: OSError."""
-    had = False
+    """Remove an object; return whether it existed. Raises: OSError."""
+    existed = False
     if isinstance(item, PolicyPort):
         link = find(item.host_ifname)
-        had = link is not None and maps.remove_port(link.index)
+        existed = link is not None and maps.remove_port(link.index)
     elif isinstance(item, EgressFirewall):
-        had = policy_gate.remove()
+        existed = policy_gate.remove()
     _drop_routing_rule(maps)
-    return had
+    return existed
 
 
 def drops(maps: PolicyMaps) -> tuple[PolicyDrop, ...]:
-    """Return what policies have dropped lately, the latest first. Raises: OSError."""
-    found = list(maps.drops())
+    """Return the recent policy drops, newest first. Raises: OSError."""
+    recent = list(maps.drops())
     with contextlib.suppress(*OPERATING_ERRORS):
         # Without nftables, there is no such table.
-        found += policy_gate.drops()
-    return tuple(sorted(found, key=lambda drop: drop.age_ms))
+        recent += policy_gate.drops()
+    return tuple(sorted(recent, key=lambda drop: drop.age_ms))
 
 
 def _drop_routing_rule(maps: PolicyMaps) -> None:
-    """Remove the routing rule once no packet can need it."""
+    """Remove the routing rule once no interface has an egress policy."""
     if maps.had_senders and not maps.has_senders():
         policy_gate.remove_routing_rule()
         maps.had_senders = False

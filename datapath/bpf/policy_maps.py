@@ -1,9 +1,9 @@
-"""Reads and writes the maps by which the eBPF programs enforce network policy (`bpf/policy.h`).
+"""Reads and writes the eBPF maps that enforce network policy (`bpf/policy.h`).
 
-`Programs` creates one `PolicyMaps`. The driver uses it for the policies of interfaces (`PolicyPort`), for the tables of
-the whole cluster (`PolicyEntry`), and to tell what was dropped. `core.kernel.policy_objects` says what these mean.
+`Programs` creates one `PolicyMaps`. The driver uses it for per-interface policy state (`PolicyPort`), for the
+cluster-wide tables (`PolicyEntry`) and for the drop log. `core.kernel.policy_objects` defines these objects.
 
-After each change the epoch is raised: the programs then judge every connection again at its next packet.
+Every change increments the policy epoch, which makes the programs re-evaluate each connection on its next packet.
 """
 
 from __future__ import annotations
@@ -30,22 +30,22 @@ from core.kernel.policy_objects import (
 from datapath.bpf import syscall
 
 NAMES = ("home", "flows", "doors", "tags", "owners", "classes", "blocks", "rules", "refusals")
-"""Of all maps that policies need; `home` has the epoch."""
+"""The maps that network policy uses; `home` holds the epoch."""
 KEY, ADDRESS_SIZE = struct.Struct("<I"), 16
 SIDE = struct.Struct("<IIII")
-"""`struct side`: interface, the sets for what it receives and sends, tag."""
+"""`struct side`: the ifindex, the ingress and egress policy sets, and the tag."""
 DOOR_SIZE = SIDE.size + 2 * ADDRESS_SIZE
 PREFIX = struct.Struct("<I16s")
 RULE = struct.Struct("<IIIBxH")
 """`struct rule_key`; the port, its last field, is in network byte order."""
 REFUSAL, REFUSED = struct.Struct("<16s16sIHBB"), struct.Struct("<QQ")
 HOME_SIZE, STATE_AT, STATE = 32, 16, struct.Struct("<II")
-"""`struct home`, and the place of its fields `has_policy` and `epoch`."""
+"""The size of `struct home`, and the offset and layout of its fields `has_policy` and `epoch`."""
 EPOCH_MASK = (1 << 30) - 1
 TAGS_MAX = 0x7000
-"""Tags are less than this one, and more than 0."""
+"""Tags range from 1 to `TAGS_MAX - 1`."""
 PROTOCOL_BITS, PORT_AT_BITS = 64, 80
-"""Bits of a rule's key before its protocol and before its port."""
+"""The bit offsets of the protocol and the port in a rule's key."""
 IPV4_PREFIX = bytes(10) + b"\xff\xff"
 IPV4_BITS = 96
 
@@ -57,27 +57,28 @@ class PortPolicy:
     into: SetId
     out_of: SetId
     addresses: tuple[str, ...]
-    """Its IP addresses, ascending as text."""
+    """The interface's IP addresses, sorted as strings."""
 
 
 class PolicyMaps:
-    """The maps of network policy. Only this object writes them, so it remembers what concerns containers here."""
+    """The network policy maps. This object is their only writer, so it caches the state of local interfaces."""
 
     def __init__(self, maps: Mapping[str, int]) -> None:
-        """`maps` holds descriptors by name. Raises: OSError."""
+        """`maps` holds file descriptors by map name. Raises: OSError."""
         self._maps = maps
         self._tags: dict[int, int] = {}
-        """Tag of each interface that has policies, by index."""
+        """The tag of each interface that has policies, by ifindex."""
         self._addresses: dict[bytes, int] = {}
-        """Index of the interface that an address belongs to."""
-        self._senders: dict[int, None] = {}
-        """Interfaces with policies for what they send."""
+        """The ifindex that each address belongs to."""
+        self._egress_interfaces: dict[int, None] = {}
+        """The interfaces with an egress policy."""
         self.had_senders = True
-        """Whether there may have been any, or were about to be, since this was last set to False."""
+        """Whether any interface may have had, or was about to get, an egress policy since this was last set to
+        False."""
         for key, value in self._items("doors", KEY.size, DOOR_SIZE):
             ifindex, _, out_of, self._tags[KEY.unpack(key)[0]] = SIDE.unpack_from(value)
             if out_of:
-                self._senders[ifindex] = None
+                self._egress_interfaces[ifindex] = None
         for key, value in self._items("owners", ADDRESS_SIZE, SIDE.size):
             self._addresses[key] = SIDE.unpack(value)[0]
 
@@ -88,55 +89,55 @@ class PolicyMaps:
         return tuple(self._tags)
 
     def has_senders(self) -> bool:
-        """Say whether any interface has policies for what it sends."""
-        return bool(self._senders)
+        """Return whether any interface has an egress policy."""
+        return bool(self._egress_interfaces)
 
     def port(self, ifindex: int) -> PortPolicy | None:
-        """Return the policies of an interface; None if it has none. `ifindex` is that of its outer end."""
+        """Return the policies of an interface, or None if it has none. `ifindex` is the host side of the veth pair."""
         value = syscall.map_lookup(self._maps["doors"], KEY.pack(ifindex), DOOR_SIZE)
         if value is None:
             return None
         _, into, out_of, _ = SIDE.unpack_from(value)
-        addresses = tuple(sorted(_text(key) for key, owner in self._addresses.items() if owner == ifindex))
+        addresses = tuple(sorted(_address_text(key) for key, owner in self._addresses.items() if owner == ifindex))
         return PortPolicy(SetId(into), SetId(out_of), addresses)
 
     def set_port(self, ifindex: int, policy: PortPolicy) -> None:
         """Set the policies of an interface. Raises: OSError (ENOSPC when a map is full)."""
         tag = self._tags.get(ifindex) or self._free_tag()
         side = SIDE.pack(ifindex, policy.into, policy.out_of, tag)
-        own = tuple(map(_packed, policy.addresses))
-        four = next((key for key in own if key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
-        six = next((key for key in own if not key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
+        keys = tuple(map(_packed, policy.addresses))
+        ipv4 = next((key for key in keys if key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
+        ipv6 = next((key for key in keys if not key.startswith(IPV4_PREFIX)), bytes(ADDRESS_SIZE))
         self._update("tags", KEY.pack(tag), KEY.pack(ifindex))
-        for key in own:
+        for key in keys:
             self._update("owners", key, side)
             self._addresses[key] = ifindex
-        self._update("doors", KEY.pack(ifindex), side + four + six)
+        self._update("doors", KEY.pack(ifindex), side + ipv4 + ipv6)
         self._tags[ifindex] = tag
-        self._senders.pop(ifindex, None)
+        self._egress_interfaces.pop(ifindex, None)
         if policy.out_of != NO_SET:
-            self._senders[ifindex], self.had_senders = None, True
-        self._forget_addresses(ifindex, own)
-        self._raise_epoch()
+            self._egress_interfaces[ifindex], self.had_senders = None, True
+        self._forget_addresses(ifindex, keys)
+        self._bump_epoch()
 
     def remove_port(self, ifindex: int) -> bool:
-        """Remove the policies of an interface; say whether it had any."""
+        """Remove the policies of an interface; return whether it had any."""
         tag = self._tags.pop(ifindex, None)
-        self._senders.pop(ifindex, None)
+        self._egress_interfaces.pop(ifindex, None)
         if tag is None:
             return False
         syscall.map_delete(self._maps["doors"], KEY.pack(ifindex))
         syscall.map_delete(self._maps["tags"], KEY.pack(tag))
         self._forget_addresses(ifindex, ())
-        self._raise_epoch()
+        self._bump_epoch()
         return True
 
-    # The tables of the whole cluster.
+    # Cluster-wide tables.
 
     def entries(self) -> Iterator[PolicyEntry]:
-        """Yield everything that the tables hold; 100,000 entries take about a second."""
+        """Yield all entries of the tables; 100,000 take about a second."""
         for key, value in self._items("classes", ADDRESS_SIZE, KEY.size):
-            yield AddressClass(_text(key), ClassId(KEY.unpack(value)[0]))
+            yield AddressClass(_address_text(key), ClassId(KEY.unpack(value)[0]))
         for key, value in self._items("blocks", PREFIX.size, KEY.size):
             yield BlockClass(_cidr(key), ClassId(KEY.unpack(value)[0]))
         for key, value in self._items("rules", RULE.size, KEY.size):
@@ -148,41 +149,41 @@ class PolicyMaps:
             )
 
     def change(self, change: PolicyChange) -> None:
-        """Carry out a change in the order that it names. Raises: OSError (ENOSPC when a map is full)."""
+        """Apply a change in the order that it specifies. Raises: OSError (ENOSPC if a map is full)."""
         try:
             for entry in change.written:
                 name, key, value = _element(entry)
                 self._update(name, key, value)
         finally:
-            self._raise_epoch()
+            self._bump_epoch()
         for entry in change.removed:
             name, key, _ = _element(entry)
             syscall.map_delete(self._maps[name], key)
         if not all(isinstance(entry, PolicyRule) for entry in change.removed):
-            self._raise_epoch()
+            self._bump_epoch()
 
     # Drops.
 
     def drops(self) -> tuple[PolicyDrop, ...]:
-        """Return what was dropped lately, the latest first."""
+        """Return the recent drops, newest first."""
         now = time.clock_gettime_ns(time.CLOCK_MONOTONIC)
-        found = []
+        recent = []
         for key, value in self._items("refusals", REFUSAL.size, REFUSED.size):
-            caller, called, set_id, port, protocol, is_into = REFUSAL.unpack(key)
+            source, destination, set_id, port, protocol, is_into = REFUSAL.unpack(key)
             packets, last_ns = REFUSED.unpack(value)
-            found.append(
+            recent.append(
                 PolicyDrop(
                     set_id=SetId(set_id),
                     is_into=bool(is_into),
-                    source=_text(caller),
-                    destination=_text(called),
+                    source=_address_text(source),
+                    destination=_address_text(destination),
                     protocol=protocol,
                     port=int.from_bytes(port.to_bytes(2, "little"), "big"),
                     packets=packets,
                     age_ms=max(now - last_ns, 0) // 1_000_000,
                 )
             )
-        return tuple(sorted(found, key=lambda drop: drop.age_ms))
+        return tuple(sorted(recent, key=lambda drop: drop.age_ms))
 
     # Internal.
 
@@ -191,12 +192,12 @@ class PolicyMaps:
         return next(tag for tag in range(1, TAGS_MAX) if tag not in taken)
 
     def _forget_addresses(self, ifindex: int, kept: Iterable[bytes]) -> None:
-        wanted = dict.fromkeys(kept)
-        for key in [key for key, owner in self._addresses.items() if owner == ifindex and key not in wanted]:
+        keep = dict.fromkeys(kept)
+        for key in [key for key, owner in self._addresses.items() if owner == ifindex and key not in keep]:
             syscall.map_delete(self._maps["owners"], key)
             del self._addresses[key]
 
-    def _raise_epoch(self) -> None:
+    def _bump_epoch(self) -> None:
         value = bytearray(syscall.map_lookup(self._maps["home"], bytes(4), HOME_SIZE) or bytes(HOME_SIZE))
         _, epoch = STATE.unpack_from(value, STATE_AT)
         STATE.pack_into(value, STATE_AT, bool(self._tags), epoch + 1 & EPOCH_MASK)
@@ -226,7 +227,7 @@ class PolicyMaps:
 
 
 def _element(entry: PolicyEntry) -> tuple[str, bytes, bytes]:
-    """Return an entry as map, key and value."""
+    """Return the map name, key and value of an entry."""
     match entry:
         case AddressClass(address, class_id):
             return "classes", _packed(address), KEY.pack(class_id)
@@ -246,7 +247,7 @@ def _packed(address: str) -> bytes:
     return IPV4_PREFIX + parsed.packed if parsed.version == 4 else parsed.packed
 
 
-def _text(packed: bytes) -> str:
+def _address_text(packed: bytes) -> str:
     if packed.startswith(IPV4_PREFIX):
         return str(ipaddress.IPv4Address(packed[12:]))
     return str(ipaddress.IPv6Address(packed))
@@ -254,4 +255,4 @@ def _text(packed: bytes) -> str:
 
 def _cidr(key: bytes) -> str:
     bits, address = PREFIX.unpack(key)
-    return f"{_text(address)}/{bits - IPV4_BITS if address.startswith(IPV4_PREFIX) else bits}"
+    return f"{_address_text(address)}/{bits - IPV4_BITS if address.startswith(IPV4_PREFIX) else bits}"

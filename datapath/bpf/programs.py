@@ -1,12 +1,11 @@
-"""The eBPF programs and their maps: loads them, and reads and writes the maps.
+"""Loads the eBPF programs, and reads and writes their maps.
 
-`Programs` is created once per agent. The driver then uses it for routes, broadcast trees, subnets and counters, and
-attaches its programs to interfaces (`datapath.bpf.tc_filters`). The source of the programs is `bpf/weave.bpf.c`; the
-layout of the maps here must match its structs.
+The agent creates one `Programs`. The driver uses it for next hops, broadcast trees, subnets and counters, and attaches
+its programs to interfaces (`datapath.bpf.tc_filters`). The struct layouts here must match `bpf/weave.bpf.c`.
 
-Maps survive the agent: the attached programs hold them, so they live as long as the overlay port, and no BPF file
-system is needed. A new agent takes the maps from the programs that it finds attached, loads its own programs with these
-maps, and replaces the old programs in place. It does not take maps of another shape, which another release has left.
+The maps outlive the agent without being pinned in bpffs: the attached programs hold references to them for as long as
+the VXLAN device exists. A new agent takes the maps from the attached programs, loads its own programs with them, and
+replaces the old programs in place. A map with a different type or size, left by another release, is not reused.
 """
 
 from __future__ import annotations
@@ -29,12 +28,12 @@ from datapath.devices import interfaces
 from datapath.firewall.nftables_cache import NftablesCache
 
 OUR_ALIASES = ("weave:", "weave-handed:")
-"""How the aliases of containers' interfaces begin."""
+"""The prefixes of the aliases of container interfaces."""
 CHILDREN_MAX = 256
-"""Children of a host in one broadcast tree; as in the C source."""
+"""The maximum number of children of a host in one broadcast tree. It must match the C source."""
 MAC_SIZE = 6
 KEYS_MAX = 1 << 17
-"""Limit on the steps of an iteration: when a map changes meanwhile, the kernel may begin again with the first key."""
+"""A bound on map iteration: if a map changes meanwhile, the kernel may restart from the first key."""
 DROP_REASONS: tuple[str, ...] = (
     "no_id",
     "no_hop",
@@ -50,7 +49,7 @@ DROP_REASONS: tuple[str, ...] = (
 DROP_REASONS += ("stranger", "subnet", "policy", "forged")
 """In the order of `enum drop` in the C source."""
 RECEIVER = "underlay_in"
-"""Program that is loaded only when it is needed."""
+"""The program that is loaded on demand."""
 TRANSPORTS = (FASTDP, SLEEVE)
 """The index of each is its number in `struct neighbour`."""
 SELF, NEIGHBOUR, TREE = struct.Struct("<III"), struct.Struct("<IHH"), struct.Struct("<III")
@@ -60,15 +59,15 @@ HOME = struct.Struct("<II6s2x")
 NAME_SERVER = struct.Struct("<24sI4s")
 """`struct home`, with the field `names` in the middle."""
 TRAFFIC = struct.Struct("<QQQQ")
-"""`struct traffic`: packets and bytes sent, packets and bytes received. The map has one for each processor."""
+"""`struct traffic`: packets and bytes sent, packets and bytes received. The map is per-CPU."""
 TREE_SIZE = TREE.size + NEIGHBOUR.size * CHILDREN_MAX
 MEMBERSHIPS_MAX = 64
-"""Subnets of one interface; as in the C source."""
+"""The maximum number of subnets per interface. It must match the C source."""
 SUBNET, COUNT, PREFIX = struct.Struct("<16s16s"), struct.Struct("<II"), struct.Struct("<I16s")
 """`struct subnet`, the fields of `struct membership` before its subnets, and `struct prefix`."""
 MEMBERSHIP_SIZE = COUNT.size + SUBNET.size * MEMBERSHIPS_MAX
 IPV4_PREFIX = bytes(10) + b"\xff\xff"
-"""Stands before an IPv4 address in a field of 16 bytes, as in IPv4-mapped addresses (RFC 4291 §2.5.5.2)."""
+"""The prefix of an IPv4-mapped address, which stores IPv4 in a 16-byte field (RFC 4291 §2.5.5.2)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,19 +76,19 @@ class Neighbour:
 
     number: ShortId
     address: str
-    """IP address in the underlay."""
+    """The underlay IP address."""
     by: str = FASTDP
-    """Transport to it: `fastdp` or `sleeve`."""
+    """The transport: `fastdp` or `sleeve`."""
 
 
 @dataclass(frozen=True, slots=True)
 class TreeValue:
-    """A value of the map `trees`: from whom broadcasts of one source come, and to whom they go on."""
+    """A value of the `trees` map: this host's parent and children in the broadcast tree of one source."""
 
     parent: str | None
-    """IP address of the neighbour from which broadcasts come by VXLAN; None when we are the source."""
+    """The parent's IP address, for checking broadcasts that arrive over VXLAN; None if this host is the source."""
     parent_number: ShortId | None
-    """The parent's short id, by which broadcasts that come through the sleeve are checked."""
+    """The parent's short ID, for checking broadcasts that arrive over the sleeve."""
     children: tuple[Neighbour, ...]
     """At most `CHILDREN_MAX`."""
 
@@ -98,38 +97,38 @@ class Programs:
     """The loaded programs and their maps."""
 
     def __init__(self, vxlan_ifindex: int | None) -> None:
-        """Load all programs, with the maps that an earlier agent left at the overlay port, if there are any.
+        """Load all programs, reusing any maps that a previous agent left on the VXLAN device.
 
-        Raises: OSError, InvalidObjectFile.
+        Raises: OSError, BrokenObject.
         """
         self._maps: dict[str, int] = {}
         self.fds: dict[str, int] = {}
-        """Descriptor of each program, by name."""
+        """The file descriptor of each program, by name."""
         self.direct = DirectNeighbours(self._maps, self.load_receiver)
         self._address_by_destination: dict[ShortId | PeerName, str] = {}
-        """Of each next hop by short id, and of each tunnel by peer."""
+        """The underlay address of each next hop, by short ID, and of each tunnel, by peer name."""
         self._use_counts: dict[str, int] = {}
         syscall.raise_memory_limit()
         try:
             self._load_all(vxlan_ifindex)
         except BaseException:
-            # The caller will try again, and a process may have few descriptors.
+            # The caller will retry, so do not leak file descriptors.
             self.close()
             raise
 
     def _load_all(self, vxlan_ifindex: int | None) -> None:
         source = elf.read()
-        left = {} if vxlan_ifindex is None else tc_filters.attached_maps(vxlan_ifindex)
-        left |= _maps_of_containers(mac_maps.NAMES if left else (*mac_maps.NAMES, *policy_maps.NAMES))
+        inherited = {} if vxlan_ifindex is None else tc_filters.attached_maps(vxlan_ifindex)
+        inherited |= _maps_of_containers(mac_maps.NAMES if inherited else (*mac_maps.NAMES, *policy_maps.NAMES))
         try:
             for spec in source.maps:
                 shape = (spec.kind, spec.key_size, spec.value_size, spec.max_entries)
-                if spec.name in left and syscall.map_shape(left[spec.name]) == shape:
-                    self._maps[spec.name] = left.pop(spec.name)
+                if spec.name in inherited and syscall.map_shape(inherited[spec.name]) == shape:
+                    self._maps[spec.name] = inherited.pop(spec.name)
                 else:
                     self._maps[spec.name] = syscall.map_create(*shape, spec.flags, spec.name)
         finally:
-            for fd in left.values():
+            for fd in inherited.values():
                 os.close(fd)
         self._addresses = UnderlayAddresses(self._maps, self._items("ipv6_addresses", 4, ENDS_SIZE))
         self._recount_neighbours()
@@ -140,13 +139,13 @@ class Programs:
                 self.fds[program.name] = self._load(program)
 
     def load_receiver(self) -> int:
-        """Load the program for the devices that lead to neighbours; return its descriptor. Raises: OSError."""
+        """Load the program for the underlay devices; return its file descriptor. Raises: OSError."""
         if RECEIVER not in self.fds:
             self.fds[RECEIVER] = self._load(next(item for item in elf.read().programs if item.name == RECEIVER))
         return self.fds[RECEIVER]
 
     def close(self) -> None:
-        """Close all descriptors; attached programs and their maps stay."""
+        """Close all file descriptors. Attached programs and their maps remain in the kernel."""
         self.direct.close()
         for fd in (*self._maps.values(), *self.fds.values()):
             os.close(fd)
@@ -154,47 +153,47 @@ class Programs:
     # Identity.
 
     def identity(self) -> ShortId | None:
-        """Return this host's short id; None while it has none."""
+        """Return this host's short ID, or None if it has none yet."""
         number = self._read_self()[0]
         return ShortId(number) if number else None
 
     def set_identity(self, number: ShortId | None) -> None:
-        """Set this host's short id. Without one, only probes pass the overlay port."""
+        """Set this host's short ID. Without one, only probes pass through the VXLAN device."""
         _, port, tap = self._read_self()
         self._write_self(int(number or 0), port, tap)
 
     def set_port(self, ifindex: int) -> None:
-        """Set which interface is the overlay port."""
+        """Set the ifindex of the VXLAN device."""
         number, _, tap = self._read_self()
         self._write_self(number, ifindex, tap)
 
     def set_tap(self, ifindex: int | None) -> None:
-        """Set which interface leads to the sleeve; None for none."""
+        """Set the ifindex of the sleeve's TAP device, or None if there is none."""
         number, port, _ = self._read_self()
         self._write_self(number, port, ifindex or 0)
 
     def tap(self) -> int | None:
-        """Return the index of the interface that leads to the sleeve; None if there is none."""
+        """Return the ifindex of the sleeve's TAP device, or None if there is none."""
         return self._read_self()[2] or None
 
     def bridge(self) -> int:
-        """Return the index of the bridge; 0 if the programs do not know it."""
+        """Return the ifindex of the bridge, or 0 if it is not set."""
         ifindex: int = HOME.unpack_from(self._read_home())[0]
         return ifindex
 
     def set_bridge(self, ifindex: int, mac: str) -> None:
-        """Set the bridge: the interface through which the programs pass packets to this host's own IP stack."""
+        """Set the bridge, through which the programs deliver packets to this host's IP stack."""
         value = bytearray(self._read_home())
         HOME.pack_into(value, 0, ifindex, HOME.unpack_from(value)[1], bytes.fromhex(mac.replace(":", "")))
         syscall.map_update(self._maps["home"], bytes(4), bytes(value))
 
     def name_server(self) -> int:
-        """Return the index of the name server's port; 0 if the programs know none."""
+        """Return the ifindex of the DNS server's bridge port, or 0 if it is not set."""
         ifindex: int = NAME_SERVER.unpack(self._read_home())[1]
         return ifindex
 
     def set_dns_port(self, ifindex: int) -> None:
-        """Set the interface to which the programs pass all packets for the name server."""
+        """Set the interface to which the programs redirect packets for the DNS server."""
         before, _, after = NAME_SERVER.unpack(self._read_home())
         syscall.map_update(self._maps["home"], bytes(4), NAME_SERVER.pack(before, ifindex, after))
 
@@ -212,20 +211,20 @@ class Programs:
         self._count_use(destination, next_hop.address)
 
     def remove_hop(self, destination: ShortId) -> bool:
-        """Remove the next hop to a peer; say whether there was one."""
+        """Remove the next hop to a peer; return whether there was one."""
         was_known = syscall.map_delete(self._maps["hops"], struct.pack("<I", destination))
         self._count_use(destination, None)
         return was_known
 
     def accept(self, peer: PeerName, address: str | None) -> None:
-        """Accept VXLAN from a neighbour, even if it is no next hop: it may use a direct path earlier or longer than
-        this host. None ends that."""
+        """Accept VXLAN from a neighbour that need not be a next hop, because it may start using a direct path earlier
+        than this host or stop later. Pass None to stop accepting it."""
         if address is not None:
             syscall.map_update(self._maps["neighbours"], self._key(address), bytes(4))
         self._count_use(peer, address)
 
     def take_active_destinations(self) -> tuple[int, ...]:
-        """Return the short ids to which this host has sent frames of its own since the last call."""
+        """Return the short IDs to which this host has sent locally originated frames since the last call."""
         flags = syscall.map_lookup(self._maps["talked"], bytes(4), SHORT_ID_MAX + 1) or b""
         if 1 not in flags:
             return ()
@@ -233,7 +232,7 @@ class Programs:
         return tuple(number for number, flag in enumerate(flags) if flag)
 
     def refresh_direct(self, port: int, rules: NftablesCache) -> None:
-        """Decide again which neighbours take the VXLAN device. Raises: OSError."""
+        """Re-evaluate which neighbours can bypass the VXLAN device. Raises: OSError."""
         addresses = dict.fromkeys(hop.address for _, hop in self.hops() if hop.by == FASTDP)
         self.direct.refresh(port if self.tap() else 0, addresses, rules)
 
@@ -246,12 +245,12 @@ class Programs:
         """Yield the broadcast tree of each source."""
         for key, value in self._items("trees", 4, TREE_SIZE):
             parent, number, count = TREE.unpack_from(value)
-            ends = (TREE.size + NEIGHBOUR.size * index for index in range(min(count, CHILDREN_MAX)))
-            children = tuple(self._unpack(value[at : at + NEIGHBOUR.size]) for at in ends)
-            above = self._addresses.text(parent) if parent else None
+            offsets = (TREE.size + NEIGHBOUR.size * index for index in range(min(count, CHILDREN_MAX)))
+            children = tuple(self._unpack(value[offset : offset + NEIGHBOUR.size]) for offset in offsets)
+            parent_address = self._addresses.text(parent) if parent else None
             yield (
                 ShortId(struct.unpack("<I", key)[0]),
-                TreeValue(above, ShortId(number) if number else None, children),
+                TreeValue(parent_address, ShortId(number) if number else None, children),
             )
 
     def set_tree(self, source: ShortId, tree: TreeValue) -> None:
@@ -266,15 +265,15 @@ class Programs:
         syscall.map_update(self._maps["trees"], struct.pack("<I", source), value)
 
     def remove_tree(self, source: ShortId) -> bool:
-        """Remove the broadcast tree of a source; say whether there was one."""
+        """Remove the broadcast tree of a source; return whether there was one."""
         return syscall.map_delete(self._maps["trees"], struct.pack("<I", source))
 
     def directs_arp(self) -> bool:
-        """Say whether ARP requests go only to the host where their address was last seen."""
+        """Return whether directed ARP is enabled: requests go only to the host where the address was last seen."""
         return any(syscall.map_lookup(self._maps["arp_directed"], bytes(4), 4) or b"")
 
     def direct_arp(self, *, is_on: bool) -> bool:
-        """Switch that on or off; say whether it has changed."""
+        """Enable or disable directed ARP; return whether the setting changed."""
         was_on = self.directs_arp()
         syscall.map_update(self._maps["arp_directed"], bytes(4), struct.pack("<I", is_on))
         return was_on != is_on
@@ -282,21 +281,21 @@ class Programs:
     # Subnets.
 
     def subnets(self) -> Iterator[str]:
-        """Yield the isolated subnets: all in which any container of the network is."""
+        """Yield the isolated subnets: every subnet that has a container anywhere in the network."""
         for key, _ in self._items("subnets", PREFIX.size, 4):
             length, address = PREFIX.unpack(key)
             yield _subnet_text(address, length)
 
     def add_subnet(self, cidr: str) -> None:
-        """Isolate a subnet: containers of other subnets no longer reach it."""
+        """Isolate a subnet from the containers of other subnets."""
         syscall.map_update(self._maps["subnets"], _prefix(cidr), bytes(4))
 
     def remove_subnet(self, cidr: str) -> bool:
-        """End the isolation of a subnet; say whether it was isolated."""
+        """Stop isolating a subnet; return whether it was isolated."""
         return syscall.map_delete(self._maps["subnets"], _prefix(cidr))
 
     def membership(self, ifindex: int) -> Membership:
-        """Return the subnets of a container's interface; `ifindex` is that of its outer end."""
+        """Return the subnets of a container interface; `ifindex` is the host side of the veth pair."""
         value = syscall.map_lookup(self._maps["ports"], struct.pack("<I", ifindex), MEMBERSHIP_SIZE)
         if value is None:
             return FREE
@@ -306,7 +305,7 @@ class Programs:
         return Membership(subnets, bool(is_open))
 
     def set_membership(self, ifindex: int, membership: Membership) -> None:
-        """Set the subnets of a container's interface; `ifindex` is that of its outer end."""
+        """Set the subnets of a container interface; `ifindex` is the host side of the veth pair."""
         key, subnets = struct.pack("<I", ifindex), membership.subnets
         if not subnets:
             syscall.map_delete(self._maps["ports"], key)
@@ -327,11 +326,11 @@ class Programs:
                 if not interfaces.is_there(struct.unpack("<I", key)[0]):
                     syscall.map_delete(self._maps[name], key)
 
-    # Learnt MAC addresses, and counters.
+    # Learned MAC addresses and counters.
 
     def forget_interface(self, ifindex: int) -> None:
-        """Remove an interface's subnets and policies and the MAC addresses behind it, before it is deleted: frames
-        redirected to it would be lost."""
+        """Remove an interface's subnets, policies and learned MAC addresses. Call this before deleting the interface,
+        or frames would be redirected to it and lost."""
         self.set_membership(ifindex, FREE)
         for key, value in tuple(self._items("macs", 8, 8)):
             peer, index = struct.unpack("<II", value)
@@ -341,15 +340,15 @@ class Programs:
 
     def macs(self) -> dict[str, tuple[ShortId | None, int]]:
         """Return where each MAC address was last seen: the peer and 0, or None and the index of a local interface."""
-        found: dict[str, tuple[ShortId | None, int]] = {}
+        locations: dict[str, tuple[ShortId | None, int]] = {}
         for key, value in self._items("macs", 8, 8):
             peer, ifindex = struct.unpack("<II", value)
             mac = ":".join(f"{octet:02x}" for octet in key[:MAC_SIZE])
-            found[mac] = (ShortId(peer) if peer else None, ifindex)
-        return found
+            locations[mac] = (ShortId(peer) if peer else None, ifindex)
+        return locations
 
     def drops(self) -> dict[str, int]:
-        """Return how many frames were dropped since the overlay port was created, by reason."""
+        """Return the number of frames dropped since the VXLAN device was created, by reason."""
         cpus = _possible_cpus()
         totals = {}
         for index, reason in enumerate(DROP_REASONS):
@@ -358,48 +357,50 @@ class Programs:
         return totals
 
     def traffic(self, peers: Sequence[ShortId]) -> dict[ShortId, tuple[int, int]]:
-        """Return the bytes sent to and received from each peer, by any transport; takes 10 µs per peer. Raises:
-        OSError."""
+        """Return the bytes sent to and received from each peer over all transports; takes 10 µs per peer.
+
+        Raises: OSError.
+        """
         cpus = _possible_cpus()
-        found = {}
+        totals = {}
         for peer in peers:
             value = syscall.map_lookup(self._maps["stats"], struct.pack("<I", peer), TRAFFIC.size * cpus) or b""
-            each = tuple(TRAFFIC.iter_unpack(value))
-            found[peer] = (sum(item[1] for item in each), sum(item[3] for item in each))
-        return found
+            per_cpu = tuple(TRAFFIC.iter_unpack(value))
+            totals[peer] = (sum(item[1] for item in per_cpu), sum(item[3] for item in per_cpu))
+        return totals
 
     def translated_connections(self) -> Usage:
-        """Return how full the table of translated connections is. Raises: OSError."""
+        """Return the utilisation of the map of DNAT connections. Raises: OSError."""
         return translated_connections.usage(self._maps[translated_connections.NAME])
 
     def _recount_neighbours(self) -> None:
-        """Make the map `neighbours` match the next hops. Another release, or an agent that died, may have left them
-        different."""
-        left = tuple(self.neighbours())
+        """Make the `neighbours` map match the next hops. Another release or a crashed agent may have left them
+        inconsistent."""
+        existing = tuple(self.neighbours())
         for destination, hop in tuple(self.hops()):
             syscall.map_update(self._maps["neighbours"], self._key(hop.address), bytes(4))
             self._count_use(destination, hop.address)
-        for address in left:
+        for address in existing:
             if address not in self._use_counts:
                 syscall.map_delete(self._maps["neighbours"], self._key(address))
                 self._addresses.forget(address)
 
     def _count_use(self, destination: ShortId | PeerName, address: str | None) -> None:
-        """Note the address of the next hop to a destination, None for none. An address that no destination uses any
-        longer is removed from the map `neighbours`."""
+        """Record the next-hop address of a destination, or None if it has none. An address whose reference count drops
+        to zero is removed from the `neighbours` map."""
         if address is not None:
             self._use_counts[address] = self._use_counts.get(address, 0) + 1
-        before = self._address_by_destination.pop(destination, None)
+        previous = self._address_by_destination.pop(destination, None)
         if address is not None:
             self._address_by_destination[destination] = address
-        if before is None:
+        if previous is None:
             return
-        self._use_counts[before] -= 1
-        if not self._use_counts[before]:
-            del self._use_counts[before]
-            self.direct.remove(before)
-            syscall.map_delete(self._maps["neighbours"], self._key(before))
-            self._addresses.forget(before)
+        self._use_counts[previous] -= 1
+        if not self._use_counts[previous]:
+            del self._use_counts[previous]
+            self.direct.remove(previous)
+            syscall.map_delete(self._maps["neighbours"], self._key(previous))
+            self._addresses.forget(previous)
 
     def _key(self, address: str) -> bytes:
         return struct.pack("<I", self._addresses.number(address))
@@ -436,26 +437,27 @@ class Programs:
     def _load(self, spec: elf.ProgramSpec) -> int:
         code = bytearray(spec.instructions)
         for offset, name in spec.uses:
-            # BPF_PSEUDO_MAP_FD in the source register tells the kernel that the immediate is a descriptor of a map.
+            # BPF_PSEUDO_MAP_FD in the source register tells the kernel that the immediate is a map's file descriptor.
             code[offset + 1] = code[offset + 1] & 0x0F | 0x10
             struct.pack_into("<i", code, offset + 4, self._maps[name])
         return syscall.prog_load(bytes(code), spec.name)
 
 
 def _maps_of_containers(names: Collection[str]) -> dict[str, int]:
-    """Return descriptors of some maps that the programs of containers hold; the caller closes them.
+    """Return file descriptors of the named maps, taken from the programs on container interfaces. The caller closes
+    them.
 
-    No other program holds those of MAC addresses. Those of network policy are needed if the overlay port was deleted
-    while no agent ran, or has no programs yet: with new maps, containers would have no policies for a while.
+    Only those programs hold the MAC address maps. The network policy maps are needed from there if the VXLAN device was
+    deleted while no agent was running, or has no programs yet: with new maps, policies would briefly not be enforced.
     """
     for link in interfaces.interfaces():
         if link.kind == "veth" and link.alias.startswith(OUR_ALIASES):
-            found = tc_filters.attached_maps(link.index)
-            for name in tuple(found):
+            maps = tc_filters.attached_maps(link.index)
+            for name in tuple(maps):
                 if name not in names:
-                    os.close(found.pop(name))
-            if found:
-                return found
+                    os.close(maps.pop(name))
+            if maps:
+                return maps
     return {}
 
 

@@ -1,6 +1,6 @@
-"""Python functions for the system calls bpf(2) and setns(2): load programs, and create, read and change maps.
+"""ctypes bindings for bpf(2), setns(2) and unshare(2): load programs, and create, read and update maps.
 
-Only the commands that this package needs are here. Their structures are packed by hand, up to the last field that a
+Only the commands that this package uses are implemented. Each `union bpf_attr` is packed up to the last field that its
 command reads. Source: linux/bpf.h.
 """
 
@@ -15,33 +15,33 @@ import resource
 import struct
 from collections.abc import Iterator
 
-NUMBERS = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s390x": 351}
-"""The system call's number, by machine."""
+SYSCALL_NUMBERS = {"x86_64": 321, "aarch64": 280, "riscv64": 280, "ppc64le": 361, "s390x": 351}
+"""The syscall number of bpf(2), by architecture."""
 
 MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, MAP_NEXT_KEY, PROG_LOAD = 0, 1, 2, 3, 4, 5
 PROG_BY_ID, MAP_BY_ID, OBJECT_INFO, MAP_LOOKUP_BATCH, LINK_CREATE = 13, 14, 15, 24, 28
 PROG_TYPE_SCHED_CLS, TCX_INGRESS = 3, 46
 NAME_SIZE = 15
 LOG_SIZE = 1 << 20
-"""Size of the verifier's log in bytes; requested only after a program was refused."""
+"""The size of the verifier log in bytes. The log is requested only after a program has been rejected."""
 PROG_INFO_SIZE = 80
-"""Bytes of `struct bpf_prog_info` up to `map_ids` and the name behind it."""
+"""The size of `struct bpf_prog_info` up to and including `map_ids` and the name."""
 MAP_INFO_SIZE = 40
-"""Bytes of `struct bpf_map_info` up to the name."""
+"""The size of `struct bpf_map_info` up to and including the name."""
 BATCH_SIZE = 16_384
-"""Elements that one system call reads. The fullest bucket of a hash map must fit."""
+"""The number of elements per batch lookup. The largest bucket of a hash map must fit."""
 LOADS_MAX = 5
-"""Attempts to load a program. The verifier stops with EAGAIN when a signal is pending. libbpf tries as often."""
+"""The verifier fails with EAGAIN if a signal is pending. libbpf makes the same number of attempts."""
 UNLIMITED_SINCE = (5, 11)
-"""In kernels before this version, maps and programs count against the limit of locked memory, 64 KiB by default."""
+"""Before this kernel version, maps and programs count against RLIMIT_MEMLOCK, which defaults to 64 KiB."""
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def raise_memory_limit() -> None:
-    """Raise this process's limit of locked memory for maps and programs. Call this before the first one is created.
+    """Raise RLIMIT_MEMLOCK on kernels that charge maps and programs to it. Call this before creating any.
 
-    Without CAP_SYS_RESOURCE, the limit is raised as far as permitted.
+    Without CAP_SYS_RESOURCE, the soft limit is raised to the hard limit.
     """
     if maps_count_as_locked_memory(os.uname().release):
         _, hard = resource.getrlimit(resource.RLIMIT_MEMLOCK)
@@ -49,18 +49,18 @@ def raise_memory_limit() -> None:
             try:
                 resource.setrlimit(resource.RLIMIT_MEMLOCK, (limit, limit))
             except (ValueError, OSError):
-                # This limit is not permitted; the next one is.
+                # Not permitted; fall back to the hard limit.
                 continue
             return
 
 
 def maps_count_as_locked_memory(release: str) -> bool:
-    """Say whether maps count against the limit of locked memory in a kernel release, such as `5.10.0-28-amd64`."""
+    """Return whether maps count against RLIMIT_MEMLOCK in a kernel release such as `5.10.0-28-amd64`."""
     return is_release_before(release, UNLIMITED_SINCE)
 
 
 def is_release_before(release: str, version: tuple[int, int]) -> bool:
-    """Say whether a kernel release is older than a version."""
+    """Return whether a kernel release is older than a version."""
     numbers = re.match(r"(\d+)\.(\d+)", release)
     return numbers is not None and (int(numbers[1]), int(numbers[2])) < version
 
@@ -71,7 +71,7 @@ def call(command: int, attributes: bytes) -> int:
 
 
 def map_create(kind: int, key_size: int, value_size: int, max_entries: int, flags: int, name: str) -> int:
-    """Return the descriptor of a new map. Raises: OSError."""
+    """Create a map and return its file descriptor. Raises: OSError."""
     text = name.encode()[:NAME_SIZE]
     attributes = struct.pack("<IIIIIII16s", kind, key_size, value_size, max_entries, flags, 0, 0, text)
     try:
@@ -87,7 +87,7 @@ def map_lookup(map_fd: int, key: bytes, value_size: int) -> bytes | None:
     """Return the value of a key; None when there is none. Raises: OSError."""
     key_buffer, value = ctypes.create_string_buffer(key, len(key)), ctypes.create_string_buffer(value_size)
     try:
-        _element(MAP_LOOKUP, map_fd, key_buffer, value)
+        _map_element_call(MAP_LOOKUP, map_fd, key_buffer, value)
     except FileNotFoundError:
         return None
     return value.raw
@@ -95,15 +95,15 @@ def map_lookup(map_fd: int, key: bytes, value_size: int) -> bytes | None:
 
 def map_update(map_fd: int, key: bytes, value: bytes) -> None:
     """Set the value of a key. Raises: OSError."""
-    _element(
+    _map_element_call(
         MAP_UPDATE, map_fd, ctypes.create_string_buffer(key, len(key)), ctypes.create_string_buffer(value, len(value))
     )
 
 
 def map_delete(map_fd: int, key: bytes) -> bool:
-    """Remove a key; say whether it was there. Raises: OSError."""
+    """Remove a key; return whether it existed. Raises: OSError."""
     try:
-        _element(MAP_DELETE, map_fd, ctypes.create_string_buffer(key, len(key)), None)
+        _map_element_call(MAP_DELETE, map_fd, ctypes.create_string_buffer(key, len(key)), None)
     except FileNotFoundError:
         return False
     return True
@@ -111,34 +111,36 @@ def map_delete(map_fd: int, key: bytes) -> bool:
 
 def map_next_key(map_fd: int, key: bytes | None, key_size: int) -> bytes | None:
     """Return the key after `key`, or the first if that is None; None after the last. Raises: OSError."""
-    before = None if key is None else ctypes.create_string_buffer(key, len(key))
-    after = ctypes.create_string_buffer(key_size)
+    current = None if key is None else ctypes.create_string_buffer(key, len(key))
+    following = ctypes.create_string_buffer(key_size)
     try:
-        _element(MAP_NEXT_KEY, map_fd, before, after)
+        _map_element_call(MAP_NEXT_KEY, map_fd, current, following)
     except FileNotFoundError:
         return None
-    return after.raw
+    return following.raw
 
 
 def map_values(map_fd: int, key_size: int, value_size: int) -> Iterator[bytes]:
-    """Yield all values of a hash map, many in one piece; a hundred thousand take some milliseconds. Raises: OSError."""
+    """Yield all values of a hash map in concatenated batches; 100,000 take a few milliseconds. Raises: OSError."""
     keys, values = (ctypes.create_string_buffer(BATCH_SIZE * size) for size in (key_size, value_size))
     position, is_last = ctypes.create_string_buffer(4), False
-    places = (ctypes.addressof(position), ctypes.addressof(keys), ctypes.addressof(values))
-    before = 0
+    pointers = (ctypes.addressof(position), ctypes.addressof(keys), ctypes.addressof(values))
+    in_batch = 0
     while not is_last:
-        request = ctypes.create_string_buffer(struct.pack("<QQQQIIQQ", before, *places, BATCH_SIZE, map_fd, 0, 0), 56)
+        request = ctypes.create_string_buffer(
+            struct.pack("<QQQQIIQQ", in_batch, *pointers, BATCH_SIZE, map_fd, 0, 0), 56
+        )
         try:
             _call(MAP_LOOKUP_BATCH, request)
         except FileNotFoundError:
             is_last = True
         count: int = struct.unpack_from("<I", request, 32)[0]
         yield values.raw[: count * value_size]
-        before = places[0]
+        in_batch = pointers[0]
 
 
 def prog_load(instructions: bytes, name: str) -> int:
-    """Load a program for traffic control; return its descriptor. Raises: OSError with the end of the verifier's log."""
+    """Load a tc classifier; return its file descriptor. Raises: OSError, with the end of the verifier log."""
     try:
         return _load(instructions, name, None)
     except PermissionError:
@@ -146,38 +148,38 @@ def prog_load(instructions: bytes, name: str) -> int:
         try:
             return _load(instructions, name, log)
         except OSError as error:
-            words = log.value.decode(errors="replace").strip().splitlines()[-3:]
-            raise OSError(error.errno, f"the verifier rejected program {name}: {' / '.join(words)}") from error
+            last_lines = log.value.decode(errors="replace").strip().splitlines()[-3:]
+            raise OSError(error.errno, f"the verifier rejected program {name}: {' / '.join(last_lines)}") from error
 
 
 def attach_to_ingress(prog_fd: int, ifindex: int) -> int:
-    """Run a program for the packets that come in at an interface, after those of others; needs Linux 6.6.
+    """Attach a program to an interface's tcx ingress hook, after any others. This requires Linux 6.6.
 
-    Return the descriptor that keeps it attached. Raises: OSError.
+    Return the BPF link's file descriptor, which keeps the program attached. Raises: OSError.
     """
     return call(LINK_CREATE, struct.pack("<IIIIIIQ", prog_fd, ifindex, TCX_INGRESS, 0, 0, 0, 0))
 
 
 def prog_by_id(number: int) -> int:
-    """Return a descriptor of a program that the kernel holds. Raises: OSError."""
+    """Return a file descriptor for a loaded program. Raises: OSError."""
     return call(PROG_BY_ID, struct.pack("<III", number, 0, 0))
 
 
 def map_by_id(number: int) -> int:
-    """Return a descriptor of a map that the kernel holds. Raises: OSError."""
+    """Return a file descriptor for an existing map. Raises: OSError."""
     return call(MAP_BY_ID, struct.pack("<III", number, 0, 0))
 
 
 def prog_info(prog_fd: int) -> tuple[bytes, tuple[int, ...]]:
     """Return a program's tag, which is a hash of its instructions, and the ids of its maps. Raises: OSError."""
     count_max = 64
-    numbers = (ctypes.c_uint32 * count_max)()
+    map_ids = (ctypes.c_uint32 * count_max)()
     info = bytearray(PROG_INFO_SIZE)
     # The fields nr_map_ids and map_ids come after type, id, tag, two lengths, two pointers, load time and uid.
-    struct.pack_into("<IQ", info, 52, count_max, ctypes.addressof(numbers))
+    struct.pack_into("<IQ", info, 52, count_max, ctypes.addressof(map_ids))
     info = _info(prog_fd, bytes(info))
     count = struct.unpack_from("<I", info, 52)[0]
-    return bytes(info[8:16]), tuple(numbers[:count])
+    return bytes(info[8:16]), tuple(map_ids[:count])
 
 
 def map_name(map_fd: int) -> str:
@@ -187,7 +189,7 @@ def map_name(map_fd: int) -> str:
 
 
 def map_shape(map_fd: int) -> tuple[int, int, int, int]:
-    """Return a map's type, key size, value size and number of entries. Raises: OSError."""
+    """Return a map's type, key size, value size and maximum number of entries. Raises: OSError."""
     kind, _, key_size, value_size, max_entries = struct.unpack_from("<IIIII", _info(map_fd, bytes(MAP_INFO_SIZE)))
     return kind, key_size, value_size, max_entries
 
@@ -231,7 +233,7 @@ def _load(instructions: bytes, name: str, log: ctypes.Array[ctypes.c_char] | Non
     return call(PROG_LOAD, attributes)
 
 
-def _element(
+def _map_element_call(
     command: int,
     map_fd: int,
     key: ctypes.Array[ctypes.c_char] | None,
@@ -242,17 +244,17 @@ def _element(
     call(command, struct.pack("<IIQQQ", map_fd, 0, key_at, value_at, 0))
 
 
-def _info(fd: int, before: bytes) -> bytearray:
-    buffer = ctypes.create_string_buffer(before, len(before))
-    call(OBJECT_INFO, struct.pack("<IIQ", fd, len(before), ctypes.addressof(buffer)))
+def _info(fd: int, prefilled: bytes) -> bytearray:
+    buffer = ctypes.create_string_buffer(prefilled, len(prefilled))
+    call(OBJECT_INFO, struct.pack("<IIQ", fd, len(prefilled), ctypes.addressof(buffer)))
     return bytearray(buffer.raw)
 
 
 def _call(command: int, buffer: ctypes.Array[ctypes.c_char]) -> int:
     machine = platform.machine()
-    if machine not in NUMBERS:
+    if machine not in SYSCALL_NUMBERS:
         raise OSError(errno.ENOSYS, f"the bpf(2) syscall number is unknown for {machine}")
-    result: int = _libc.syscall(NUMBERS[machine], command, buffer, len(buffer))
+    result: int = _libc.syscall(SYSCALL_NUMBERS[machine], command, buffer, len(buffer))
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))

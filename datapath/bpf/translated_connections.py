@@ -1,8 +1,8 @@
-"""Counts the connections in the map `flows`, whose answers the programs lead back through this host's IP stack.
+"""Reports the utilisation of the eBPF map `flows`, which tracks DNAT connections between containers.
 
-The driver calls `usage` with the map of its programs, for metrics. `weave doctor` runs without them, and finds the map
-by the overlay port. The map is a cache: it fills up, and then the longest idle connection is forgotten. So only
-connections that were used lately count.
+The programs use that map to steer replies back through this host's IP stack. The driver calls `usage` for metrics.
+`weave doctor` has no loaded programs, so it finds the map through the VXLAN device. The map is an LRU cache that fills
+up in normal operation, so only recently active connections are counted.
 """
 
 from __future__ import annotations
@@ -15,28 +15,28 @@ from dataclasses import dataclass
 from datapath.bpf import syscall
 
 NAME = "flows"
-"""Of the map."""
+"""The name of the map."""
 RECENT_SECONDS = 300
 KEY_SIZE, FLOW_SIZE = 40, 16
-"""Bytes of `struct flow_key` and `struct flow`."""
+"""The sizes of `struct flow_key` and `struct flow` in bytes."""
 CALLER_AT, SEEN_AT, FLOW_WORDS = 0, 1, 4
-"""The fields `caller` and `seen` are the first of four words. Without a caller, the connection was not translated."""
+"""The word offsets of `caller` and `seen` in the four words of a flow. `caller` is 0 if there was no DNAT."""
 SECONDS_SHIFT = 30
 """The programs divide nanoseconds by 2^30."""
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """How much of the map is in use."""
+    """The utilisation of the map."""
 
     count: int
-    """Connections used in the last five minutes."""
+    """The number of connections that were active in the last five minutes."""
     count_max: int
-    """As many can be known at a time."""
+    """The capacity of the map."""
 
 
 def usage(map_fd: int) -> Usage:
-    """Return how many connections are in use; takes some milliseconds. Raises: OSError."""
+    """Count the recently active connections; this takes a few milliseconds. Raises: OSError."""
     since = (time.clock_gettime_ns(time.CLOCK_MONOTONIC) >> SECONDS_SHIFT) - RECENT_SECONDS
     by_time: Counter[int] = Counter()
     for values in syscall.map_values(map_fd, KEY_SIZE, FLOW_SIZE):

@@ -1,7 +1,7 @@
-"""The kernel part of `weave doctor`: checks this host's kernel, devices, routes and firewalls, and changes nothing.
+"""The kernel checks of `weave doctor`: kernel version and features, devices, MTU, routes, conntrack and firewalls.
 
-It works whether an agent runs or not. A finding is `wrong` if the host lacks something that it needs. It is worth a
-`look` if only the host's owner can tell whether it matters.
+The checks change nothing, and work with or without a running agent. A finding is `wrong` if a requirement is not met,
+and `look` if only the administrator can decide whether it matters.
 """
 
 from __future__ import annotations
@@ -29,38 +29,38 @@ from datapath.kernel_errors import HINT, HINTS, OPERATING_ERRORS, is_transient, 
 
 KERNEL_MIN = (5, 10)
 VXLAN_OVERHEAD, VXLAN_OVERHEAD_IPV6 = 50, 70
-"""Bytes that VXLAN adds to a packet by IPv4 and by IPv6, with the inner Ethernet header."""
-STRICT = "1"
-REVERSE_PATH = "/proc/sys/net/ipv4/conf/{}/rp_filter"
+"""The VXLAN encapsulation overhead in bytes over IPv4 and over IPv6, including the inner Ethernet header."""
+RP_FILTER_STRICT = "1"
+RP_FILTER_PATH = "/proc/sys/net/ipv4/conf/{}/rp_filter"
 NEARLY_FULL = 0.8
-"""Share of a table of connections that is in use."""
+"""The utilisation at which a connection table is reported as nearly full."""
 WEAVE_NET_DEVICES = ("vethwe-bridge", "vethwe-datapath", "vethwe-pcap", "datapath")
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """The settings of the host that is examined."""
+    """The launch settings against which the host is checked."""
 
     bridge: str
-    """Name of the bridge."""
+    """The name of the bridge."""
     port: int
-    """UDP port of the overlay device."""
+    """The UDP port of the VXLAN device."""
     mtu: int
-    """MTU of containers' interfaces; 0 if it follows from the links."""
+    """The MTU of container interfaces; 0 if it is derived from the underlay MTU."""
     overhead: int
-    """Bytes that must stay free on links for the headers that the overlay may add."""
+    """The maximum encapsulation overhead in bytes."""
     ranges: tuple[str, ...]
-    """The address ranges, as CIDRs."""
+    """The IP ranges, as CIDRs."""
     peers: tuple[str, ...]
-    """The peers that were given at launch."""
+    """The peers that were specified at launch."""
     has_password: bool
-    """Whether frames between hosts are encrypted."""
+    """Whether traffic between hosts is encrypted."""
     is_node: bool = False
-    """Whether the host is a node of Kubernetes."""
+    """Whether the host is a Kubernetes node."""
 
 
 def kernel_findings(case: Case) -> Iterator[Finding]:
-    """Yield all findings on the kernel, its devices, routes and rules."""
+    """Run all kernel checks and yield their findings."""
     yield _version()
     if os.geteuid() != 0:
         yield Finding(WRONG, "rights", "cannot inspect devices and rules without root", "run this as root")
@@ -78,41 +78,41 @@ def kernel_findings(case: Case) -> Iterator[Finding]:
         ("firewall", lambda: mark_findings(case.bridge, case.port)),
         ("kube-proxy", lambda: kube_proxy_findings(case.ranges) if case.is_node else ()),
     )
-    for what, check in checks:
+    for name, check in checks:
         try:
             yield from check()
         except OPERATING_ERRORS as error:
             # One failed check must not hide the results of the others.
-            yield Finding(LOOK, what, f"check failed: {error}", "run this again, and report it if it persists")
+            yield Finding(LOOK, name, f"check failed: {error}", "run this again, and report it if it persists")
 
 
 def _version() -> Finding:
     release = os.uname().release
     numbers = re.match(r"(\d+)\.(\d+)", release)
-    is_new = numbers is not None and tuple(map(int, numbers.groups())) >= KERNEL_MIN
-    wanted = ".".join(map(str, KERNEL_MIN))
+    is_supported = numbers is not None and tuple(map(int, numbers.groups())) >= KERNEL_MIN
+    minimum = ".".join(map(str, KERNEL_MIN))
     return Finding(
-        OK if is_new else WRONG,
+        OK if is_supported else WRONG,
         "kernel",
-        f"{release}; {wanted} or later is required",
-        "" if is_new else "upgrade the kernel",
+        f"{release}; {minimum} or later is required",
+        "" if is_supported else "upgrade the kernel",
     )
 
 
 def _features(case: Case) -> Iterator[Finding]:
     missing = missing_features()
     for text in missing:
-        what, _, advice = text.partition(": ")
-        yield Finding(WRONG, "kernel features", what, advice)
+        problem, _, advice = text.partition(": ")
+        yield Finding(WRONG, "kernel features", problem, advice)
     if not missing:
         yield Finding(OK, "kernel features", "eBPF, clsact, TUN, veth, bridges and VXLAN in external mode")
     yield from nftables_findings()
-    why = why_no_esp()
-    if case.has_password and (no_guard := overlay_firewall.unsupported_reason()):
-        what, _, advice = no_guard.partition(": ")
-        yield Finding(WRONG, "encryption", what, advice)
-    elif why:
-        reason, _, advice = why.partition(": ")
+    esp_problem = why_no_esp()
+    if case.has_password and (firewall_problem := overlay_firewall.unsupported_reason()):
+        problem, _, advice = firewall_problem.partition(": ")
+        yield Finding(WRONG, "encryption", problem, advice)
+    elif esp_problem:
+        reason, _, advice = esp_problem.partition(": ")
         text = f"IPsec is unavailable, so encryption runs in userspace (sleeve): {reason}"
         yield Finding(LOOK, "encryption", text, advice) if case.has_password else Finding(OK, "encryption", text)
     elif has_ipv6() and not has_esp_ipv6():
@@ -129,7 +129,7 @@ def _features(case: Case) -> Iterator[Finding]:
 
 
 def nftables_findings() -> Iterator[Finding]:
-    """Yield whether nft and the kernel accept the tables of exposed hosts and of services."""
+    """Check that nft and the kernel accept the tables for `weave expose` and for services."""
     try:
         nftables.check(nat.trial_script())
         yield Finding(OK, "nftables", "filtering and source NAT are supported")
@@ -145,7 +145,7 @@ def nftables_findings() -> Iterator[Finding]:
 
 
 def _nftables_advice(error: OSError, modules: str, command: str) -> str:
-    """Return what to do about a script that nft has not accepted. It needs `modules`, and `command` needs it."""
+    """Return advice for a script that nft rejected. The script needs the kernel `modules`, and is used by `command`."""
     if error.errno == errno.ENOPKG:
         return f"{HINTS[errno.ENOPKG]}: required by '{command}'"
     if error.errno in nftables.NO_TABLE:
@@ -164,19 +164,19 @@ def _devices(case: Case) -> Iterator[Finding]:
         text = f"vxlan-{case.port} exists but is not weavenet's VXLAN device"
         yield Finding(WRONG, "devices", text, "remove it, or launch with another --port")
     for link in interfaces():
-        is_rival = link.kind == "vxlan" and link.name != f"vxlan-{case.port}"
-        if is_rival and host_devices.vxlan_port(link) == case.port:
+        is_other_vxlan = link.kind == "vxlan" and link.name != f"vxlan-{case.port}"
+        if is_other_vxlan and host_devices.vxlan_port(link) == case.port:
             text = f"{link.name} uses UDP port {case.port}, which weavenet's VXLAN device needs"
             yield Finding(WRONG, "devices", text, "change its port, or launch with another --port")
-    left = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
-    if left:
-        text = f"devices from Weave Net still exist: {', '.join(left)}"
-        if left == ["datapath"]:
+    leftovers = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
+    if leftovers:
+        text = f"devices from Weave Net still exist: {', '.join(leftovers)}"
+        if leftovers == ["datapath"]:
             yield Finding(LOOK, "devices", text, "'weave import --clean' removes it after the migration")
         else:
             advice = "migrate this host with 'weave import'; a 'weave reset' would disconnect its containers"
             yield Finding(WRONG, "devices", text, advice)
-    if bridge is None and not left:
+    if bridge is None and not leftovers:
         yield Finding(OK, "devices", f"bridge {case.bridge} does not exist yet, and there are no conflicting devices")
     elif (
         bridge is not None and host_devices.is_bridge(bridge) and (overlay is None or host_devices.is_overlay(overlay))
@@ -209,39 +209,41 @@ def _mtu(case: Case) -> Finding:
 
 
 def _ranges(case: Case) -> Iterator[Finding]:
-    for each in case.ranges:
-        route = overlapping_route(each, ignore_device=case.bridge)
+    for cidr in case.ranges:
+        route = overlapping_route(cidr, ignore_device=case.bridge)
         if route:
             advice = "choose another --ipalloc-range on all hosts, or remove the route"
-            yield Finding(WRONG, "address range", f"{each} overlaps with this host's route {route}", advice)
+            yield Finding(WRONG, "address range", f"{cidr} overlaps with this host's route {route}", advice)
         else:
-            yield Finding(OK, "address range", f"{each} does not overlap with any route on this host")
+            yield Finding(OK, "address range", f"{cidr} does not overlap with any route on this host")
 
 
 def _forwarding(case: Case) -> Iterator[Finding]:
-    found = nat.observe()
-    if found is None:
+    rules = nat.observe()
+    if rules is None:
         yield Finding(OK, "forwarding", "this host is not exposed, so nothing is forwarded for containers")
         return
-    where = (*found.networks, *found.closed)
-    off = [version for version in _versions_of(where) if not nat.is_forwarding(version)]
-    if off:
-        names = " and ".join(f"IPv{version}" for version in off)
+    subnets = (*rules.networks, *rules.closed)
+    disabled = [version for version in _versions_of(subnets) if not nat.is_forwarding(version)]
+    if disabled:
+        names = " and ".join(f"IPv{version}" for version in disabled)
         yield Finding(
             WRONG,
             "forwarding",
-            f"IP forwarding is disabled for {names}, but is required for {', '.join(where)}",
+            f"IP forwarding is disabled for {names}, but is required for {', '.join(subnets)}",
             "sysctl net.ipv4.ip_forward=1",
         )
-    elif not found.is_whole:
+    elif not rules.is_whole:
         yield Finding(
             WRONG, "forwarding", "the NAT and forwarding rules are incomplete", "run 'weave launch' to repair them"
         )
     else:
-        yield Finding(OK, "forwarding", f"IP forwarding is enabled for {', '.join(where)}, and the rules are complete")
+        yield Finding(
+            OK, "forwarding", f"IP forwarding is enabled for {', '.join(subnets)}, and the rules are complete"
+        )
     for device in ("all", case.bridge):
-        file = Path(REVERSE_PATH.format(device))
-        if file.exists() and file.read_text(encoding="ascii").strip() == STRICT:
+        file = Path(RP_FILTER_PATH.format(device))
+        if file.exists() and file.read_text(encoding="ascii").strip() == RP_FILTER_STRICT:
             text = f"rp_filter is strict on {device}: asymmetrically routed container traffic is dropped"
             yield Finding(
                 LOOK, "forwarding", text, f"if routing is asymmetric, run: sysctl net.ipv4.conf.{device}.rp_filter=2"

@@ -1,7 +1,7 @@
-"""Finds rules of other programs that overwrite the whole mark of packets, for `weave doctor`. It only reads.
+"""A `weave doctor` check that detects firewall rules of other programs that overwrite the whole packet mark (fwmark).
 
-The eBPF programs and our tables tell each other about a packet by bits of its mark. wg-quick and recipes for two
-uplinks copy the mark of the connection over all of it, so those bits are lost.
+The eBPF programs and our nftables tables communicate through individual bits of the mark. wg-quick and common multi-WAN
+setups restore the connection mark without a mask, which clears those bits.
 """
 
 from __future__ import annotations
@@ -14,40 +14,40 @@ from collections.abc import Iterator
 from core.health.diagnostic import LOOK, Finding
 from datapath.firewall import iptables_accept, nftables
 
-WHOLE_IN_IPTABLES = re.compile(r"-j (MARK --set-xmark \w+/|CONNMARK --restore-mark --nfmask )0xffffffff\b")
-"""As iptables-save prints it, however the rule was typed."""
-WHOLE_IN_NFTABLES = re.compile(r"\bmeta mark set (?!.*\bmeta mark\b)")
-"""The new mark is not computed from the old one."""
+IPTABLES_OVERWRITE = re.compile(r"-j (MARK --set-xmark \w+/|CONNMARK --restore-mark --nfmask )0xffffffff\b")
+"""Matches the normalised form that iptables-save prints, regardless of how the rule was written."""
+NFTABLES_OVERWRITE = re.compile(r"\bmeta mark set (?!.*\bmeta mark\b)")
+"""Matches an assignment that does not use the previous mark."""
 FAMILIES = {"iptables-nft": "ip", "ip6tables-nft": "ip6"}
 RULES_MAX = 5
-"""Rules that are named."""
+"""The maximum number of rules to report."""
 EFFECT = "network policies, services and encrypted VXLAN can fail for the packets that it matches"
 
 
 def mark_findings(bridge: str, port: int) -> Iterator[Finding]:
-    """Yield a finding for each such rule. `port` is the UDP port of the overlay. Raises: OSError."""
-    saved = list(_rules_of_iptables())
-    rules = [f"{program} -t {table} {rule}" for program, table, rule in saved if WHOLE_IN_IPTABLES.search(rule)]
-    # nft shows the rules of iptables-nft, too, but translates their masks badly.
+    """Yield a finding for each rule that overwrites the mark. `port` is the VXLAN port. Raises: OSError."""
+    saved = list(_iptables_rules())
+    rules = [f"{program} -t {table} {rule}" for program, table, rule in saved if IPTABLES_OVERWRITE.search(rule)]
+    # nft also lists the rules of iptables-nft, but does not translate their masks correctly.
     lines, unreadable = _ruleset()
-    rules += _in_nftables(lines, skipped={f"{FAMILIES.get(program)} {table}" for program, table, _ in saved})
+    rules += _nftables_overwrites(lines, skipped={f"{FAMILIES.get(program)} {table}" for program, table, _ in saved})
     if unreadable:
         text = f"nft crashes on tables written by a newer nft, so these were not checked: {', '.join(unreadable)}"
         yield Finding(LOOK, "firewall", text, "weavenet is not affected; a newer nft can list them")
-    spares_us = re.compile(rf'(! -i |iif(name)? != "){re.escape(bridge)}[" ]')
+    excludes_bridge = re.compile(rf'(! -i |iif(name)? != "){re.escape(bridge)}[" ]')
     advice = (
         f"restrict the rule to its own bits (a mask such as 0xffff), or exclude packets from {bridge} "
         f"""('! -i {bridge}', 'iifname != "{bridge}"') and to UDP port {port}"""
     )
-    for rule in [rule for rule in rules if not spares_us.search(rule)][:RULES_MAX]:
+    for rule in [rule for rule in rules if not excludes_bridge.search(rule)][:RULES_MAX]:
         yield Finding(LOOK, "firewall", f"a rule overwrites the whole packet mark ({rule}): {EFFECT}", advice)
 
 
-def _rules_of_iptables() -> Iterator[tuple[str, str, str]]:
-    """Yield tool, table and text of each rule."""
+def _iptables_rules() -> Iterator[tuple[str, str, str]]:
+    """Yield the program, table and text of each iptables rule."""
     for program in (*iptables_accept.PROGRAMS[4], *iptables_accept.PROGRAMS[6]):
         table = ""
-        # Without a table's name, this lists the tables that exist and creates none.
+        # Without a table name, this lists the existing tables and creates none.
         for line in _lines(f"{program}-save"):
             if line.startswith("*"):
                 table = line[1:]
@@ -69,20 +69,20 @@ def _ruleset() -> tuple[list[str], list[str]]:
     return lines, unreadable
 
 
-def _in_nftables(lines: list[str], *, skipped: set[str]) -> Iterator[str]:
-    place = {"table": "", "chain": ""}
+def _nftables_overwrites(lines: list[str], *, skipped: set[str]) -> Iterator[str]:
+    location = {"table": "", "chain": ""}
     for line in lines:
         word, _, rest = line.partition(" ")
-        if word in place:
-            place[word] = rest.partition(" {")[0]
-        elif WHOLE_IN_NFTABLES.search(line) and place["table"] not in skipped:
-            yield f"nftables chain {place['table']} {place['chain']}: {line}"
+        if word in location:
+            location[word] = rest.partition(" {")[0]
+        elif NFTABLES_OVERWRITE.search(line) and location["table"] not in skipped:
+            yield f"nftables chain {location['table']} {location['chain']}: {line}"
 
 
-def _lines(program: str, *words: str) -> list[str]:
-    """Return what a tool prints; nothing if it is not installed. Raises: OSError."""
+def _lines(program: str, *args: str) -> list[str]:
+    """Return a program's output lines, or nothing if it is not installed. Raises: OSError."""
     try:
-        return [line.strip() for line in nftables.run_tool(program, *words).stdout.splitlines()]
+        return [line.strip() for line in nftables.run_tool(program, *args).stdout.splitlines()]
     except OSError as error:
         if error.errno != errno.ENOPKG:
             raise

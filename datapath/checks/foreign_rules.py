@@ -1,6 +1,6 @@
-"""Finds rules of other firewalls that may block weavenet, for `weave doctor`: iptables of both backends, and nftables.
+"""A `weave doctor` check that detects host firewalls that may block weavenet's traffic.
 
-It only reads. `datapath.checks.diagnostics` calls `foreign_findings`.
+It reads the rules of iptables (both backends), nftables and firewalld, and changes nothing.
 """
 
 from __future__ import annotations
@@ -13,42 +13,41 @@ from typing import Any
 from core.health.diagnostic import LOOK, OK, WRONG, Finding
 from datapath.firewall import iptables_accept, nat, nftables
 
-OURS = (nat.TABLE, "weave-guard")
+OWN_TABLES = (nat.TABLE, "weave-guard")
 FIREWALLD = ("inet", "firewalld")
 ZONE_TIMEOUT_S = 3
 
 
 def foreign_findings(bridge: str, port: int, versions: Iterable[int]) -> Iterator[Finding]:
-    """Yield the findings on other firewalls. `port` is the UDP port of the overlay; the control port is the one
-    before."""
+    """Yield the findings about other firewalls. `port` is the VXLAN port; the control port is `port - 1`."""
     versions = tuple(versions)
     has_edge = nat.observe() is not None
-    found = [*_iptables(bridge, port, versions, has_edge=has_edge), *_nftables(bridge, has_edge=has_edge)]
-    yield from found or [Finding(OK, "firewall", "no other firewall drops packets by default")]
+    findings = [*_iptables(bridge, port, versions, has_edge=has_edge), *_nftables(bridge, has_edge=has_edge)]
+    yield from findings or [Finding(OK, "firewall", "no other firewall drops packets by default")]
 
 
 def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bool) -> Iterator[Finding]:
-    for program, shown in iptables_accept.chains(versions, "INPUT"):
-        if iptables_accept.would_drop(shown, "INPUT") and not _mentions(shown, port):
+    for program, listing in iptables_accept.chains(versions, "INPUT"):
+        if iptables_accept.would_drop(listing, "INPUT") and not _mentions_ports(listing, port):
             text = f"{program} drops incoming packets by default, and no INPUT rule mentions weavenet's ports"
             advice = f"allow TCP {port - 1}, UDP {port - 1} and UDP {port} from all other hosts"
             yield Finding(LOOK, "firewall", text, advice)
-    for program, shown in iptables_accept.chains(versions):
-        if iptables_accept.would_drop(shown):
-            missing = [rule for rule in iptables_accept.marked(bridge) if iptables_accept.is_missing(rule, shown)]
-            is_passed = not missing or iptables_accept.is_present(iptables_accept.MARK_ALONE, shown)
-            what = f"{program} drops forwarded packets by default"
-            if has_edge and not is_passed:
+    for program, listing in iptables_accept.chains(versions):
+        if iptables_accept.would_drop(listing):
+            missing = [rule for rule in iptables_accept.marked(bridge) if iptables_accept.is_missing(rule, listing)]
+            is_accepted = not missing or iptables_accept.is_present(iptables_accept.MARK_ALONE, listing)
+            problem = f"{program} drops forwarded packets by default"
+            if has_edge and not is_accepted:
                 commands = " && ".join(f"{program} -A FORWARD {rule.text}" for rule in missing)
                 advice = f"run 'weave launch', which appends its rules, or run: {commands}"
-                yield Finding(WRONG, "firewall", f"{what}, including the traffic of this exposed host", advice)
+                yield Finding(WRONG, "firewall", f"{problem}, including the traffic of this exposed host", advice)
             else:
-                how = (
+                remedy = (
                     "weavenet's rules accept the traffic of this exposed host"
-                    if is_passed
+                    if is_accepted
                     else "'weave expose' adds the rules it needs"
                 )
-                yield Finding(OK, "firewall", f"{what}; {how}")
+                yield Finding(OK, "firewall", f"{problem}; {remedy}")
     for program in iptables_accept.missing(iptables_accept.within(bridge), iptables_accept.filtered_versions()):
         text = f"{program} drops broadcast and multicast between containers, because this host filters bridged traffic"
         advice = (
@@ -65,7 +64,7 @@ def _nftables(bridge: str, *, has_edge: bool) -> Iterator[Finding]:
         yield Finding(LOOK, "firewall", f"cannot read the nftables rules: {error.strerror}", "see 'nftables' above")
         return
     for chain in chains:
-        if chain.get("policy") == "drop" and not _is_known(chain):
+        if chain.get("policy") == "drop" and not _is_checked_elsewhere(chain):
             where = f"{chain['family']} {chain['table']} {chain['name']}"
             text = f"nftables chain {where} drops forwarded packets by default"
             advice = f"add to that chain: iifname {bridge} accept; oifname {bridge} accept"
@@ -90,32 +89,32 @@ def _firewalld(bridge: str, *, has_edge: bool) -> Finding:
 
 
 def _zone_of(bridge: str) -> str | None:
-    """Return the bridge's zone in firewalld; empty when it has none, None when firewalld does not answer in time."""
+    """Return the bridge's firewalld zone; an empty string if it has none, or None on a timeout."""
     if shutil.which("firewall-cmd") is None:
         return ""
-    words = ("firewall-cmd", f"--get-zone-of-interface={bridge}")
+    command = ("firewall-cmd", f"--get-zone-of-interface={bridge}")
     try:
-        done = subprocess.run(
-            words, capture_output=True, encoding="utf-8", errors="replace", timeout=ZONE_TIMEOUT_S, check=False
+        result = subprocess.run(
+            command, capture_output=True, encoding="utf-8", errors="replace", timeout=ZONE_TIMEOUT_S, check=False
         )
     except subprocess.TimeoutExpired:
         return None
     except OSError:
         return ""
-    return done.stdout.strip() if done.returncode == 0 else ""
+    return result.stdout.strip() if result.returncode == 0 else ""
 
 
-def _is_known(chain: dict[str, Any]) -> bool:
-    """Say whether a chain is ours, or belongs to iptables and is examined by its own tool."""
-    is_of_iptables = (chain["table"], chain["name"]) == ("filter", iptables_accept.CHAIN) and chain["family"] in (
+def _is_checked_elsewhere(chain: dict[str, Any]) -> bool:
+    """Return whether a chain is ours, or belongs to iptables and is checked with iptables itself."""
+    is_iptables_chain = (chain["table"], chain["name"]) == ("filter", iptables_accept.CHAIN) and chain["family"] in (
         "ip",
         "ip6",
     )
-    if is_of_iptables:
+    if is_iptables_chain:
         return shutil.which(iptables_accept.PROGRAMS[4][0], path=nftables.environment()["PATH"]) is not None
-    return chain["table"] in OURS
+    return chain["table"] in OWN_TABLES
 
 
-def _mentions(shown: list[str], port: int) -> bool:
-    """Say whether any rule names the control port or the overlay port."""
-    return any(str(port - 1) in line or str(port) in line for line in shown)
+def _mentions_ports(listing: list[str], port: int) -> bool:
+    """Return whether any rule mentions the control port or the VXLAN port."""
+    return any(str(port - 1) in line or str(port) in line for line in listing)

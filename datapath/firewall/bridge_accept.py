@@ -1,7 +1,7 @@
-"""Keeps other firewalls from dropping packets between the ports of our bridge.
+"""Keeps iptables from dropping packets that are bridged between ports of the weave bridge.
 
-The driver calls `ensure` when it sets up the bridge, and `passes` when it observes it. The rule itself is
-`iptables_accept.within`.
+With br_netfilter loaded, bridged packets traverse the FORWARD chain. The driver calls `ensure` when it sets up the
+bridge and `passes` when it observes it. The rule is defined in `iptables_accept.within`.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from datapath.firewall.nftables_cache import NftablesCache, forward_chains
 
 
 def passes(bridge: str, rules: NftablesCache) -> bool:
-    """Say whether iptables lets all packets pass that stay on the bridge. Raises: OSError."""
+    """Return whether iptables accepts all packets that are bridged within `bridge`. Raises: OSError."""
     programs = [
         program for version in iptables_accept.filtered_versions() for program in iptables_accept.PROGRAMS[version]
     ]
@@ -19,15 +19,15 @@ def passes(bridge: str, rules: NftablesCache) -> bool:
         return True
     rule = iptables_accept.within(bridge)
     return not any(
-        iptables_accept.is_missing(rule, shown) for program, shown in forward_chains(rules) if program in programs
+        iptables_accept.is_missing(rule, chain) for program, chain in forward_chains(rules) if program in programs
     )
 
 
 def ensure(bridge: str) -> None:
-    """Add our rule where it is needed. Raises: OSError."""
+    """Add the accept rule to each FORWARD chain that needs it. Raises: OSError."""
     iptables_accept.ensure(iptables_accept.filtered_versions(), iptables_accept.within(bridge))
 
 
 def remove(bridge: str) -> None:
-    """Remove our rule. Raises: OSError."""
+    """Remove the accept rule. Raises: OSError."""
     iptables_accept.remove(iptables_accept.within(bridge))

@@ -1,13 +1,13 @@
-"""Leads queries at the host's addresses to the name server: the nftables table `weave-names`.
+"""Redirects DNS queries for the host's addresses to the DNS server: the nftables table `weave-names`.
 
-A socket on port 53 of one address keeps Pi-hole, dnsmasq and their like from starting, because they want all addresses.
-So our sockets have another port.
+A socket bound to port 53 of any one address would keep Pi-hole, dnsmasq and similar servers from starting, because they
+bind the wildcard address. The DNS server therefore listens on another port.
 
-    input, output   Change the port after all other rules on the way in, and back before them on the way out. Firewalls
-                    and connection tracking see port 53 only.
-    prerouting      A container of Docker that is not attached sends queries for the fixed addresses to its gateway.
-                    They would leave the host. They go to its address instead, or are refused at once if the container
-                    has other servers.
+    input, output   Rewrite the port after all other rules on input, and back before them on output, so that firewalls
+                    and conntrack see only port 53.
+    prerouting      A Docker container that is not attached sends queries for the fixed DNS addresses to its default
+                    gateway, from where they would leave the host. DNAT sends them to the host's address instead, or to
+                    a closed port if the container has other DNS servers, so that it fails over at once.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from datapath.firewall.nftables_cache import NftablesCache
 
 FAMILY, TABLE = "inet", "weave-names"
 CLOSED_PORT = 4
-"""IANA assigns it to nobody."""
+"""Unassigned by IANA."""
 
 
 class RedirectTable:
-    """The table of this host. One method runs at a time."""
+    """Manages the table. Calls must not overlap."""
 
     def __init__(self) -> None:
         self._cache: NftablesCache | None = None
         self._alarm = ""
 
     def is_supported(self) -> bool:
-        """Return whether these rules can be written. If a failure of `nft` is the reason why not, that is an alarm."""
+        """Return whether the rules can be installed. An unexpected failure of `nft` also raises an alarm."""
         try:
             return _is_supported()
         except OSError as error:
@@ -40,13 +40,13 @@ class RedirectTable:
             return False
 
     def alarm(self) -> str:
-        """Return why the table could not be written last time; empty if it could. Any thread may call this."""
+        """Return why the last update failed, or an empty string if it succeeded. Thread-safe."""
         return self._alarm
 
     def ensure(self, hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> None:
-        """Redirect queries for `hosts` to our sockets, and those of Docker's containers to `docker_host`, if it is set.
+        """Redirect queries for `hosts` to our sockets, and those of Docker containers to `docker_host`, if it is set.
 
-        Costs little if nothing has changed. Raises: OSError.
+        This is cheap if nothing has changed. Raises: OSError.
         """
         if not self.is_supported():
             return
@@ -76,7 +76,7 @@ def remove() -> None:
 
 
 def _unknown_chains() -> str | None:
-    """Return no chains if there is no table, and None for one that somebody else has written or changed."""
+    """Return an empty string if there is no table, or None if another process has written or changed it."""
     return "" if nftables.list_table(FAMILY, TABLE) is None else None
 
 
@@ -88,13 +88,13 @@ def _is_supported() -> bool:
 
 
 def _chains(hosts: tuple[str, ...], docker_bridge: str, docker_host: str) -> Iterator[str]:
-    places = [("ip6" if ":" in host else "ip", host, protocol) for host in hosts for protocol in ("udp", "tcp")]
-    if places:
+    listeners = [("ip6" if ":" in host else "ip", host, protocol) for host in hosts for protocol in ("udp", "tcp")]
+    if listeners:
         yield "chain input { type filter hook input priority 1000;"
-        for ip, host, protocol in places:
+        for ip, host, protocol in listeners:
             yield f"{ip} daddr {host} {protocol} dport 53 {protocol} dport set {DNS_SERVER_HOST_PORT}"
         yield "}\nchain output { type filter hook output priority -1000;"
-        for ip, host, protocol in places:
+        for ip, host, protocol in listeners:
             yield f"{ip} saddr {host} {protocol} sport {DNS_SERVER_HOST_PORT} {protocol} sport set 53"
         yield "}"
     if docker_host:

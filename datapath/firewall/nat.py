@@ -1,33 +1,31 @@
-"""NAT and forwarding rules of an exposed host: the nftables table `weave-edge`.
+"""NAT and forwarding rules for an exposed host: the nftables table `weave-edge`.
 
-The table decides which packets pass between the containers' network and everything outside it. The driver calls
-`ensure` with an `NatRules` (`core.kernel.nat_objects`) while this host is exposed, `observe` to read it back, and
-`remove`.
+The table filters and masquerades traffic between the overlay and other networks. While the host is exposed, the driver
+calls `ensure` with the desired `NatRules` (`core.kernel.nat_objects`) and reads it back with `observe`.
 
-The rules are those of Weave Net (net/bridge.go, chains WEAVE and WEAVE-EXPOSE). Each is recognised by its comment:
+The rules correspond to those of Weave Net (net/bridge.go, chains WEAVE and WEAVE-EXPOSE). Each is identified by its
+comment, so the comments must not change between versions.
 
-    forward      Packets to the bridge pass if they belong to a known connection, if their destination was translated
-                 (for a service, or by a rule of the user's), or if they are for an exposed subnet. From Docker's
-                 bridge, only translated packets pass. All packets from the bridge pass. But the kernel does not
-                 translate packets that it calls invalid, so these neither leave nor enter a masqueraded subnet.
-    unmark       Exists only where other firewalls would drop packets that pass here. Those packets are marked so that
-                 the others accept them (`datapath.firewall.iptables_accept`). This chain runs after the others and
-                 clears the mark.
-    postrouting  Masquerades traffic of masqueraded and closed subnets in both directions: outside, containers appear as
-                 this host; to containers, the outside appears as this host. Exceptions are multicast and the ranges
-                 of local containers, if the user asks for that. Translated connections between containers of one subnet
-                 are masqueraded only where the answers would not come back through this host otherwise: if the caller
-                 is on another host, or calls itself.
-    input        Containers do not reach services that listen on loopback.
+    forward      Accepts packets to the bridge if they belong to an established connection, have been through DNAT (for
+                 a service, or by a user's rule), or are addressed to an exposed subnet. From Docker's bridge, only DNAT
+                 traffic is accepted. Accepts packets from the bridge. Drops packets in conntrack state INVALID that
+                 enter or leave a masqueraded subnet, because the kernel does not apply NAT to them.
+    unmark       Exists only if iptables would drop packets that this table accepts. Those packets are marked so that
+                 iptables accepts them (`datapath.firewall.iptables_accept`), and this chain clears the mark afterwards.
+    postrouting  Masquerades traffic to and from masqueraded and closed subnets, except multicast and, optionally,
+                 traffic to the address ranges of local containers. DNAT connections within a subnet are masqueraded
+                 only if replies would otherwise bypass this host: if the client is on another host, or connects to
+                 itself (hairpin).
+    input        Keeps containers from reaching services that listen on loopback.
 
-So the called container sees who calls it, whatever else translates addresses on this host: kube-proxy, Docker, or rules
-of the administrator. The eBPF programs mark packets of containers here (`FOLLOWED`), and lead the answers back through
-this host's stack. Packets without the mark have come from other hosts, or through a port of the bridge without our
-programs. Answers to those would take the direct way, past the host that has to translate them back.
+A container therefore sees the real address of a local client, whether the DNAT rule belongs to kube-proxy, Docker or
+the administrator. The eBPF programs mark packets from local containers (`FOLLOWED`) and steer the replies back through
+this host's IP stack. Unmarked packets come from other hosts, or from a bridge port without our programs. Their replies
+would go directly to the client and miss the reverse translation.
 
-The whole table is replaced in one transaction, so there is no moment without rules. Other tables are never touched. The
-priorities come before the usual ones (0 for filters, 100 for source NAT), so no later rule changes what is masqueraded
-here.
+The table is replaced in one transaction, so the host is never without rules, and other tables are never modified. The
+chains run before the standard priorities (0 for filter, 100 for source NAT), so other rules cannot change what is
+masqueraded here.
 """
 
 from __future__ import annotations
@@ -48,84 +46,85 @@ FAMILY = "inet"
 TABLE = "weave-edge"
 UNMARK = "unmark"
 ELSEWHERE, FROM_DOCKER = "elsewhere than ", "from Docker's "
-"""The comments of two rules begin like this, and end with the name of a bridge."""
+"""The prefixes of two rule comments that end with a bridge name."""
 FORWARD_PRIORITY, UNMARK_PRIORITY, NAT_PRIORITY = -10, 10, 90
-"""Other filters usually have priority 0, between the first two; other source NAT has 100."""
+"""Other filter chains usually have priority 0, between the first two; other source NAT chains have 100."""
 LOCAL_SETS = {4: "local4", 6: "local6"}
-"""Sets of address ranges whose containers see the true source address, by IP version."""
-OWN_SETS = {4: "own4", 6: "own6"}
-"""Sets by which rules find out that sender and receiver are the same, by IP version. nftables cannot compare two fields
-of a packet, so one rule adds (sender, sender), and the next one looks for (sender, receiver)."""
-OWN_SECONDS, OWN_SIZE = 60, 65_536
+"""By IP version, the sets of address ranges in which containers see the original source address."""
+HAIRPIN_SETS = {4: "own4", 6: "own6"}
+"""By IP version, the sets that detect hairpin traffic. nftables cannot compare two fields of a packet, so one rule adds
+(saddr, saddr) to the set, and the next looks up (saddr, daddr)."""
+HAIRPIN_TIMEOUT_S, HAIRPIN_SET_SIZE = 60, 65_536
 FOLLOWED = 1 << 24
-"""Bit in the mark of packets from containers here; as in `bpf/flows.h`."""
+"""The packet mark bit for traffic from local containers. It must match `bpf/flows.h`."""
 VOUCHED = 1 << 26
-"""Bit in the mark of answers, which pass network policy; as in `bpf/policy.h`. Cilium and Calico use both bits, too, so
-packets from other devices lose them on their way to the bridge."""
+"""The packet mark bit for replies, which network policy allows. It must match `bpf/policy.h`. Cilium and Calico also
+use both bits, so they are cleared on packets that are forwarded to the bridge from other devices."""
 MULTICAST = {4: "224.0.0.0/4", 6: "ff00::/8"}
 LOOPBACK = "127.0.0.0/8"
 TRANSLATED = 1 << 5
-"""Bit of a connection's status: its destination was translated. Source: `IPS_DST_NAT`, nf_conntrack_common.h."""
+"""The conntrack status bit for DNAT. Source: `IPS_DST_NAT`, nf_conntrack_common.h."""
 FORWARDING = {4: Path("/proc/sys/net/ipv4/ip_forward"), 6: Path("/proc/sys/net/ipv6/conf/all/forwarding")}
-ROUTER_ADVERTISEMENTS = Path("/proc/sys/net/ipv6/conf")
-LIBERAL = Path("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal")
-"""With 1, a segment outside the TCP window is translated, and its receiver ignores it. With 0 it is invalid and keeps
-this host's address, so the host answers with a reset that ends a container's connection. No rule can drop it instead:
-it looks like a segment for the host itself. Source: kube-proxy's `--conntrack-tcp-be-liberal`."""
+IPV6_CONF = Path("/proc/sys/net/ipv6/conf")
+TCP_BE_LIBERAL = Path("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal")
+"""If this is 1, a TCP segment outside the window is translated, and the receiver ignores it. If it is 0, the segment is
+INVALID and keeps this host's address, so the host replies with a RST that closes the container's connection. A rule
+cannot drop it instead, because it looks like a segment for the host itself. Source: kube-proxy's
+`--conntrack-tcp-be-liberal`."""
 
 
 def observe(rules: NftablesCache | None = None, docker_bridge: str = "") -> NatRules | None:
-    """Return the rules as they are; None when there is no table. `rules` is a cache of tables.
+    """Return the installed rules, or None if there is no table. `rules` is an optional cache of tables.
 
-    With `docker_bridge`, rules that name another default bridge of Docker are not whole. Raises: OSError.
+    If `docker_bridge` is set, rules for a different Docker bridge are reported as incomplete. Raises: OSError.
     """
     if iptables_accept.has_legacy():
-        # The kernel sends no notification of changes that the legacy backend of iptables makes, so a cache is useless.
+        # The kernel sends no notifications for iptables-legacy changes, so the cache could be stale.
         rules = None
     table = _read() if rules is None else rules.recall(_read, TABLE, FOREIGN_TABLE)
     if table is None:
         return None
-    found, blocked_bridge = table
-    if docker_bridge in ("", blocked_bridge) and all(is_forwarding(version) for version in _versions(found)):
-        return found
-    return replace(found, is_whole=False)
+    observed, blocked_bridge = table
+    if docker_bridge in ("", blocked_bridge) and all(is_forwarding(version) for version in _versions(observed)):
+        return observed
+    return replace(observed, is_whole=False)
 
 
 def needs_marks(rules: NftablesCache) -> bool:
-    """Say whether other firewalls would drop packets that only our tables accept, so that these must be marked.
+    """Return whether iptables would drop packets that only our tables accept, so that they must be marked.
 
     Raises: OSError.
     """
-    return any(iptables_accept.would_drop(shown) for _, shown in forward_chains(rules))
+    return any(iptables_accept.would_drop(listing) for _, listing in forward_chains(rules))
 
 
-def ensure(wanted: NatRules, docker_bridge: str = DOCKER_BRIDGE) -> None:
+def ensure(desired: NatRules, docker_bridge: str = DOCKER_BRIDGE) -> None:
     """Replace the table, and enable IP forwarding on this host. Raises: OSError."""
-    versions = _versions(wanted)
-    nftables.define_table(TABLE, _script(wanted, docker_bridge, with_marks=iptables_accept.is_needed(versions)))
+    versions = _versions(desired)
+    nftables.define_table(TABLE, _script(desired, docker_bridge, with_marks=iptables_accept.is_needed(versions)))
     for version in versions:
         _enable_forwarding(version)
-    iptables_accept.ensure(versions, *iptables_accept.marked(wanted.bridge), obsolete=(iptables_accept.MARK_ALONE,))
-    if LIBERAL.exists() and LIBERAL.read_text(encoding="ascii").strip() == "0":
-        LIBERAL.write_text("1", encoding="ascii")
+    iptables_accept.ensure(versions, *iptables_accept.marked(desired.bridge), obsolete=(iptables_accept.MARK_ALONE,))
+    if TCP_BE_LIBERAL.exists() and TCP_BE_LIBERAL.read_text(encoding="ascii").strip() == "0":
+        TCP_BE_LIBERAL.write_text("1", encoding="ascii")
 
 
 def remove(bridge: str = "weave") -> bool:
-    """Remove the table; say whether it was there. IP forwarding stays enabled, because others may rely on it by now.
+    """Remove the table; return whether it existed. IP forwarding stays enabled, because other software may rely on it.
 
     Raises: OSError.
     """
-    was_open = iptables_accept.remove(*iptables_accept.marked(bridge), iptables_accept.MARK_ALONE)
-    return nftables.remove_table(FAMILY, TABLE) or was_open
+    had_iptables_rules = iptables_accept.remove(*iptables_accept.marked(bridge), iptables_accept.MARK_ALONE)
+    return nftables.remove_table(FAMILY, TABLE) or had_iptables_rules
 
 
 def trial_script() -> list[Command]:
-    """Return a script that `nft --check` accepts only if this kernel supports all these rules; it is never executed."""
+    """Return a script for `nft --check` that uses every kernel feature that these rules need. It is never applied."""
     return _script(NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",)), DOCKER_BRIDGE, with_marks=True)
 
 
 def is_forwarding(version: int) -> bool:
-    """Say whether this host passes on packets of IPv4 or IPv6 between its interfaces. Raises: OSError."""
+    """Return whether IP forwarding is enabled for an IP version. Raises: OSError."""
     file = FORWARDING[version]
     return file.exists() and file.read_text(encoding="ascii").strip() != "0"
 
@@ -134,25 +133,26 @@ def _enable_forwarding(version: int) -> None:
     if is_forwarding(version):
         return
     if version == 6:
-        for file in sorted(ROUTER_ADVERTISEMENTS.glob("*/accept_ra")):
-            # A forwarding host ignores router advertisements unless this is 2, and would lose its own default route.
+        for file in sorted(IPV6_CONF.glob("*/accept_ra")):
+            # With forwarding on, the host ignores router advertisements unless this is 2, and would lose its default
+            # route.
             if file.parent.name not in ("all", "default") and file.read_text(encoding="ascii").strip() == "1":
                 file.write_text("2", encoding="ascii")
     FORWARDING[version].write_text("1", encoding="ascii")
 
 
-def _script(wanted: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Command]:
+def _script(desired: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Command]:
     """Return the commands that replace the table."""
     table = {"table": {"family": FAMILY, "name": TABLE}}
     commands: list[Command] = [{"add": table}, {"delete": table}, {"add": table}]
     for version, name in LOCAL_SETS.items():
-        ranges = [item for item in wanted.local if _version(item.partition("-")[0]) == version]
+        ranges = [item for item in desired.local if _version(item.partition("-")[0]) == version]
         kind = "ipv4_addr" if version == 4 else "ipv6_addr"
         elements: dict[str, Any] = {"elem": [{"range": item.split("-")} for item in ranges]} if ranges else {}
         commands.append({"add": {"set": _in_table(name=name, type=kind, flags=["interval"], **elements)}})
-        commands.append({"add": {"set": _own_set(version)}})
+        commands.append({"add": {"set": _hairpin_set(version)}})
     commands += [_chain(name, *base) for name, base in _chains(with_marks=with_marks).items()]
-    return commands + [_rule(*rule) for rule in _rules(wanted, docker_bridge, with_marks=with_marks)]
+    return commands + [_rule(*rule) for rule in _rules(desired, docker_bridge, with_marks=with_marks)]
 
 
 _CHAINS: dict[str, tuple[str, str, int]] = {
@@ -161,7 +161,7 @@ _CHAINS: dict[str, tuple[str, str, int]] = {
     "postrouting": ("nat", "postrouting", NAT_PRIORITY),
     "input": ("filter", "input", FORWARD_PRIORITY),
 }
-"""Type, hook and priority of each chain."""
+"""The type, hook and priority of each chain."""
 
 
 def _chains(*, with_marks: bool) -> dict[str, tuple[str, str, int]]:
@@ -169,24 +169,23 @@ def _chains(*, with_marks: bool) -> dict[str, tuple[str, str, int]]:
 
 
 Rule = tuple[str, str, tuple[dict[str, Any], ...]]
-"""Chain, comment and expressions of a rule."""
+"""The chain, comment and expressions of a rule."""
 
 
-def _rules(wanted: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Rule]:
-    """Return the rules in order. Rules that most packets match come first, to save time.
+def _rules(desired: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Rule]:
+    """Return the rules in order, with the most frequently matched first.
 
-    Marks slow down all forwarding by some percent, so there are none unless `with_marks`.
-
-    `Any`: expressions are JSON of nft.
+    Marking slows down all forwarding by a few percent, so it is done only if `with_marks` is set. `Any`: expressions
+    are nft JSON.
     """
-    bridge, drop = wanted.bridge, ({"counter": {"packets": 0, "bytes": 0}}, {"drop": None})
+    bridge, drop = desired.bridge, ({"counter": {"packets": 0, "bytes": 0}}, {"drop": None})
     from_bridge = _device("iifname", bridge)
     mark = {"meta": {"key": "mark"}}
     allow: tuple[dict[str, Any], ...] = ({"accept": None},)
     if with_marks:
         allow = ({"mangle": {"key": mark, "value": {"|": [mark, iptables_accept.MARK]}}}, *allow)
     is_marked = match({"&": [mark, iptables_accept.MARK]}, iptables_accept.MARK)
-    known = match({"ct": {"key": "state"}}, {"set": ["established", "related"]}, "in")
+    is_established = match({"ct": {"key": "state"}}, {"set": ["established", "related"]}, "in")
     is_new = match({"ct": {"key": "state"}}, {"set": ["established", "related"]}, "!=")
     translated = {"&": [{"ct": {"key": "status"}}, TRANSLATED]}
     is_translated = match(translated, 0, "!=")
@@ -194,69 +193,71 @@ def _rules(wanted: NatRules, docker_bridge: str, *, with_marks: bool) -> list[Ru
     rules += [
         (UNMARK, key, (is_marked, _device(key, bridge), _clear(iptables_accept.MARK))) for key in ("iifname", "oifname")
     ]
-    rules = [*_invalid(wanted, drop), *(rules if with_marks else ())]
+    rules = [*_invalid_packet_rules(desired, drop), *(rules if with_marks else ())]
     rules += [
         ("forward", ELSEWHERE + bridge, (_device("oifname", bridge, "!="), {"accept": None})),
         ("forward", "marks of others", (_device("iifname", bridge, "!="), _clear(FOLLOWED | VOUCHED))),
         ("forward", FROM_DOCKER + docker_bridge, (_device("iifname", docker_bridge), match(translated, 0), *drop)),
-        ("forward", "known connections", (known, *allow)),
+        ("forward", "known connections", (is_established, *allow)),
         ("forward", "from containers", (from_bridge, *allow)),
         ("forward", "translated", (is_translated, *allow)),
-        *(("forward", f"exposed {each}", (_address("daddr", each), *allow)) for each in wanted.networks),
+        *(("forward", f"exposed {cidr}", (_address("daddr", cidr), *allow)) for cidr in desired.networks),
         ("forward", "not exposed", drop),
-        # Answers to callers on loopback come this way, see `datapath.firewall.loopback`.
+        # Replies to clients on loopback arrive here; see `datapath.firewall.loopback`.
         ("input", "new to loopback", (from_bridge, _address("daddr", LOOPBACK), is_new, *drop)),
     ]
     is_not_followed = match({"&": [mark, FOLLOWED]}, 0)
-    for each in (*wanted.networks, *wanted.closed):
-        between = (_address("saddr", each), _address("daddr", each), is_translated)
-        rules.append(("postrouting", f"not followed {each}", (*between, is_not_followed, {"masquerade": None})))
-    for version in _versions(wanted):
-        rules += [("postrouting", *rule) for rule in _to_itself(version, is_translated)]
+    for cidr in (*desired.networks, *desired.closed):
+        between = (_address("saddr", cidr), _address("daddr", cidr), is_translated)
+        rules.append(("postrouting", f"not followed {cidr}", (*between, is_not_followed, {"masquerade": None})))
+    for version in _versions(desired):
+        rules += [("postrouting", *rule) for rule in _hairpin_rules(version, is_translated)]
     for version, name in LOCAL_SETS.items():
         rules.append(("postrouting", name, (match(_field("daddr", version), f"@{name}"), {"accept": None})))
-    for each in (*wanted.masqueraded, *wanted.closed):
-        group = MULTICAST[_version(each)]
+    for cidr in (*desired.masqueraded, *desired.closed):
+        group = MULTICAST[_version(cidr)]
         rules.append(
-            ("postrouting", f"groups {each}", (_address("saddr", each), _address("daddr", group), {"accept": None}))
+            ("postrouting", f"groups {cidr}", (_address("saddr", cidr), _address("daddr", group), {"accept": None}))
         )
-    outward = _device("oifname", bridge, "!=")
-    for each in (*wanted.masqueraded, *wanted.closed):
-        to_subnet, not_from_subnet = _address("daddr", each), _address("saddr", each, "!=")
-        from_subnet, not_to_subnet = _address("saddr", each), _address("daddr", each, "!=")
-        rules.append(("postrouting", f"in {each}", (to_subnet, not_from_subnet, {"masquerade": None})))
-        # Frames that the bridge forwards between its own ports may pass this chain as well, and must stay unchanged.
-        word = "closed" if each in wanted.closed else "out"
-        rules.append(("postrouting", f"{word} {each}", (from_subnet, not_to_subnet, outward, {"masquerade": None})))
+    not_to_bridge = _device("oifname", bridge, "!=")
+    for cidr in (*desired.masqueraded, *desired.closed):
+        to_subnet, not_from_subnet = _address("daddr", cidr), _address("saddr", cidr, "!=")
+        from_subnet, not_to_subnet = _address("saddr", cidr), _address("daddr", cidr, "!=")
+        rules.append(("postrouting", f"in {cidr}", (to_subnet, not_from_subnet, {"masquerade": None})))
+        # Bridged frames may also traverse this chain (br_netfilter), and must not be translated.
+        label = "closed" if cidr in desired.closed else "out"
+        rules.append(
+            ("postrouting", f"{label} {cidr}", (from_subnet, not_to_subnet, not_to_bridge, {"masquerade": None}))
+        )
     return rules
 
 
-def _invalid(wanted: NatRules, drop: tuple[dict[str, Any], ...]) -> Iterator[Rule]:
-    """Yield the rules for invalid packets. Those that stay on the bridge, or need no translation, pass: the host may
-    see only one direction of their connections."""
+def _invalid_packet_rules(desired: NatRules, drop: tuple[dict[str, Any], ...]) -> Iterator[Rule]:
+    """Yield the rules that drop INVALID packets. Packets that stay on the bridge or need no NAT are not dropped,
+    because the host may see only one direction of their connection."""
     is_invalid = match({"ct": {"key": "state"}}, "invalid", "in")
-    for each in (*wanted.masqueraded, *wanted.closed):
+    for cidr in (*desired.masqueraded, *desired.closed):
         for field, near, far in (("saddr", "iifname", "oifname"), ("daddr", "oifname", "iifname")):
-            crosses = (_device(near, wanted.bridge), _device(far, wanted.bridge, "!="), _address(field, each))
-            yield "forward", f"invalid {field} {each}", (is_invalid, *crosses, *drop)
+            crosses = (_device(near, desired.bridge), _device(far, desired.bridge, "!="), _address(field, cidr))
+            yield "forward", f"invalid {field} {cidr}", (is_invalid, *crosses, *drop)
 
 
-def _own_set(version: int) -> dict[str, Any]:
+def _hairpin_set(version: int) -> dict[str, Any]:
     kind = f"ipv{version}_addr"
-    limits = {"timeout": OWN_SECONDS, "size": OWN_SIZE}
-    return _in_table(name=OWN_SETS[version], type=[kind, kind], flags=["timeout"], **limits)
+    limits = {"timeout": HAIRPIN_TIMEOUT_S, "size": HAIRPIN_SET_SIZE}
+    return _in_table(name=HAIRPIN_SETS[version], type=[kind, kind], flags=["timeout"], **limits)
 
 
-def _to_itself(version: int, is_translated: dict[str, Any]) -> Iterator[tuple[str, tuple[dict[str, Any], ...]]]:
-    """Yield comment and expressions of the rules for a container whose call was translated to itself."""
-    sender, receiver, own = _field("saddr", version), _field("daddr", version), f"@{OWN_SETS[version]}"
-    note = {"set": {"op": "update", "elem": {"concat": [sender, sender]}, "set": own}}
-    yield f"sender {version}", (is_translated, note)
-    yield f"itself {version}", (is_translated, match({"concat": [sender, receiver]}, own), {"masquerade": None})
+def _hairpin_rules(version: int, is_translated: dict[str, Any]) -> Iterator[tuple[str, tuple[dict[str, Any], ...]]]:
+    """Yield the comment and expressions of the rules that masquerade a container's DNAT connection to itself."""
+    sender, receiver, hairpin_set = _field("saddr", version), _field("daddr", version), f"@{HAIRPIN_SETS[version]}"
+    record_source = {"set": {"op": "update", "elem": {"concat": [sender, sender]}, "set": hairpin_set}}
+    yield f"sender {version}", (is_translated, record_source)
+    yield f"itself {version}", (is_translated, match({"concat": [sender, receiver]}, hairpin_set), {"masquerade": None})
 
 
 def _read() -> tuple[NatRules, str] | None:
-    """Return the rules in the table, and the bridge of Docker that they name. IP forwarding is not checked."""
+    """Return the installed rules and the Docker bridge that they refer to. IP forwarding is not checked."""
     items = nftables.list_table(FAMILY, TABLE)
     return None if items is None else _parse(items)
 
@@ -276,34 +277,34 @@ def _parse(items: list[dict[str, Any]]) -> tuple[NatRules, str]:
             local += filter(None, map(_range, item["set"].get("elem", ())))
     comments = [comment for _, comment in rules]
     bridge, docker_bridge = (
-        next((text.removeprefix(word) for text in comments if text.startswith(word)), "")
-        for word in (ELSEWHERE, FROM_DOCKER)
+        next((text.removeprefix(prefix) for text in comments if text.startswith(prefix)), "")
+        for prefix in (ELSEWHERE, FROM_DOCKER)
     )
     networks, masqueraded, closed = (
-        tuple(sorted({text.removeprefix(word) for text in comments if text.startswith(word)}))
-        for word in ("exposed ", "out ", "closed ")
+        tuple(sorted({text.removeprefix(prefix) for text in comments if text.startswith(prefix)}))
+        for prefix in ("exposed ", "out ", "closed ")
     )
-    found = NatRules(bridge, networks, masqueraded, tuple(local), closed)
+    observed = NatRules(bridge, networks, masqueraded, tuple(local), closed)
     has_marks = UNMARK in chains
-    wanted = sorted((chain, comment) for chain, comment, _ in _rules(found, docker_bridge, with_marks=has_marks))
+    expected = sorted((chain, comment) for chain, comment, _ in _rules(observed, docker_bridge, with_marks=has_marks))
     is_whole = (
-        chains == _chains(with_marks=has_marks) and sorted(rules) == wanted and _passes_iptables(found, has_marks)
+        chains == _chains(with_marks=has_marks) and sorted(rules) == expected and _passes_iptables(observed, has_marks)
     )
-    return replace(found, is_whole=is_whole), docker_bridge
+    return replace(observed, is_whole=is_whole), docker_bridge
 
 
-def _passes_iptables(edge: NatRules, has_marks: bool) -> bool:
-    """Return whether iptables accepts what our table accepts, and nothing else on our account. Raises: OSError."""
+def _passes_iptables(nat_rules: NatRules, has_marks: bool) -> bool:
+    """Return whether iptables accepts what our table accepts, and has no obsolete rule of ours. Raises: OSError."""
     return not any(
-        (iptables_accept.would_drop(shown) and not has_marks)
-        or any(iptables_accept.is_missing(rule, shown) for rule in iptables_accept.marked(edge.bridge))
-        or iptables_accept.is_present(iptables_accept.MARK_ALONE, shown)
-        for _, shown in iptables_accept.chains(_versions(edge))
+        (iptables_accept.would_drop(listing) and not has_marks)
+        or any(iptables_accept.is_missing(rule, listing) for rule in iptables_accept.marked(nat_rules.bridge))
+        or iptables_accept.is_present(iptables_accept.MARK_ALONE, listing)
+        for _, listing in iptables_accept.chains(_versions(nat_rules))
     )
 
 
 def _range(element: Any) -> str:
-    """Return an element of a set as `first-last`; empty when it has another form."""
+    """Return a set element as `first-last`, or an empty string if it has an unknown form."""
     if isinstance(element, str):
         return f"{element}-{element}"
     if isinstance(element, dict) and "range" in element:
@@ -314,8 +315,8 @@ def _range(element: Any) -> str:
     return ""
 
 
-def _versions(edge: NatRules) -> tuple[int, ...]:
-    return tuple(sorted({_version(network) for network in (*edge.networks, *edge.closed)}))
+def _versions(nat_rules: NatRules) -> tuple[int, ...]:
+    return tuple(sorted({_version(network) for network in (*nat_rules.networks, *nat_rules.closed)}))
 
 
 def _version(text: str) -> int:

@@ -1,27 +1,24 @@
-"""The overlay firewall: the nftables table `weave-guard`, which drops unencrypted VXLAN when there is a password.
+"""The overlay firewall: the nftables table `weave-guard`, which drops unencrypted VXLAN if a password is set.
 
-VXLAN packets pass only to and from neighbours for which there is an exception. The driver calls `ensure` to create the
-table, and `allow` and `disallow` to change the exceptions. There are two sets of these, and two more for IPv6
-addresses, `trusted-ipv6` and `sealed-ipv6`:
+VXLAN is accepted only to and from neighbours that are in one of two sets. The driver creates the table with `ensure`,
+and updates the sets with `allow` and `disallow`. Each set has an IPv6 counterpart with the suffix `-ipv6`.
 
-    trusted   VXLAN passes unencrypted
-    sealed    VXLAN passes only inside our own ESP, recognised by its `reqid`. For incoming packets the rule checks how
-              they were decrypted, for outgoing ones the route by which they will be encrypted
+    trusted   Plaintext VXLAN is accepted.
+    sealed    VXLAN is accepted only inside our own ESP, identified by its `reqid`. The rule checks the SA that
+              decrypted an inbound packet, or the one that will encrypt an outbound packet.
 
-All other packets to the overlay's UDP port are dropped, in both directions. The kernel alone does that, so the port
-stays closed while no agent runs, after somebody flushes the IPsec policies, and after somebody flushes other tables
-(`iptables -F`).
+All other packets to the VXLAN port are dropped in both directions. The kernel enforces this on its own, so the port
+stays closed while no agent is running, and after the IPsec policies or other tables are flushed (`iptables -F`).
 
-Outgoing packets must also carry the bit `MARK`, which only our eBPF programs set. Without it, a user of this host who
-is not root, or a container whose packets leave with the host's address, could send VXLAN to a neighbour in the host's
-name. The bit is checked at the last hook that packets from the host's addresses pass, after source NAT. If another
-program clears the marks, the fast datapath fails, and the sleeve takes over.
+Outbound packets must also have the `MARK` bit, which only our eBPF programs set. Otherwise an unprivileged local user,
+or a container that is masqueraded to the host's address, could inject VXLAN packets that appear to come from this host.
+The bit is checked in postrouting, after source NAT. If another program clears the mark, the fast datapath fails and
+traffic falls back to the sleeve.
 
-On a kernel whose nftables does not support such tables, IPsec policies take their place
-(`datapath.ipsec.overlay_firewall_by_ipsec`).
+If the kernel does not support this table, XFRM policies are used instead (`datapath.ipsec.overlay_firewall_by_ipsec`).
 
-Each change is one transaction, so there is no moment without rules. The rules are recognised by their comments, because
-the output of `nft` differs between its versions.
+Each change is one transaction, so the host is never without rules. Rules are identified by their comments, because the
+output of `nft` differs between versions.
 """
 
 from __future__ import annotations
@@ -42,41 +39,42 @@ FAMILY = "inet"
 """The table covers IPv4 and IPv6."""
 TABLE = "weave-guard"
 TRUSTED, SEALED = "trusted", "sealed"
-BY_IPV6 = "-ipv6"
-"""Follows these names in the names of the sets for IPv6."""
+IPV6_SUFFIX = "-ipv6"
+"""The suffix of the IPv6 sets' names."""
 PRIORITY = 300
-"""After all rules that may still change the addresses or the route of a packet. Rules that drop earlier still work."""
+"""After all chains that can change a packet's addresses or route. Earlier chains can still drop packets."""
 TRIAL_PORT = 65_398
-"""A UDP port that nobody uses, for scripts that are only checked."""
+"""An arbitrary UDP port, for scripts that are only checked."""
 HOOKS = ("input", "output")
-"""Each hook has a chain of its name, which sends packets to the port on to the chain `<hook>-overlay`."""
+"""Each hook has a base chain of the same name, which jumps to `<hook>-overlay` for packets to the VXLAN port."""
 LAST = "postrouting"
 """The chain and hook in which `MARK` is checked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """The overlay firewall as it was observed."""
+    """The observed state of the overlay firewall."""
 
     port: int
-    """UDP port that it protects; 0 when the rule that names it is missing."""
+    """The protected UDP port; 0 if the rule that matches it is missing."""
     is_whole: bool
-    """Whether all rules are there."""
+    """Whether all rules are present."""
     trusted: tuple[str, ...]
-    """Addresses with which VXLAN passes unencrypted, sorted."""
+    """The addresses for which plaintext VXLAN is accepted, sorted."""
     sealed: tuple[str, ...]
-    """Addresses with which VXLAN passes inside ESP, sorted."""
+    """The addresses for which VXLAN is accepted inside ESP, sorted."""
     drops: Mapping[str, int]
-    """Packets dropped since the rules were created, by hook; empty if IPsec policies take the place of the table."""
+    """Packets dropped since the rules were created, by hook; empty if the XFRM fallback is in use."""
 
 
 def reqid_of(port: int) -> int:
-    """Return the `reqid` of our IPsec associations and policies: the letters `we` and the port."""
+    """Return the `reqid` of our IPsec SAs and policies: the ASCII letters `we`, followed by the port."""
     return int.from_bytes(b"we", "big") << 16 | port
 
 
 def observe(rules: NftablesCache | None = None) -> Table | None:
-    """Return the overlay firewall; None when there is none. `rules` is a cache of tables. Raises: OSError."""
+    """Return the overlay firewall, or None if there is none. `rules` is an optional cache of tables. Raises:
+    OSError."""
     table = _observe_table() if rules is None else rules.recall(_observe_table, TABLE)
     if table is not None:
         return table
@@ -88,7 +86,7 @@ def observe(rules: NftablesCache | None = None) -> Table | None:
 
 
 def ensure(port: int, trusted: tuple[str, ...] = ()) -> None:
-    """Create or repair the rules and add `trusted`, in one transaction; other exceptions stay. Raises: OSError."""
+    """Create or repair the rules and add `trusted` in one transaction, keeping other set elements. Raises: OSError."""
     try:
         rules = [*_rules(port, with_esp=can_match_esp(port)), *_mark_rules(port, is_supported=can_match_source())]
         nftables.define_table(TABLE, [*rules, *(_element("add", TRUSTED, address) for address in trusted)])
@@ -119,7 +117,7 @@ def unsupported_reason() -> str:
 
 
 def can_match_esp(port: int) -> bool:
-    """Say whether nftables rules of this kernel can recognise our ESP (CONFIG_NFT_XFRM). Changes nothing."""
+    """Return whether nftables can match on IPsec state in this kernel (CONFIG_NFT_XFRM). Changes nothing."""
     try:
         nftables.check(_rules(port, with_esp=True))
     except OSError as error:
@@ -130,9 +128,9 @@ def can_match_esp(port: int) -> bool:
 
 @functools.cache
 def can_match_source() -> bool:
-    """Say whether nftables can recognise packets from the host's own addresses (CONFIG_NFT_FIB_INET).
+    """Return whether nftables can match packets with a local source address (CONFIG_NFT_FIB_INET).
 
-    If not, `MARK` is not checked. This is tried once, and changes nothing. Raises: OSError.
+    If it cannot, `MARK` is not checked. The result is cached. Raises: OSError.
     """
     table = {"add": {"table": {"family": FAMILY, "name": TABLE}}}
     return nftables.is_supported([table, *_mark_rules(1, is_supported=True)])
@@ -140,7 +138,7 @@ def can_match_source() -> bool:
 
 def allow(name: str, address: str) -> None:
     """Add an address to the set `name`. Raises: OSError; EAGAIN while there is no overlay firewall."""
-    if name == TRUSTED and _has_policies():
+    if name == TRUSTED and _uses_xfrm_fallback():
         overlay_firewall_by_ipsec.allow(address)
         return
     try:
@@ -150,8 +148,8 @@ def allow(name: str, address: str) -> None:
 
 
 def disallow(name: str, address: str) -> bool:
-    """Remove an address from the set `name`; say whether it was there. Raises: OSError."""
-    if name == TRUSTED and _has_policies():
+    """Remove an address from the set `name`; return whether it existed. Raises: OSError."""
+    if name == TRUSTED and _uses_xfrm_fallback():
         return overlay_firewall_by_ipsec.disallow(address)
     try:
         nftables.change_table(TABLE, [_element("delete", name, address)])
@@ -161,7 +159,7 @@ def disallow(name: str, address: str) -> bool:
 
 
 def remove() -> bool:
-    """Remove the overlay firewall with all exceptions; say whether it was there. Raises: OSError."""
+    """Remove the overlay firewall with all exceptions; return whether it existed. Raises: OSError."""
     removed = (nftables.remove_table(FAMILY, TABLE), overlay_firewall_by_ipsec.remove())
     return any(removed)
 
@@ -171,7 +169,7 @@ def _observe_table() -> Table | None:
     return None if items is None else _parse(items)
 
 
-def _has_policies() -> bool:
+def _uses_xfrm_fallback() -> bool:
     return overlay_firewall_by_ipsec.observe() is not None
 
 
@@ -179,7 +177,7 @@ def _rules(port: int, *, with_esp: bool) -> list[Command]:
     commands: list[Command] = [{"add": {"table": {"family": FAMILY, "name": TABLE}}}]
     for name in (TRUSTED, SEALED) if with_esp else (TRUSTED,):
         commands.append({"add": {"set": _in_table(table=TABLE, name=name, type="ipv4_addr")}})
-        commands.append({"add": {"set": _in_table(table=TABLE, name=name + BY_IPV6, type="ipv6_addr")}})
+        commands.append({"add": {"set": _in_table(table=TABLE, name=name + IPV6_SUFFIX, type="ipv6_addr")}})
     for hook in HOOKS:
         base = {"type": "filter", "hook": hook, "prio": PRIORITY, "policy": "accept"}
         commands.append({"add": {"chain": _in_table(table=TABLE, name=f"{hook}-overlay")}})
@@ -187,17 +185,17 @@ def _rules(port: int, *, with_esp: bool) -> list[Command]:
         commands.extend({"flush": {"chain": _in_table(table=TABLE, name=name)}} for name in (hook, f"{hook}-overlay"))
     for hook in HOOKS:
         inbound = hook == "input"
-        esp_of_ours = {"ipsec": {"key": "reqid", "dir": "in" if inbound else "out", "spnum": 0}}
+        esp_reqid = {"ipsec": {"key": "reqid", "dir": "in" if inbound else "out", "spnum": 0}}
         to_port = match({"payload": {"protocol": "udp", "field": "dport"}}, port)
         commands.append(_rule(hook, f"port {port}", to_port, {"jump": {"target": f"{hook}-overlay"}}))
         rules = f"{hook}-overlay"
-        for protocol, suffix in (("ip", ""), ("ip6", BY_IPV6)):
+        for protocol, suffix in (("ip", ""), ("ip6", IPV6_SUFFIX)):
             peer = {"payload": {"protocol": protocol, "field": "saddr" if inbound else "daddr"}}
             trusted, sealed = TRUSTED + suffix, SEALED + suffix
             commands.append(_rule(rules, trusted, match(peer, f"@{trusted}"), {"accept": None}))
             if with_esp:
-                is_sealed = (match(peer, f"@{sealed}"), match(esp_of_ours, reqid_of(port)))
-                commands.append(_rule(rules, sealed, *is_sealed, {"accept": None}))
+                is_encrypted = (match(peer, f"@{sealed}"), match(esp_reqid, reqid_of(port)))
+                commands.append(_rule(rules, sealed, *is_encrypted, {"accept": None}))
         commands.append(_rule(rules, "drop", {"counter": {"packets": 0, "bytes": 0}}, {"drop": None}))
     return commands
 
@@ -205,7 +203,7 @@ def _rules(port: int, *, with_esp: bool) -> list[Command]:
 def _mark_rules(port: int, *, is_supported: bool) -> list[Command]:
     base = {"type": "filter", "hook": LAST, "prio": PRIORITY, "policy": "accept"}
     to_port = match({"payload": {"protocol": "udp", "field": "dport"}}, port)
-    # Packets that this host only routes, for a host behind it, come from another address and need no mark.
+    # Packets that this host forwards for another host have a non-local source address, and need no mark.
     from_local = match({"fib": {"flags": ["saddr"], "result": "type"}}, "local")
     is_marked = {"&": [{"meta": {"key": "mark"}}, MARK]}
     unmarked = {"match": {"op": "!=", "left": is_marked, "right": MARK}}
@@ -239,12 +237,12 @@ def _parse(items: list[dict[str, Any]]) -> Table:
             elif comment == "drop":
                 counters = [part["counter"]["packets"] for part in item["rule"]["expr"] if "counter" in part]
                 drops[chain.removesuffix("-overlay")] = sum(counters)
-    wanted = {hook: [f"port {port}"] for hook in HOOKS}
-    ours = (TRUSTED, SEALED, TRUSTED + BY_IPV6, SEALED + BY_IPV6)
-    wanted |= {f"{hook}-overlay": [name for name in ours if name in sets] + ["drop"] for hook in HOOKS}
-    wanted |= {LAST: ["drop"]} if can_match_source() else {}
-    is_whole = sorted(hooks) == sorted((*HOOKS, LAST)) and rules == wanted and TRUSTED + BY_IPV6 in sets
-    trusted, sealed = (sets.get(name, ()) + sets.get(name + BY_IPV6, ()) for name in (TRUSTED, SEALED))
+    expected = {hook: [f"port {port}"] for hook in HOOKS}
+    set_names = (TRUSTED, SEALED, TRUSTED + IPV6_SUFFIX, SEALED + IPV6_SUFFIX)
+    expected |= {f"{hook}-overlay": [name for name in set_names if name in sets] + ["drop"] for hook in HOOKS}
+    expected |= {LAST: ["drop"]} if can_match_source() else {}
+    is_whole = sorted(hooks) == sorted((*HOOKS, LAST)) and rules == expected and TRUSTED + IPV6_SUFFIX in sets
+    trusted, sealed = (sets.get(name, ()) + sets.get(name + IPV6_SUFFIX, ()) for name in (TRUSTED, SEALED))
     return Table(port, is_whole, trusted, sealed, drops)
 
 
@@ -253,8 +251,8 @@ def _rule(chain: str, comment: str, *expressions: dict[str, Any]) -> Command:
 
 
 def _element(verb: str, name: str, address: str) -> Command:
-    in_family = name + BY_IPV6 if ":" in address else name
-    return {verb: {"element": _in_table(table=TABLE, name=in_family, elem=[address])}}
+    set_name = name + IPV6_SUFFIX if ":" in address else name
+    return {verb: {"element": _in_table(table=TABLE, name=set_name, elem=[address])}}
 
 
 def _in_table(**fields: Any) -> dict[str, Any]:

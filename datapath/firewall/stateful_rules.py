@@ -1,11 +1,12 @@
-"""Finds out whether the host's firewalls need connection tracking to let our VXLAN packets pass. It only reads.
+"""Analyses the host's firewall rules to decide whether our VXLAN packets need conntrack to be accepted.
 
-VXLAN flows have no replies, so a tracked packet always has the state `new`. Each rule is reduced to what it may do to
-such a packet, and to an untracked one. Conditions other than protocol, port and state count as possibly true. Tracking
-is needed if a rule that tells the two apart may drop the untracked packet, may accept only the tracked one in a chain
-that drops anything, or has any other effect. What cannot be read or understood needs tracking, too.
+VXLAN flows have no replies, so a tracked packet is always in state `new`. Each rule is reduced to its possible actions
+on a tracked and on an untracked packet. Matches other than protocol, port and state are assumed to be possibly true.
+Tracking is needed if a rule that distinguishes the two may drop the untracked packet, may accept only the tracked one
+in a chain that drops anything, or has any other effect. It is also assumed to be needed if a rule cannot be read or
+parsed.
 
-NAT is not examined here: `datapath.firewall.untracked_vxlan` tests it with a packet.
+This module changes nothing and ignores NAT, which `datapath.firewall.untracked_vxlan` tests with a probe packet.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ UDP = ("udp", "17", 17)
 
 Actions = tuple[str, ...]
 Json = Any
-"""Output of nft, of any form."""
+"""Arbitrary JSON output of nft."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,11 +61,12 @@ class Table:
 
     chains: Mapping[str, list[Rule]]
     drops_by_default: Mapping[str, bool]
-    """For each chain at a hook that our packets pass."""
+    """Whether the policy is drop, for each base chain that our packets traverse."""
 
 
 def needs_tracking(port: int) -> bool:
-    """Return whether untracked UDP packets to `port`, in or out, may fare worse than tracked ones. Raises: OSError."""
+    """Return whether the firewall may treat untracked UDP packets to `port` worse than tracked ones. Raises:
+    OSError."""
     return any(_depends_on_tracking(table, chain) for table in _tables(port) for chain in table.drops_by_default)
 
 
@@ -102,7 +104,7 @@ def _outcomes(table: Table, actions: Actions) -> Actions:
 
 
 def _tables(port: int) -> Iterator[Table]:
-    """Yield the tables of others that filter our packets. Raises: OSError."""
+    """Yield the other programs' tables that filter our packets. Raises: OSError."""
     for version, (_, legacy) in iptables_accept.PROGRAMS.items():
         for name in IPTABLES_TABLES:
             if name in iptables_accept.legacy_tables(version):
@@ -120,7 +122,7 @@ def _read_nftables(family: str, name: str, port: int) -> Table:
             program = iptables_accept.PROGRAMS[VERSIONS[family]][0]
             return _from_iptables(iptables_accept.list_table(program, name), port)
         except OSError as error:
-            # The tool is missing, or the table is not one of iptables.
+            # iptables is not installed, or the table does not belong to it.
             if error.errno not in (errno.ENOPKG, errno.EOPNOTSUPP):
                 raise
     return _from_nftables(nftables.items_of(nftables.run("-j", "--terse", "list", "table", family, name)), port)
@@ -242,7 +244,7 @@ def _verdict(statement: Json) -> Actions:
 
 
 def _mentions_tracking(value: Json) -> bool:
-    """Return whether a statement refers to the connection, or may: `xt` is an extension of iptables."""
+    """Return whether a statement uses conntrack, or may do so: `xt` is an opaque iptables extension."""
     if isinstance(value, dict):
         return any(key.partition(" ")[0] in ("ct", "xt") or _mentions_tracking(inner) for key, inner in value.items())
     return isinstance(value, list) and any(map(_mentions_tracking, value))

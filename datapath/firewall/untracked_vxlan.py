@@ -1,14 +1,14 @@
-"""Keeps VXLAN packets out of the host's conntrack table: the nftables table `weave-notrack`.
+"""Exempts VXLAN packets from connection tracking: the nftables table `weave-notrack`.
 
-The VXLAN source port is a hash of the inner flow, so each connection between containers would leave one or two entries,
-and a full table drops new connections. But untracked packets skip NAT, and do not match `ct state new`. So the
-packets of a neighbour are exempted only while
+The VXLAN source port is a hash of the inner flow, so each connection between containers would create one or two
+conntrack entries, and a full table drops new connections. However, untracked packets skip NAT and do not match
+`ct state new`. A neighbour's packets are therefore exempted only while
 
-- no firewall rule depends on their state (`datapath.firewall.stateful_rules`), and
-- a test packet to that neighbour is tracked, but not translated.
+* no firewall rule depends on their state (`datapath.firewall.stateful_rules`), and
+* a probe packet to that neighbour is tracked but not translated.
 
-Both are checked again whenever the host's rules change. The exemptions time out unless they are renewed, so the host
-returns to tracking when no agent watches the rules.
+Both conditions are checked again whenever the host's rules change. Exemptions expire unless they are renewed, so
+tracking resumes if no agent is watching the rules.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ PRIORITY = -250
 """After the `raw` table of iptables (-300), and before connection tracking (-200)."""
 TIMEOUT_S, RENEW_S = 300, 120
 DUTY_CYCLE = 0.05
-"""The largest share of time that checks may take, on hosts whose rules are long and change all the time."""
+"""The maximum fraction of time spent on checks, which matters on hosts with large, frequently changing rulesets."""
 UDP_HEADER_SIZE = 8
 
 AddressPair = tuple[str, str]
-"""The address of a neighbour, and the one from which this host sends to it."""
+"""A neighbour's address, and the local source address for it."""
 
 
 class UntrackedVxlan:
-    """The table of this host. One thread calls `check`; another may set `neighbours`."""
+    """Manages the table. One thread calls `check`; another may set `neighbours`."""
 
     def __init__(self, port: int) -> None:
-        """`port` is the UDP port of the overlay."""
+        """`port` is the VXLAN port."""
         self._port = port
         self.neighbours: dict[str, None] = {}
         """Addresses of the neighbours that are reached by VXLAN."""
@@ -73,7 +73,7 @@ class UntrackedVxlan:
         try:
             return () if not pairs or stateful_rules.needs_tracking(self._port) else pairs
         except (*OPERATING_ERRORS, TypeError):
-            # The rules cannot be read, or have a form that is not known here. Tracking is always safe.
+            # The rules cannot be read or parsed. Tracking is always safe.
             return ()
 
     def _tracked_pair(self, neighbour: str) -> AddressPair | None:
@@ -107,7 +107,7 @@ def _script(pairs: tuple[AddressPair, ...], port: int) -> str:
         elements = ", ".join(" . ".join(pair) for pair in pairs if (":" in pair[0]) == (ip == "ip6"))
         lines.append(f"set {ip}_pairs {{ type {kind} . {kind}; timeout {TIMEOUT_S}s;")
         lines.append(f"elements = {{ {elements} }}; }}" if elements else "}")
-    # The test packets stay tracked, so that a new NAT rule is noticed.
+    # The probe packets stay tracked, so that a new NAT rule is detected.
     is_vxlan = f"udp dport {port} udp length > {UDP_HEADER_SIZE + len(conntrack.NO_VXLAN)}"
     for hook, remote, local in (("prerouting", "saddr", "daddr"), ("output", "daddr", "saddr")):
         lines.append(f"chain {hook} {{ type filter hook {hook} priority {PRIORITY};")

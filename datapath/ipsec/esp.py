@@ -1,19 +1,19 @@
-"""ESP: encrypts VXLAN between this host and its neighbours, by IPsec policies and security associations of the kernel.
+"""IPsec for the fast datapath: manages the XFRM policies and security associations (SAs) that encrypt VXLAN with ESP.
 
-The driver calls `ensure_association` with the keys of one direction, and `ensure_esp_policy` to demand ESP from then
-on. `ensure_esp_policy` installs the policies of a neighbour and adds its exception to the overlay firewall. `observe_…`
-reads both kinds of objects back, and `remove_…` deletes them.
+The driver calls `ensure_association` to install the SA of one direction, and `ensure_esp_policy` to require ESP from
+then on. `ensure_esp_policy` installs a neighbour's policies and then allows that neighbour in the overlay firewall. The
+`observe_…` and `remove_…` methods read and delete both kinds of object.
 
-Nothing ever leaves unencrypted, because of the order: the policies exist before the overlay firewall gets the
-exception, and they are removed after it. While there is no association, no packet leaves at all.
+This order guarantees that no packet is sent in plaintext: the policies are installed before the firewall exception and
+removed after it. While a policy has no SA, the kernel drops the packets that match it.
 
-Our policies and associations are recognised by their `reqid`, which contains the UDP port, and by a selector for this
-port and exactly one neighbour.
+Our policies and SAs are identified by their `reqid`, which contains the UDP port, and by a selector for that port and
+exactly one neighbour.
 
-The kernel does not tell from which secret a key was made. Therefore this class remembers the associations that it has
-installed itself. Those of an earlier agent are reported with session "" and epoch -1, which nobody desires, so that the
-reconciler replaces them. No key is ever installed twice: the association would start again from sequence number 0, and
-would accept old packets again.
+The kernel cannot report which secret a key was derived from, so `Esp` remembers the SAs that it has installed. Those of
+a previous agent are reported with session "" and epoch -1. That never matches the desired state, so the reconciler
+replaces them. A key is never installed twice, because the new SA would restart at sequence number 0 and accept replayed
+packets.
 """
 
 from __future__ import annotations
@@ -32,21 +32,21 @@ from datapath.ipsec import xfrm
 from datapath.ipsec.xfrm import IN, OUT, SALT_SIZE, Policy, SecurityAssociation, Selector
 
 SALT = b"weave esp salt"
-"""Label for deriving the salt: the 4 bytes that are part of each nonce, beside the kernel's counter."""
+"""The key derivation label for the 4-byte salt, which forms the nonce together with the kernel's counter."""
 NO_SESSION, NO_EPOCH = "", -1
 
 Item = TypeVar("Item", SecurityAssociation, Policy)
 SecretLookup = Callable[[str], bytes | None]
-"""The link secret of a session, 32 bytes; None when it is not known."""
+"""Returns the 32-byte link secret of a session, or None if it is unknown."""
 
 
 class Esp:
-    """ESP for one overlay port, in the network namespace of the thread that uses it."""
+    """Manages ESP for one VXLAN port, in the network namespace of the calling thread."""
 
     def __init__(
         self, port: int, secret_of: SecretLookup, local_address_of: Callable[[str], str] = lambda _: ""
     ) -> None:
-        """`local_address_of` returns this host's IP address in a session; empty when it is not known."""
+        """`local_address_of` returns the local IP address of a session, or an empty string if it is unknown."""
         self._port = port
         self._reqid = overlay_firewall.reqid_of(port)
         self._secret_of = secret_of
@@ -55,33 +55,32 @@ class Esp:
         self._used_keys: dict[tuple[str, int, bool], bool] = {}
 
     def observe_associations(self) -> Iterator[EspAssociation]:
-        """Yield our associations. Raises: OSError."""
+        """Yield our SAs. Raises: OSError."""
         for association in self._associations():
-            found = self._association(association)
-            known = self._installed.get(found.key, found)
-            # An inbound association for an address that this host no longer has receives nothing, so it is reported
-            # like one of an earlier agent, and gets replaced. Without a route, nobody knows whether the address has
-            # changed.
-            is_lost = known.is_inbound and self._own_address(known) not in (association.destination, None)
-            yield replace(found if is_lost else known, size_bytes=association.size_bytes)
+            observed = self._association(association)
+            known = self._installed.get(observed.key, observed)
+            # An inbound SA for an address that this host no longer has receives nothing. Report it like the SA of a
+            # previous agent, so that it is replaced. Without a route, we cannot tell whether the address has changed.
+            is_stale = known.is_inbound and self._own_address(known) not in (association.destination, None)
+            yield replace(observed if is_stale else known, size_bytes=association.size_bytes)
 
     def observe_esp_policies(self, exceptions: tuple[str, ...]) -> Iterator[EspPolicy]:
-        """Yield a `EspPolicy` for each neighbour that has a policy or an exception, complete or not.
+        """Yield a `EspPolicy` for each neighbour that has a policy or a firewall exception, even if it is incomplete.
 
-        `exceptions` are the addresses in the set `sealed` of the overlay firewall. Raises: OSError.
+        `exceptions` are the addresses in the overlay firewall's `sealed` set. Raises: OSError.
         """
         policies: dict[str, dict[int, Policy]] = {address: {} for address in exceptions}
         for policy in self._policies():
             policies.setdefault(_neighbour(policy.selector), {})[policy.direction] = policy
-        for address, found in sorted(policies.items()):
-            out = found.get(OUT)
-            is_whole = address in exceptions and IN in found and out is not None and found[IN].spi == 0
+        for address, by_direction in sorted(policies.items()):
+            out = by_direction.get(OUT)
+            is_whole = address in exceptions and IN in by_direction and out is not None and by_direction[IN].spi == 0
             yield EspPolicy(address, self._port, 0 if out is None else out.spi, is_whole)
 
     def ensure_association(self, item: EspAssociation) -> None:
-        """Install an association with its key.
+        """Derive the key of an SA and install it.
 
-        Raises: ObjectConflict, OSError (EAGAIN: the secret is not known yet, EKEYREVOKED: the key was used before).
+        Raises: ObjectConflict, OSError (EAGAIN: the secret is not known yet; EKEYREVOKED: the key was used before).
         """
         if item.port != self._port:
             raise ObjectConflict(
@@ -89,8 +88,8 @@ class Esp:
             )
         key = self._key(item)
         selector = _selector(item.address, item.port, IN if item.is_inbound else OUT)
-        # Outgoing packets may have any of the host's addresses, as the route demands. Incoming packets are matched by
-        # their destination, so that must be the address that the neighbour knows.
+        # Outbound packets may have any local source address, depending on the route. Inbound SAs are looked up by
+        # destination, which must therefore be the address that the neighbour sends to.
         source = item.address if item.is_inbound else None
         destination = self._own_address(item) if item.is_inbound else item.address
         if destination is None:
@@ -105,7 +104,7 @@ class Esp:
         self._installed[item.key] = item
 
     def remove_association(self, item: EspAssociation) -> bool:
-        """Remove an association with its key; say whether it was there. Raises: OSError."""
+        """Remove an SA; return whether it existed. Raises: OSError."""
         self._installed.pop(item.key, None)
         removed = [
             xfrm.remove_association(association)
@@ -115,28 +114,30 @@ class Esp:
         return any(removed)
 
     def ensure_esp_policy(self, item: EspPolicy) -> None:
-        """Demand ESP in both directions, then let it pass the overlay firewall. A new SPI replaces the old atomically.
+        """Require ESP in both directions, then allow the neighbour in the overlay firewall.
 
-        Raises: ObjectConflict, OSError.
+        A new SPI replaces the old one atomically. Raises: ObjectConflict, OSError.
         """
         if item.port != self._port:
             raise ObjectConflict(f"IPsec policy for UDP port {item.port}, but the overlay uses port {self._port}")
-        there = {policy.direction: policy for policy in self._policies() if _neighbour(policy.selector) == item.address}
+        existing = {
+            policy.direction: policy for policy in self._policies() if _neighbour(policy.selector) == item.address
+        }
         for direction, spi in ((IN, 0), (OUT, item.spi)):
-            wanted = Policy(_selector(item.address, item.port, direction), direction, self._reqid, spi)
-            if direction not in there:
+            desired = Policy(_selector(item.address, item.port, direction), direction, self._reqid, spi)
+            if direction not in existing:
                 try:
-                    xfrm.add_policy(wanted)
+                    xfrm.add_policy(desired)
                 except FileExistsError as error:
                     raise ObjectConflict(
                         f"another program's IPsec policy covers UDP port {item.port} of {item.address}"
                     ) from error
-            elif there[direction] != wanted:
-                xfrm.replace_policy(wanted)
+            elif existing[direction] != desired:
+                xfrm.replace_policy(desired)
         overlay_firewall.allow(overlay_firewall.SEALED, item.address)
 
     def remove_esp_policy(self, item: EspPolicy) -> bool:
-        """Remove a neighbour's exception from the overlay firewall, then its policies; say whether any of it was there.
+        """Remove a neighbour's firewall exception, then its policies; return whether any of them existed.
 
         Raises: OSError.
         """
@@ -147,7 +148,7 @@ class Esp:
         return any(removed)
 
     def remove_all(self) -> None:
-        """Remove all our policies and associations. Raises: OSError."""
+        """Remove all our policies and SAs. Raises: OSError."""
         for policy in self._policies():
             xfrm.remove_policy(policy)
         for association in self._associations():
@@ -155,15 +156,15 @@ class Esp:
         self._installed.clear()
 
     def _own_address(self, item: EspAssociation) -> str | None:
-        """Return the address to which a neighbour sends: the one of the session, or else the one that this host would
-        send from; None without a route."""
+        """Return the local address that a neighbour sends to: the session's, or else the source address of the route to
+        the neighbour. Return None if there is no route."""
         return self._local_address_of(item.session) or _local_address_towards(item.address)
 
     def _key(self, item: EspAssociation) -> bytes:
         secret = self._secret_of(item.session)
         if secret is None:
             raise BlockingIOError(errno.EAGAIN, f"the secret of session {item.session} is not known")
-        # Keys of ended sessions need not be remembered: their secrets are gone, so nobody can derive these keys again.
+        # Forget the keys of closed sessions: their secrets are gone, so these keys cannot be derived again.
         self._used_keys = {used: True for used in self._used_keys if self._secret_of(used[0]) is not None}
         if (item.session, item.epoch, item.from_dialler) in self._used_keys:
             raise OSError(errno.EKEYREVOKED, f"key {item.epoch} of session {item.session} has already been used")
@@ -172,18 +173,18 @@ class Esp:
         return key_derivation.derive(secret, key_derivation.ESP, direction, item.epoch) + salt
 
     def _associations(self) -> tuple[SecurityAssociation, ...]:
-        found = _dump(xfrm.associations)
+        dumped = _dump(xfrm.associations)
         return tuple(
             association
-            for association in found
+            for association in dumped
             if association.reqid == self._reqid and self._covers(association.selector)
         )
 
     def _policies(self) -> tuple[Policy, ...]:
-        found = _dump(xfrm.policies)
+        dumped = _dump(xfrm.policies)
         return tuple(
             policy
-            for policy in found
+            for policy in dumped
             if policy.reqid == self._reqid
             and policy.selector == _selector(_neighbour(policy.selector), self._port, policy.direction)
         )
@@ -192,7 +193,7 @@ class Esp:
         return selector.port == self._port and (selector.source is None) != (selector.destination is None)
 
     def _association(self, association: SecurityAssociation) -> EspAssociation:
-        """Return an association of ours of which only the kernel's part is known: no session, no epoch."""
+        """Convert a kernel SA to an `EspAssociation` without session and epoch, which the kernel does not store."""
         is_inbound = association.selector.source is not None
         address = _neighbour(association.selector)
         return EspAssociation(
@@ -201,7 +202,7 @@ class Esp:
 
 
 def _dump(read: Callable[[], tuple[Item, ...]]) -> tuple[Item, ...]:
-    """Return the result of a dump; nothing on a kernel without IPsec, because then nothing can be there."""
+    """Return the result of an XFRM dump, or nothing if the kernel has no IPsec support."""
     try:
         return read()
     except OSError as error:
@@ -211,7 +212,7 @@ def _dump(read: Callable[[], tuple[Item, ...]]) -> tuple[Item, ...]:
 
 
 def _selector(address: str, port: int, direction: int) -> Selector:
-    # The selector does not name our own address, because the route may change it, and nothing else checks it either.
+    # The selector omits the local address, which can change with the route and is not checked anywhere else.
     return Selector(address, None, port) if direction == IN else Selector(None, address, port)
 
 
@@ -220,7 +221,7 @@ def _neighbour(selector: Selector) -> str:
 
 
 def _local_address_towards(address: str) -> str | None:
-    """Return the local address from which the kernel sends to an address; None without a route."""
+    """Return the source address of the route to `address`, or None if there is no route."""
     try:
         return interfaces.route_to(address)[1] or None
     except OSError:

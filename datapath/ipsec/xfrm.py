@@ -1,10 +1,11 @@
-"""XFRM, the kernel's IPsec: adds, removes and lists security associations and policies.
+"""An XFRM netlink client: adds, removes and lists the kernel's IPsec security associations (SAs) and policies.
 
-It supports only what ESP for one UDP port needs. `datapath.ipsec.esp` and `datapath.ipsec.overlay_firewall_by_ipsec`
-call it, and decide which of the objects are ours; this module knows nothing of neighbours or sessions.
+It supports only transport-mode ESP for one UDP port, and plain allow and block policies. `datapath.ipsec.esp` and
+`datapath.ipsec.overlay_firewall_by_ipsec` decide which objects are ours; this module knows nothing about neighbours or
+sessions.
 
-The functions work in the network namespace of the calling thread. Messages are packed here field by field, in the
-machine's byte order; `datapath.netlink.client` exchanges them with the kernel.
+The functions operate in the network namespace of the calling thread. Messages are packed by hand in host byte order,
+because pyroute2 does not support XFRM.
 
 Source: linux/xfrm.h, linux/netlink.h; RFC 4303 (ESP), RFC 4106 (AES-GCM in ESP).
 """
@@ -23,7 +24,7 @@ NETLINK_XFRM = 6
 NEW_STATE, DELETE_STATE, GET_STATE = 0x10, 0x11, 0x12
 NEW_POLICY, DELETE_POLICY, GET_POLICY, UPDATE_POLICY = 0x13, 0x14, 0x15, 0x19
 TEMPLATES, AEAD, MARK, REPLAY_ESN = 5, 18, 21, 23
-"""Attributes of these messages."""
+"""Netlink attribute types (`XFRMA_…`)."""
 
 IN, OUT = 0, 1
 BLOCK = 1
@@ -35,8 +36,7 @@ ALGORITHM = b"rfc4106(gcm(aes))"
 KEY_SIZE, SALT_SIZE = 32, 4
 ICV_BITS = 128
 REPLAY_WINDOW = 1024
-"""In packets. 256 would be enough for one ordered flow, but packets of several cores and paths overtake one another by
-more."""
+"""In packets. 256 would be enough for one ordered flow, but multiple CPUs and paths reorder packets by more."""
 INFINITE = (1 << 64) - 1
 
 SELECTOR = struct.Struct("=16s16s4s4sHBBB3xiI")
@@ -51,12 +51,12 @@ TEMPLATE = struct.Struct("=16s4sB3xH2x16sIBBBxIII")
 ESN = struct.Struct("=6I")
 ANY = bytes(16)
 _BITS: dict[int, int] = {socket.AF_INET: 32, socket.AF_INET6: 128}
-"""Size of an address by family."""
+"""The address length in bits, by family."""
 
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """Packets that a policy or an association applies to: UDP to one port, optionally from or to one address."""
+    """The traffic selector of a policy or SA: UDP to one port, optionally from or to one address."""
 
     source: str | None
     """IP address; None for any."""
@@ -76,7 +76,7 @@ class SecurityAssociation:
     """A security association without its keys."""
 
     selector: Selector
-    """Packets that it may carry."""
+    """The traffic that it may carry."""
     source: str | None
     """Outer IP address; None for any."""
     destination: str
@@ -84,55 +84,55 @@ class SecurityAssociation:
     spi: int
     """Security parameter index."""
     reqid: int
-    """Policies with the same number may use it."""
+    """Policies with the same `reqid` may use it."""
     size_bytes: int = 0
-    """Bytes that it has carried so far."""
+    """The bytes processed so far."""
 
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """A policy that demands ESP in transport mode for all packets that the selector matches."""
+    """A policy that requires transport-mode ESP for all packets that match the selector."""
 
     selector: Selector
     direction: int
     """`IN` or `OUT`."""
     reqid: int
-    """Only associations with this number may be used."""
+    """Only SAs with this `reqid` may be used."""
     spi: int = 0
-    """The one association that may be used; 0 for any."""
+    """The SPI of the only SA that may be used; 0 for any."""
 
 
 @dataclass(frozen=True, slots=True)
 class FilterPolicy:
-    """A policy without ESP: packets that the selector matches pass unencrypted, or are dropped."""
+    """A policy without a template, which allows matching packets in plaintext or blocks them."""
 
     selector: Selector
     direction: int
     """`IN` or `OUT`."""
     priority: int
-    """Of several policies that match, the one with the lowest number counts."""
+    """If several policies match, the one with the lowest value wins."""
     is_open: bool
-    """Whether the packets pass."""
+    """True to allow the packets, False to block them."""
     family: int = socket.AF_INET
-    """Address family of the packets, also of the selector's addresses."""
+    """The address family of the packets and of the selector."""
     mark: int = 0
     """Bits that must be set in a packet's mark."""
 
 
 def add_association(association: SecurityAssociation, key: bytes) -> None:
-    """Add an association; `key` is 32 bytes and a salt of 4. Raises: OSError (FileExistsError: SPI in use)."""
+    """Add an SA; `key` is a 32-byte key and a 4-byte salt. Raises: OSError (FileExistsError: the SPI is in use)."""
     client.do(NETLINK_XFRM, NEW_STATE, CREATE | EXCLUSIVE, encode_association(association, key))
 
 
 def remove_association(association: SecurityAssociation) -> bool:
-    """Remove an association; say whether it was there. Raises: OSError."""
-    return _remove_if_there(DELETE_STATE, encode_association_id(association))
+    """Remove an SA; return whether it existed. Raises: OSError."""
+    return _remove_if_exists(DELETE_STATE, encode_association_id(association))
 
 
 def associations() -> tuple[SecurityAssociation, ...]:
-    """Return all ESP associations for a UDP port, also those of others. Raises: OSError."""
-    found = map(decode_association, client.dump(NETLINK_XFRM, GET_STATE, b"").bodies)
-    return tuple(association for association in found if association is not None)
+    """Return all ESP SAs that select a UDP port, including those of other programs. Raises: OSError."""
+    decoded = map(decode_association, client.dump(NETLINK_XFRM, GET_STATE, b"").bodies)
+    return tuple(association for association in decoded if association is not None)
 
 
 def add_policy(policy: Policy) -> None:
@@ -146,14 +146,14 @@ def replace_policy(policy: Policy) -> None:
 
 
 def remove_policy(policy: Policy) -> bool:
-    """Remove a policy, found by selector and direction; say whether it was there. Raises: OSError."""
-    return _remove_if_there(DELETE_POLICY, encode_policy_id(policy))
+    """Remove a policy, found by selector and direction; return whether it existed. Raises: OSError."""
+    return _remove_if_exists(DELETE_POLICY, encode_policy_id(policy))
 
 
 def policies() -> tuple[Policy, ...]:
-    """Return all policies that demand ESP for a UDP port, also those of others. Raises: OSError."""
-    found = map(decode_policy, client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
-    return tuple(policy for policy in found if policy is not None)
+    """Return all policies that require ESP for a UDP port, including those of other programs. Raises: OSError."""
+    decoded = map(decode_policy, client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
+    return tuple(policy for policy in decoded if policy is not None)
 
 
 def add_filter_policy(policy: FilterPolicy) -> None:
@@ -162,17 +162,17 @@ def add_filter_policy(policy: FilterPolicy) -> None:
 
 
 def remove_filter_policy(policy: FilterPolicy) -> bool:
-    """Remove a policy, found by selector, direction and mark; say whether it was there. Raises: OSError."""
-    return _remove_if_there(DELETE_POLICY, encode_filter_policy_id(policy))
+    """Remove a policy, found by selector, direction and mark; return whether it existed. Raises: OSError."""
+    return _remove_if_exists(DELETE_POLICY, encode_filter_policy_id(policy))
 
 
 def filter_policies() -> tuple[FilterPolicy, ...]:
-    """Return all policies without ESP for a UDP port, also those of others. Raises: OSError."""
-    found = map(decode_filter_policy, client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
-    return tuple(policy for policy in found if policy is not None)
+    """Return all allow and block policies for a UDP port, including those of other programs. Raises: OSError."""
+    decoded = map(decode_filter_policy, client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
+    return tuple(policy for policy in decoded if policy is not None)
 
 
-def _remove_if_there(kind: int, payload: bytes) -> bool:
+def _remove_if_exists(kind: int, payload: bytes) -> bool:
     try:
         client.do(NETLINK_XFRM, kind, 0, payload)
     except (FileNotFoundError, ProcessLookupError):
@@ -206,16 +206,16 @@ def encode_association_id(association: SecurityAssociation) -> bytes:
 
 
 def decode_association(payload: bytes) -> SecurityAssociation | None:
-    """Return the association of an answer; None when it is not one that this module can describe."""
+    """Parse an SA from a netlink response; return None if it is of a kind that this module does not support."""
     if len(payload) < STATE_SIZE:
         return None
     selector = _read_selector(payload)
     destination, spi, protocol = ID.unpack_from(payload, SELECTOR.size)
-    at = SELECTOR.size + ID.size
-    source = payload[at : at + 16]
-    size_bytes = CURRENT.unpack_from(payload, at + 16 + len(LIFETIME))[0]
-    at += 16 + len(LIFETIME) + CURRENT.size
-    _, reqid, family, mode, _, _ = STATE_REST.unpack_from(payload, at)
+    offset = SELECTOR.size + ID.size
+    source = payload[offset : offset + 16]
+    size_bytes = CURRENT.unpack_from(payload, offset + 16 + len(LIFETIME))[0]
+    offset += 16 + len(LIFETIME) + CURRENT.size
+    _, reqid, family, mode, _, _ = STATE_REST.unpack_from(payload, offset)
     if selector is None or (protocol, family, mode) != (ESP, selector.family, TRANSPORT) or spi == bytes(4):
         return None
     target = _read_address(destination, family)
@@ -231,9 +231,20 @@ def encode_policy(policy: Policy) -> bytes:
     body = _selector(policy.selector) + LIFETIME + CURRENT.pack(0, 0, 0, 0)
     body += POLICY_REST.pack(0, 0, policy.direction, 0, 0, 0)
     assert len(body) == POLICY_SIZE, "struct xfrm_userpolicy_info"
-    every, family = 0xFFFFFFFF, policy.selector.family
+    all_algorithms, family = 0xFFFFFFFF, policy.selector.family
     template = TEMPLATE.pack(
-        ANY, policy.spi.to_bytes(4, "big"), ESP, family, ANY, policy.reqid, TRANSPORT, 0, 0, every, every, every
+        ANY,
+        policy.spi.to_bytes(4, "big"),
+        ESP,
+        family,
+        ANY,
+        policy.reqid,
+        TRANSPORT,
+        0,
+        0,
+        all_algorithms,
+        all_algorithms,
+        all_algorithms,
     )
     return body + attribute(TEMPLATES, template)
 
@@ -244,7 +255,7 @@ def encode_policy_id(policy: Policy) -> bytes:
 
 
 def decode_policy(payload: bytes) -> Policy | None:
-    """Return the policy of an answer; None when it is not one that this module can describe."""
+    """Parse a policy from a netlink response; return None if it is of a kind that this module does not support."""
     if len(payload) < POLICY_SIZE:
         return None
     selector = _read_selector(payload)
@@ -271,17 +282,17 @@ def encode_filter_policy_id(policy: FilterPolicy) -> bytes:
 
 
 def decode_filter_policy(payload: bytes) -> FilterPolicy | None:
-    """Return the filter policy of an answer; None when it is not one that this module can describe."""
+    """Parse a filter policy from a netlink response; return None if it is of any other kind."""
     if len(payload) < POLICY_SIZE:
         return None
     family = SELECTOR.unpack_from(payload)[4]
     selector = _read_selector(payload)
-    at = SELECTOR.size + len(LIFETIME) + CURRENT.size
-    priority, _, direction, action, _, _ = POLICY_REST.unpack_from(payload, at)
-    found = attributes(payload[POLICY_SIZE:])
-    if selector is None or TEMPLATES in found or direction not in (IN, OUT) or action not in (0, BLOCK):
+    offset = SELECTOR.size + len(LIFETIME) + CURRENT.size
+    priority, _, direction, action, _, _ = POLICY_REST.unpack_from(payload, offset)
+    attrs = attributes(payload[POLICY_SIZE:])
+    if selector is None or TEMPLATES in attrs or direction not in (IN, OUT) or action not in (0, BLOCK):
         return None
-    mark = found.get(MARK, bytes(8))
+    mark = attrs.get(MARK, bytes(8))
     if mark[:4] != mark[4:]:
         return None
     return FilterPolicy(selector, direction, priority, action == 0, family, int.from_bytes(mark[:4], sys.byteorder))
@@ -309,15 +320,15 @@ def _selector(selector: Selector, family: int | None = None) -> bytes:
 
 def _read_selector(payload: bytes) -> Selector | None:
     fields = SELECTOR.unpack_from(payload)
-    destination, source, to_port, from_port, family, size_of_destination, size_of_source, protocol, device, _ = fields
+    destination, source, dport, sport, family, destination_bits, source_bits, protocol, device, _ = fields
     if family not in _BITS or (protocol, device) != (socket.IPPROTO_UDP, 0):
         return None
-    if to_port[2:] != b"\xff\xff" or from_port != bytes(4):
+    if dport[2:] != b"\xff\xff" or sport != bytes(4):
         return None
-    for address, size in ((source, size_of_source), (destination, size_of_destination)):
+    for address, size in ((source, source_bits), (destination, destination_bits)):
         if size != (0 if address == ANY else _BITS[family]):
             return None
-    port = int.from_bytes(to_port[:2], "big")
+    port = int.from_bytes(dport[:2], "big")
     return Selector(_read_address(source, family), _read_address(destination, family), port)
 
 

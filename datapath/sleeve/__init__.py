@@ -1,1 +1,1 @@
-"""The sleeve: a process that carries frames between hosts over UDP or TCP, where VXLAN does not get through."""
+"""The sleeve: the userspace transport, which carries frames between hosts over UDP or TCP where VXLAN does not work."""

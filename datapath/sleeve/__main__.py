@@ -1,9 +1,9 @@
-"""Starts the sleeve's worker: `python -m datapath.sleeve TAP HOST PORT DIRECTORY`.
+"""The entry point of the sleeve process (the worker): `python -m datapath.sleeve TAP HOST PORT DIRECTORY`.
 
-The agent starts this process, with the control socket as standard input. The worker outlives its agent, and the next
-worker finds it in the directory.
+The agent starts it with the control socket as standard input. The worker outlives its agent, and the next worker finds
+it through a socket in DIRECTORY.
 
-Secrets never appear on the command line, in the environment or in a core file.
+Secrets never appear on the command line, in the environment or in a core dump.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from datapath.sleeve.privileges import disable_core_dumps, drop_privileges
 from datapath.sleeve.worker import Worker
 
 NICENESS = -11
-"""Frames should not wait for other processes, just as they do not where the kernel forwards them. On a host whose
-processors were all busy, this made TCP 1.7 times as fast."""
+"""Like kernel forwarding, the sleeve should not have to wait for other processes. On a host with all CPUs busy, this
+priority made TCP 1.7 times as fast."""
 AUTOGROUP = Path("/proc/self/autogroup")
-"""Some kernels share processor time between sessions instead of processes. There the niceness must be set in this file
-(sched(7)). It applies to the whole session, so the agent gives this process one of its own."""
+"""With autogroup scheduling, CPU time is shared between sessions rather than processes, and the nice value must be set
+in this file (sched(7)). It applies to the whole session, so the agent starts this process in its own."""
 
 
 def main() -> int:
@@ -42,18 +42,19 @@ def main() -> int:
 
 def _serve(control: socket.socket, config: Place, directory: str) -> int:
     """Run a worker; return the exit status."""
-    what = f"{config.tap}, UDP {config.host}:{config.port}"
+    context = f"{config.tap}, UDP {config.host}:{config.port}"
     try:
-        # The answer is cached. Later no file may be readable: the root folder of a Docker plugin is closed to others.
+        # Cache the result now. /proc may be unreadable later, because only root can enter a Docker plugin's root
+        # directory.
         is_aegis_fast()
         worker = Worker(control, config, directory)
-        what = "the agent needs the capabilities SETUID and SETGID so that the sleeve can drop root privileges"
+        context = "the agent needs the capabilities SETUID and SETGID so that the sleeve can drop root privileges"
         drop_privileges(config.port)
-        what = config.tap
+        context = config.tap
         worker.run()
     except OSError as error:
         with contextlib.suppress(OSError):
-            control.send(encode(Failed(f"{what}: {os.strerror(error.errno or 0)}")))
+            control.send(encode(Failed(f"{context}: {os.strerror(error.errno or 0)}")))
         return 1
     return 0
 

@@ -1,6 +1,6 @@
-"""Memory that the kernel, C functions and Python share. Encoder and decoder keep frames and datagrams in it.
+"""Fixed buffers that are shared by system calls, C code and Python, for the frames and datagrams of the sleeve.
 
-Creating a `memoryview` takes Python as long as encrypting a small datagram, so views are cached by their spacing.
+Creating a `memoryview` takes as long as encrypting a small datagram, so views are cached by their spacing (stride).
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ class Buffer:
     """Memory of a fixed size at a fixed address."""
 
     def __init__(self, size: int, before: int = 0) -> None:
-        """`before` is the number of bytes in front of offset 0, which only `data` and `pointer` reach."""
+        """`before` is the headroom in front of offset 0, which is accessible only through `data` and `pointer`."""
         assert size % 8 == before % 8 == 0, "the buffer is also accessed as 64-bit words"
         assert sys.byteorder == "little", "headers are read as native words"
         self.data = bytearray(before + size)
         """The memory; never resized."""
         self.view = memoryview(self.data)[before:]
-        """All of it as bytes."""
+        """The buffer as bytes."""
         self.words = self.view.cast("Q")
-        """All of it as numbers of 8 bytes."""
+        """The buffer as 64-bit words."""
         self._base = ffi.from_buffer("unsigned char[]", self.data) + before
         self._before, self._size = before, size
         self._slices: dict[tuple[int, int, int], list[memoryview]] = {}
@@ -44,27 +44,27 @@ class Buffer:
 
     def slices(self, spacing: int, size: int, shift: int = 0) -> list[memoryview]:
         """Return views of `size` bytes at the offsets `shift`, `shift` + `spacing` and so on, as many as fit."""
-        found = self._slices.get((spacing, size, shift))
-        if found is None:
+        views = self._slices.get((spacing, size, shift))
+        if views is None:
             if len(self._slices) >= SPACINGS_MAX:
                 self._slices.clear()
-            found = [self.view[at : at + size] for at in range(shift, self._size - size + 1, spacing)]
-            self._slices[spacing, size, shift] = found
-        return found
+            views = [self.view[at : at + size] for at in range(shift, self._size - size + 1, spacing)]
+            self._slices[spacing, size, shift] = views
+        return views
 
     def headers(self, spacing: int, count: int, at: int = 0) -> tuple[list[int], list[int]]:
-        """Return the headers of `count` datagrams, each as two numbers of 8 bytes.
+        """Return the headers of `count` datagrams as two lists: their first and their second 64-bit words.
 
-        The first datagram is at the offset `at`, and each other one `spacing` bytes after the previous one.
+        The first datagram is at offset `at`, and the others follow every `spacing` bytes.
         """
         if count == 1 and at % 8 == 0:
             return [self.words[at // 8]], [self.words[at // 8 + 1]]
         if spacing % 8 or at % 8:
-            both = [
-                int.from_bytes(self.data[place : place + HEADER_SIZE], "little")
-                for place in range(at, at + count * spacing, spacing)
+            headers = [
+                int.from_bytes(self.data[offset : offset + HEADER_SIZE], "little")
+                for offset in range(at, at + count * spacing, spacing)
             ]
-            return [word & 0xFFFF_FFFF_FFFF_FFFF for word in both], [word >> 64 for word in both]
+            return [word & 0xFFFF_FFFF_FFFF_FFFF for word in headers], [word >> 64 for word in headers]
         start, step = at // 8, spacing // 8
         stop = start + (count - 1) * step + 1
         return self.words[start:stop:step].tolist(), self.words[start + 1 : stop + 1 : step].tolist()

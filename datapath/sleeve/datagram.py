@@ -1,22 +1,21 @@
-"""Format of the sleeve's datagrams: a header of 16 bytes, a body, and a tag that authenticates both.
+"""The wire format of sleeve datagrams: a 16-byte header, a body, and a tag that authenticates both.
 
     byte 0      kind (bits 0-2), cipher (3-5), epoch (6-7)
-    byte 1      SEG: bytes of the template, else 0
-    byte 2-5    the receiver's tunnel: the first half of `keys.tag`
-    byte 6      SEG, FRAG: position of the datagram in its run, from 0
-    byte 7      SEG, FRAG: number of datagrams in the run; else 1
-    byte 8-15   counter, little-endian; a sender never uses one twice in a session
+    byte 1      SEG: size of the template; otherwise 0
+    byte 2-5    the receiver's tunnel ID: the first half of `keys.tag`
+    byte 6      SEG, FRAG: index of the datagram in its run, from 0
+    byte 7      SEG, FRAG: number of datagrams in the run; otherwise 1
+    byte 8-15   counter, little-endian; never reused within a session
 
-There are four kinds:
+A run is a series of datagrams with consecutive counters that carry one frame. There are four kinds of datagram:
 
-    SEG      One super-frame of TCP or UDP, as a run of datagrams with successive counters. Each body has all headers,
-             the template (virtio-net header, Ethernet, tags, IP, TCP or UDP), and a slice of the payload. So each can
-             be delivered without the others.
-    PACK     Several small frames: `size (2 bytes), frame`, until a size of 0 or the end.
-    FRAG     A piece of one frame, which is delivered only when all pieces have arrived.
+    SEG      A segment of a TCP or UDP super-frame (GSO). Each body has the template, which is a copy of all headers
+             (virtio-net, Ethernet, tags, IP, TCP or UDP), and a slice of the payload, so it can be delivered alone.
+    PACK     Several small frames: `size (2 bytes), frame`, until a size of 0 or the end of the body.
+    FRAG     A fragment of a frame, which is delivered only after all fragments have arrived.
     CONTROL  A message between two workers (`probe`).
 
-Encoder and decoder use this module to build headers and to find runs among the datagrams received.
+The encoder uses this module to build headers, and the decoder to find runs among the received datagrams.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ KEY_MASK = 0xFFFF_FFFF_00F8
 POSITION_AT, TOTAL_AT = 6, 7
 """Offsets of two fields in the header."""
 RUN_MAX = 255
-"""Most datagrams in a run; the field has 8 bits."""
+"""The maximum number of datagrams in a run; the field has 8 bits."""
 SIZE_MIN = HEADER_SIZE + min(TAG_SIZES.values())
 """Size of the smallest valid datagram in bytes."""
 STEP = 1 << 48
@@ -74,7 +73,7 @@ class Run(NamedTuple):
 
     @property
     def receiver(self) -> int:
-        """The number that the receiver finds the tunnel by."""
+        """The ID by which the receiver looks up the tunnel."""
         return self.word >> 16 & 0xFFFF_FFFF
 
     @property
@@ -89,7 +88,7 @@ class Run(NamedTuple):
 
 
 def key_name(cipher: int, epoch: int) -> int:
-    """Return the bits of a header that name the key."""
+    """Return the header bits that identify the key."""
     return cipher << 3 | (epoch & 3) << 6
 
 
@@ -97,13 +96,13 @@ def runs(words: list[int], counters: list[int]) -> Iterator[Run]:
     """Split headers, in order of arrival, into runs."""
     count = len(words)
     word, counter = words[0], counters[0]
-    # Nearly always all datagrams are one run. Two comparisons of lists, which run in C, find that out quickly.
-    # Python's integers do not wrap around at 64 bits, so headers that do are no run.
+    # Fast path: almost always, all datagrams form one run, which two list comparisons in C detect. Python integers do
+    # not wrap at 64 bits, so headers that wrap around are not treated as a run.
     if counters == list(range(counter, counter + count)) and words == list(range(word, word + count * STEP, STEP)):
         yield Run(word, counter, count)
         return
     start = 0
-    for here in range(1, count + 1):
-        if here == count or counters[here] != counters[here - 1] + 1 or words[here] != words[here - 1] + STEP:
-            yield Run(words[start], counters[start], here - start)
-            start = here
+    for index in range(1, count + 1):
+        if index == count or counters[index] != counters[index - 1] + 1 or words[index] != words[index - 1] + STEP:
+            yield Run(words[start], counters[start], index - start)
+            start = index

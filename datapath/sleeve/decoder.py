@@ -1,13 +1,13 @@
-"""Decoder of the sleeve: decrypts datagrams and turns them into frames and messages (`datagram` describes the format).
+"""The sleeve's receive path: authenticates and decrypts datagrams into frames and control messages.
 
-The worker receives datagrams into `Decoder.inbox` and calls `open`. Frames go to the callback `deliver`, which writes
-them to the TAP, and messages to `on_message`. Only authentic datagrams that are new and within all bounds are
-delivered. All others are counted by reason (`Drop`).
+`datagram` describes the format. The worker receives into `Decoder.inbox` and calls `open`. Frames go to the `deliver`
+callback, which writes them to the TAP device, and control messages go to `on_message`. Datagrams that are forged,
+replayed or malformed are dropped and counted by reason (`Drop`).
 
-A super-frame arrives as a run of datagrams. To be fast, no payload is copied. The datagrams are decrypted in descending
-order: each leaves its template in front of its slice, where the next decryption puts back the end of the previous
-slice. After a whole run, the super-frame is as it was sent. Without encryption it stays where it is, and the kernel
-gathers template and slices. If only a part of a run arrives, that part gets a corrected header (`frame.fix_run`).
+A super-frame arrives as a run of datagrams, and is reassembled without copying the payload. The datagrams are decrypted
+from last to first: each writes its template in front of its slice, and the next decryption overwrites that with the end
+of the preceding slice. Without encryption, the slices stay in place and are passed to the kernel as an iovec. If only
+part of a run arrives, that part is delivered with corrected headers (`frame.fix_run`).
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from datapath.sleeve.reassembly import Reassembly
 from datapath.sleeve.replay import Replay
 
 IN_SIZE = 3 << 16
-"""Bytes of datagrams that can be decoded at a time."""
+"""The number of bytes of datagrams that can be decoded at a time."""
 SLICE_MIN = 64
-"""Runs with smaller slices, in bytes, are decoded one datagram at a time. Correct senders make none, and the prepared
-pointers of each would need memory."""
+"""Runs with slices of fewer bytes are decoded one datagram at a time. A correct sender never produces them, and caching
+their arguments would waste memory."""
 
 
 class Drop(Enum):
-    """Why datagrams, or frames in them, were not delivered."""
+    """Why datagrams, or frames in them, were dropped. The values appear in metric labels, so they must not change."""
 
     SHORT = "too short for a datagram"
     STRANGER = "for no tunnel of ours"
@@ -44,21 +44,21 @@ class Drop(Enum):
 
 
 class ReceiveState:
-    """The receiving state of one tunnel: keys, and the counters seen."""
+    """The receive state of one tunnel: its keys and its replay window."""
 
     def __init__(self, keys: ReceiveKeys, receiver: int, number: int, newest: int = 0) -> None:
         self.keys = keys
         self.receiver = receiver
-        """32 bits by which datagrams name this tunnel."""
+        """The 32-bit tunnel ID in datagram headers."""
         self.number = number
-        """The neighbour's short id."""
+        """The neighbour's short ID."""
         self.replay = Replay(newest)
         self.bytes = 0
         """Bytes of all authentic datagrams so far."""
 
 
 class Decoder:
-    """Decodes series of datagrams of one size, of any tunnel."""
+    """Decodes batches of equally sized datagrams, as delivered by UDP GRO, for all tunnels."""
 
     def __init__(
         self,
@@ -66,8 +66,8 @@ class Decoder:
         on_message: Callable[[ReceiveState, bytes], None],
         clock: Callable[[], int],
     ) -> None:
-        """Frames go to `deliver`, messages to `on_message`; what `deliver` gets is overwritten afterwards. `clock`
-        tells milliseconds of a clock that never goes back."""
+        """Frames go to `deliver`, whose buffers are reused after it returns, and control messages go to `on_message`.
+        `clock` returns monotonic milliseconds."""
         self.tunnels: dict[int, ReceiveState] = {}
         """All tunnels, by `ReceiveState.receiver`."""
         self.drops = dict.fromkeys(Drop, 0)
@@ -76,9 +76,9 @@ class Decoder:
         self.inbox = Buffer(IN_SIZE)
         """The datagrams as they were received."""
         self.ordinary_key: int | None = None
-        """What the last datagram with ordinary frames says of its key and its receiver (`datagram.KEY_MASK`)."""
+        """The key and tunnel bits (`datagram.KEY_MASK`) of the last datagram that carried ordinary frames."""
         self.out = Buffer(IN_SIZE)
-        """Decrypted frames; free after they were delivered."""
+        """The decrypted frames. The buffer is reused once they have been delivered."""
         self._opened = self.out.pointer(0)
         self._deliver = deliver
         self._handle_message = on_message
@@ -101,13 +101,13 @@ class Decoder:
         words, counters = self.inbox.headers(spacing, count, at)
         if words[0] & KIND_MASK in (PACK, CONTROL) and (count == 1 or words.count(words[0]) == count):
             return self._open_bundles(words[0], counters, at, total, spacing)
-        heard = None
+        authenticated = None
         for run in datagram.runs(words, counters):
             size = min(total, run.length * spacing)
-            heard = self._open_run(run, at, size, spacing) or heard
+            authenticated = self._open_run(run, at, size, spacing) or authenticated
             at += run.length * spacing
             total -= size
-        return heard
+        return authenticated
 
     def _open_run(self, run: Run, at: int, size: int, spacing: int) -> ReceiveState | None:
         tunnel = self.tunnels.get(run.receiver)
@@ -123,10 +123,10 @@ class Decoder:
         if last < overhead + run.template or run.length + run.position > run.total:
             self.drops[Drop.IMPOSSIBLE] += run.length
             return None
-        every = (1 << run.length) - 1
+        all_fresh = (1 << run.length) - 1
         fresh = tunnel.replay.fresh(run.counter, run.length)
         slice_size = spacing - overhead - run.template
-        if run.kind in (SEG, FRAG) and (run.length == 1 or (fresh == every and slice_size >= SLICE_MIN)):
+        if run.kind in (SEG, FRAG) and (run.length == 1 or (fresh == all_fresh and slice_size >= SLICE_MIN)):
             if fresh == 0:
                 self.drops[Drop.REPLAYED] += 1
                 return None
@@ -139,22 +139,22 @@ class Decoder:
                 return self._open_bundles(run.word, [run.counter], at, size, size)
             self.drops[Drop.IMPOSSIBLE] += 1
             return None
-        return self._open_each(run, at, size, spacing)
+        return self._open_individually(run, at, size, spacing)
 
-    def _open_each(self, run: Run, at: int, size: int, spacing: int) -> ReceiveState | None:
-        """Decode the datagrams of a run one by one: some are not new or not authentic, or their kind has no runs."""
+    def _open_individually(self, run: Run, at: int, size: int, spacing: int) -> ReceiveState | None:
+        """Decode a run one datagram at a time, because some are replayed or forged, or their kind has no runs."""
         if run.length == 1:
             self.drops[Drop.FORGED] += 1
             return None
-        heard = None
+        authenticated = None
         for index in range(run.length):
             one = Run(run.word + index * datagram.STEP, run.counter + index, 1)
-            here = min(spacing, size - index * spacing)
-            heard = self._open_run(one, at + index * spacing, here, here) or heard
-        return heard
+            length = min(spacing, size - index * spacing)
+            authenticated = self._open_run(one, at + index * spacing, length, length) or authenticated
+        return authenticated
 
     def _open_whole(self, tunnel: ReceiveState, aead: Aead, run: Run, at: int, spacing: int, last: int) -> bool:
-        """Decode a run in which every datagram is new; say whether all are authentic."""
+        """Decode a run that contains no replayed datagram; return whether all are authentic."""
         overhead = HEADER_SIZE + aead.tag_size
         slice_size = spacing - overhead - run.template if run.length > 1 else 0
         if aead.token and run.kind == SEG and run.total == run.length > 1 and (spacing | at) % 8 == 0:
@@ -162,7 +162,7 @@ class Decoder:
         open_, end = aead.open, run.length - 1
         if open_(*self._open_arguments(aead, at + end * spacing, last, end * slice_size)) != 0:
             return False
-        # The last datagram was authentic. So nobody without the key can make this fill the cache with useless entries.
+        # The last datagram was authentic, so an attacker without the key cannot fill this cache.
         steps = aead.prepared_run(at, spacing, slice_size)
         for index in range(len(steps), end):
             steps.append(self._open_arguments(aead, at + index * spacing, spacing, index * slice_size))
@@ -171,12 +171,12 @@ class Decoder:
                 return False
         self._accept(tunnel, run.counter, run.length, run.epoch, (run.length - 1) * spacing + last)
         body = end * slice_size + last - overhead
-        (self._take_segments if run.kind == SEG else self._take_pieces)(tunnel, run, body, slice_size)
+        (self._deliver_segments if run.kind == SEG else self._deliver_fragments)(tunnel, run, body, slice_size)
         return True
 
-    def _open_arguments(self, aead: Aead, at: int, size: int, place: int) -> Arguments:
+    def _open_arguments(self, aead: Aead, at: int, size: int, out_offset: int) -> Arguments:
         header = self.inbox.pointer(at)
-        return aead.prepare_open(header, header + HEADER_SIZE, size - HEADER_SIZE, self.out.pointer(place))
+        return aead.prepare_open(header, header + HEADER_SIZE, size - HEADER_SIZE, self.out.pointer(out_offset))
 
     def _gather_whole(self, tunnel: ReceiveState, aead: Aead, run: Run, at: int, spacing: int, last: int) -> bool:
         """Do the same as `_open_whole` for an unencrypted super-frame."""
@@ -190,7 +190,7 @@ class Decoder:
         slice_size = spacing - HEADER_SIZE - template - TOKEN_SIZE
         head = inbox.view[at + HEADER_SIZE : token_at]
         rest = inbox.view[end_at + HEADER_SIZE + template : end_at + last - TOKEN_SIZE]
-        if not self._is_valid_cut(head, run, template + end * slice_size + len(rest), slice_size):
+        if not self._is_valid_segment(head, run, template + end * slice_size + len(rest), slice_size):
             self.drops[Drop.MALFORMED] += run.length
             return True
         frame.restore(head, template)
@@ -206,10 +206,10 @@ class Decoder:
         tunnel.keys.heard(epoch)
         tunnel.bytes += size
 
-    def _take_segments(self, tunnel: ReceiveState, run: Run, size: int, slice_size: int) -> None:
+    def _deliver_segments(self, tunnel: ReceiveState, run: Run, size: int, slice_size: int) -> None:
         view = self.out.view[:size]
         template = run.template
-        if not self._is_valid_cut(view, run, size, slice_size):
+        if not self._is_valid_segment(view, run, size, slice_size):
             self.drops[Drop.MALFORMED] += run.length
             return
         if run.length == run.total:
@@ -221,38 +221,42 @@ class Decoder:
         self._deliver([view])
 
     @staticmethod
-    def _is_valid_cut(view: memoryview, run: Run, size: int, slice_size: int) -> bool:
-        """Say whether these `size` bytes are a valid part of a super-frame, as its sender would cut it."""
+    def _is_valid_segment(view: memoryview, run: Run, size: int, slice_size: int) -> bool:
+        """Return whether these `size` bytes are a part of a super-frame that a correct sender could have produced."""
         template = run.template
         if template < frame.L3_AT + 28 or frame.tags(view) is None:
             return False
-        noted = frame.slice_size(view)
-        is_cut = noted > 0 and (noted == slice_size if run.length > 1 else size - template <= noted)
-        if not is_cut or (run.position + run.length < run.total and size - template != noted * run.length):
+        segment_size = frame.slice_size(view)
+        is_consistent = segment_size > 0 and (
+            segment_size == slice_size if run.length > 1 else size - template <= segment_size
+        )
+        if not is_consistent or (
+            run.position + run.length < run.total and size - template != segment_size * run.length
+        ):
             return False
-        # This code or the kernel will correct the header later, which is possible only for a supported one.
+        # The headers will be rewritten here or by the kernel, which is possible only for supported ones.
         return frame.template_size(view) == template
 
-    def _take_pieces(self, tunnel: ReceiveState, run: Run, size: int, slice_size: int) -> None:
+    def _deliver_fragments(self, tunnel: ReceiveState, run: Run, size: int, slice_size: int) -> None:
         if run.length == run.total:
-            self._take_frame(tunnel, self.out.view[:size])
+            self._deliver_frame(tunnel, self.out.view[:size])
             return
         key = (run.receiver, run.counter - run.position)
-        size_of_one = slice_size or size
+        fragment_size = slice_size or size
         for index in range(run.length):
-            piece = bytes(self.out.view[index * size_of_one : min(size, (index + 1) * size_of_one)])
-            whole = self.pieces.add(key, run.position + index, run.total, piece, self._clock())
-            if whole is not None:
-                self._take_frame(tunnel, memoryview(bytearray(whole)))
+            fragment = bytes(self.out.view[index * fragment_size : min(size, (index + 1) * fragment_size)])
+            reassembled = self.pieces.add(key, run.position + index, run.total, fragment, self._clock())
+            if reassembled is not None:
+                self._deliver_frame(tunnel, memoryview(bytearray(reassembled)))
 
-    def _take_frame(self, tunnel: ReceiveState, view: memoryview) -> None:
+    def _deliver_frame(self, tunnel: ReceiveState, view: memoryview) -> None:
         if len(view) > frame.FRAME_SIZE_MAX or not frame.replace_via(view, tunnel.number):
             self.drops[Drop.MALFORMED] += 1
             return
         self._deliver([view])
 
     def _open_bundles(self, word: int, counters: list[int], at: int, total: int, spacing: int) -> ReceiveState | None:
-        """Decode datagrams with small frames or with messages; `word` begins each of their headers."""
+        """Decode PACK or CONTROL datagrams whose headers all begin with `word`."""
         tunnel = self.tunnels.get(word >> 16 & 0xFFFF_FFFF)
         if tunnel is None:
             self.drops[Drop.STRANGER] += len(counters)
@@ -261,42 +265,42 @@ class Decoder:
         if aead is None:
             self.drops[Drop.KEY] += len(counters)
             return None
-        heard, overhead, template = None, HEADER_SIZE + aead.tag_size, word >> 8 & 0xFF
+        authenticated, overhead, template = None, HEADER_SIZE + aead.tag_size, word >> 8 & 0xFF
         replay, pointer, opened = tunnel.replay, self.inbox.pointer, self._opened
-        is_possible = word >> 48 & 0xFF < word >> 56
+        is_valid_position = word >> 48 & 0xFF < word >> 56
         for counter in counters:
             size, header = min(spacing, total), pointer(at)
-            if not is_possible or size < overhead + template:
+            if not is_valid_position or size < overhead + template:
                 self.drops[Drop.IMPOSSIBLE] += 1
             elif counter < replay.top and replay.fresh(counter, 1) == 0:
                 self.drops[Drop.REPLAYED] += 1
             elif aead.open(*aead.prepare_open(header, header + HEADER_SIZE, size - HEADER_SIZE, opened)):
                 self.drops[Drop.FORGED] += 1
             else:
-                heard = tunnel
+                authenticated = tunnel
                 self._accept(tunnel, counter, 1, word >> 6 & 3, size)
                 if word & KIND_MASK == CONTROL:
                     self._handle_message(tunnel, bytes(self.out.view[: size - overhead]))
                 else:
                     self.ordinary_key = word & KEY_MASK
-                    self._take_bundle(tunnel, size - overhead)
+                    self._deliver_bundle(tunnel, size - overhead)
             at += spacing
             total -= spacing
-        return heard
+        return authenticated
 
-    def _take_bundle(self, tunnel: ReceiveState, body: int) -> None:
-        data, view, here = self.out.data, self.out.view, 0
-        while here + 2 <= body:
-            length = data[here] | data[here + 1] << 8
-            here += 2
+    def _deliver_bundle(self, tunnel: ReceiveState, body: int) -> None:
+        data, view, offset = self.out.data, self.out.view, 0
+        while offset + 2 <= body:
+            length = data[offset] | data[offset + 1] << 8
+            offset += 2
             if length == 0:
                 break
-            if here + length > body:
+            if offset + length > body:
                 self.drops[Drop.MALFORMED] += 1
                 break
-            part = view[here : here + length]
+            part = view[offset : offset + length]
             if frame.replace_via(part, tunnel.number):
                 self._deliver([part])
             else:
                 self.drops[Drop.MALFORMED] += 1
-            here += length
+            offset += length

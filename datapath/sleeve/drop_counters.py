@@ -1,4 +1,4 @@
-"""Counts what a worker has dropped and refused, by reason; the agent shows the counts."""
+"""Counts a worker's drops and errors by reason. The reasons are exported as metric labels, so they must not change."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class DropCounters:
     def __init__(self) -> None:
         self._counts: dict[str, int] = {}
         self.overrun = 0
-        """Datagrams dropped by sockets that are closed by now, because their buffers were full."""
+        """Receive buffer overruns of sockets that have since been closed."""
 
     def count(self, what: str, times: int = 1) -> None:
         """Add to a count."""

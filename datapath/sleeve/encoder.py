@@ -1,18 +1,17 @@
-"""Encoder of the sleeve: turns frames into encrypted datagrams (`datagram` describes their format).
+"""The sleeve's transmit path: encapsulates and encrypts frames into datagrams (`datagram` describes the format).
 
-The worker reads a frame from the TAP into `Encoder.frame`, and calls the method for its kind:
+The worker reads a frame from the TAP device into `Encoder.frame`, and calls the method for its kind:
 
-- Small frames to one neighbour are collected in one datagram (`bundle`, `close`).
-- A super-frame, which the kernel would cut into segments, is cut into one datagram for each slice of its payload
-  (`seal_super_frame`).
-- Any other frame that is too large is sent in pieces (`seal_fragments`).
+* Small frames for one neighbour are bundled into one datagram (`bundle`, `close`).
+* A super-frame (GSO) is split into one datagram per slice of its payload (`seal_super_frame`).
+* Any other frame that is too large is fragmented (`seal_fragments`).
 
-The result is always a series of datagrams of one size, one behind the other in memory (the last one may be shorter).
-The kernel cuts it into single datagrams (UDP_SEGMENT).
+The result is always a batch of equally sized datagrams, of which the last may be shorter. The kernel splits the batch
+with UDP GSO (`UDP_SEGMENT`).
 
-To be fast, no payload is copied. The slices of a super-frame are encrypted in ascending order. Before each, its headers
-(the template) are written over the end of the previous slice, which is encrypted already. Without encryption, the
-super-frame stays where it is, and the kernel gathers header, template, slice and token of each datagram.
+The payload is never copied. The slices of a super-frame are encrypted from first to last, and before each one the
+headers (the template) are written over the end of the previous slice, which is already encrypted. Without encryption,
+the super-frame stays in place, and each datagram's header, template, slice and token are passed as an iovec.
 """
 
 from __future__ import annotations
@@ -30,46 +29,46 @@ from datapath.sleeve.datagram import CONTROL, FRAG, PACK, RUN_MAX, SEG, STEP
 from datapath.sleeve.keys import SendKeys
 
 CAPACITY_MIN = 544
-"""Bytes of UDP payload that every path can carry: the 576 of IPv4 without IP and UDP headers, as a multiple of 8."""
+"""The UDP payload that every path can carry: IPv4's 576 bytes minus the headers, rounded down to a multiple of 8."""
 CAPACITY_MAX = 65_504
-"""Bytes of UDP payload that UDP over IPv4 can carry, a multiple of 8."""
+"""The largest UDP payload over IPv4, rounded down to a multiple of 8."""
 SEGMENTS_MAX = 64
-"""Most datagrams that one call may contain on kernels before 6.9."""
+"""The maximum number of datagrams per UDP GSO send on kernels before 6.9."""
 SEND_MAX = 65_507
-"""Most bytes that the kernel accepts in one call."""
+"""The maximum number of bytes per send."""
 OUT_SIZE = 1 << 18
 """Size of the output buffer in bytes. All datagrams of the largest frame fit, even with the smallest capacity and the
 largest template."""
 BUNDLES_MAX = 40
-"""Datagrams with small frames that are collected before they are sent."""
+"""The maximum number of bundles (PACK datagrams) in one batch."""
 JOINT_SIZE = TOKEN_SIZE + HEADER_SIZE
-"""Bytes between the bodies of two unencrypted datagrams."""
+"""The gap between the bodies of two plaintext datagrams: the token of one and the header of the next."""
 JOINT_WORDS = JOINT_SIZE // 8
 GATHERS_MAX = 32
-"""Combinations of template size and slice size for which views are cached."""
+"""The number of combinations of template size and slice size for which views are cached."""
 SMALL_MAX = CAPACITY_MIN - HEADER_SIZE - max(TAG_SIZES.values()) - 2
 """Size in bytes of the largest frame that fits into one datagram on every path."""
 LENGTH = struct.Struct("<H")
 COUNTER_SPACE = 1 << 44
-"""Counters of one incarnation of a tunnel; a processor core needs years to use them up."""
+"""The number of counter values per incarnation of a tunnel. One CPU would need years to exhaust them."""
 INCARNATION_MAX = 1 << 20
-"""Limit on the incarnations of tunnels in the life of an agent."""
+"""The maximum number of tunnel incarnations during the life of an agent."""
 
 
 class SendState:
-    """The sending state of one tunnel: keys, counter and size of datagrams."""
+    """The transmit state of one tunnel: its keys, counter and datagram size."""
 
     def __init__(self, keys: SendKeys, receiver: int, incarnation: int) -> None:
-        assert 0 <= incarnation < INCARNATION_MAX, "counters would come again"
+        assert 0 <= incarnation < INCARNATION_MAX, "counters would be reused"
         self.keys = keys
         self.receiver = receiver
-        """32 bits by which the neighbour finds the tunnel of a datagram."""
+        """The 32-bit tunnel ID by which the neighbour looks up the tunnel."""
         self.counter = incarnation * COUNTER_SPACE
         """The counter of the next datagram."""
         self.end = self.counter + COUNTER_SPACE
         """The first counter that must not be used."""
         self.capacity = CAPACITY_MIN
-        """Bytes of UDP payload that get through to the neighbour; a multiple of 8."""
+        """The largest UDP payload that fits the path MTU, rounded down to a multiple of 8."""
 
     @property
     def room(self) -> int:
@@ -80,7 +79,7 @@ class SendState:
         """Reserve `count` new counters; return the first."""
         first = self.counter
         self.counter += count
-        assert self.counter <= self.end, "all counters of this incarnation are used"
+        assert self.counter <= self.end, "the counters of this incarnation are exhausted"
         return first
 
     def word(self, kind: int, template: int = 0, total: int = 1) -> int:
@@ -89,24 +88,24 @@ class SendState:
 
 
 class _Gather(NamedTuple):
-    """The parts of an unencrypted super-frame, which the kernel joins to datagrams."""
+    """The iovec of a plaintext super-frame."""
 
     datagrams: int
     """The number of datagrams."""
     spacing: int
     """Size in bytes of all datagrams but the last."""
     views: list[memoryview]
-    """For each datagram the preceding joint, the template and the slice."""
+    """For each datagram, the preceding token and header, the template and the slice."""
     rest: memoryview
     """The last slice, which may be shorter."""
 
 
 class Encoder:
-    """Encrypts one series of datagrams at a time. It must be sent before the next one begins."""
+    """Encrypts one batch of datagrams at a time. Each batch must be sent before the next is started."""
 
     def __init__(self) -> None:
         self.out = Buffer(OUT_SIZE)
-        """Encrypted datagrams; free after they were sent."""
+        """The encrypted datagrams. The buffer is reused once they have been sent."""
         self._joints = Buffer((RUN_MAX + 1) * JOINT_SIZE)
         self._gather: _Gather | None = None
         self._gathers: dict[tuple[int, int], list[memoryview]] = {}
@@ -121,7 +120,7 @@ class Encoder:
         self._open: SendState | None = None
 
     def parts(self, start: int, stop: int) -> list[memoryview]:
-        """Return the memory of a part of the series, from the start of one datagram to the end of another."""
+        """Return the iovec for a part of the batch, from the start of one datagram to the end of another."""
         gather = self._gather
         if gather is None:
             return [self.out.view[start:stop]]
@@ -138,14 +137,14 @@ class Encoder:
     def seal_super_frame(self, sending: SendState, size: int) -> tuple[int, int] | None:
         """Encrypt the super-frame in `frame`; return the total size and the spacing of its datagrams, in bytes.
 
-        None when it cannot be cut.
+        Return None if it cannot be segmented.
         """
         view = self.frame.view[:size]
         template = frame.template_size(view)
-        # The spacing is a multiple of 8, for headers are written and read as words.
+        # The spacing is a multiple of 8, because headers are accessed as 64-bit words.
         slice_size = sending.room - template
         if template and frame.gso(view) == frame.GSO_UDP:
-            # The containers' own UDP datagrams must stay whole.
+            # A container's UDP datagram must not be split between slices.
             slice_size -= slice_size % frame.gso_size(view)
         if template == 0 or slice_size <= 0 or size - template > slice_size * RUN_MAX:
             return None
@@ -155,7 +154,8 @@ class Encoder:
         return self._seal_run(sending, SEG, size, template, slice_size)
 
     def seal_fragments(self, sending: SendState, size: int) -> tuple[int, int]:
-        """Encrypt the frame in `frame` in pieces; return the total size and the spacing of the datagrams, in bytes."""
+        """Fragment and encrypt the frame in `frame`; return the total size and the spacing of the datagrams, in
+        bytes."""
         return self._seal_run(sending, FRAG, size, 0, sending.room & ~7)
 
     def seal_frame(self, sending: SendState, size: int) -> memoryview:
@@ -177,7 +177,7 @@ class Encoder:
         return self._seal_one(sending, CONTROL, 0, length)
 
     def fits(self, sending: SendState, size: int) -> bool:
-        """Say whether a frame of `size` bytes goes into one datagram."""
+        """Return whether a frame of `size` bytes fits into one datagram."""
         return size + LENGTH.size <= sending.room
 
     def bundle(self, sending: SendState, size: int) -> bool:
@@ -231,7 +231,7 @@ class Encoder:
         aead = sending.keys.aead
         self._gather = None
         count = max(1, -(-(size - template) // slice_size))
-        assert count <= RUN_MAX, "more datagrams than a run has"
+        assert count <= RUN_MAX, "too many datagrams for one run"
         body = template + slice_size
         spacing = HEADER_SIZE + body + aead.tag_size
         self._write_headers(sending, sending.word(kind, template, count), count, spacing)
@@ -241,12 +241,12 @@ class Encoder:
             start = index * slice_size
             arguments = self._seal_arguments(aead, index * spacing, self.frame.pointer(start), body)
             steps.append((self.frame.view[start : start + template], arguments))
-        head, seal = bytes(self.frame.view[:template]), aead.seal
-        for place, arguments in islice(steps, last):
-            place[:] = head
+        template_bytes, seal = bytes(self.frame.view[:template]), aead.seal
+        for template_view, arguments in islice(steps, last):
+            template_view[:] = template_bytes
             seal(*arguments)
         start, rest = last * slice_size, size - last * slice_size
-        self.frame.view[start : start + template] = head
+        self.frame.view[start : start + template] = template_bytes
         seal(*self._seal_arguments(aead, last * spacing, self.frame.pointer(start), rest))
         return last * spacing + HEADER_SIZE + rest + aead.tag_size, spacing
 
@@ -269,18 +269,20 @@ class Encoder:
         return (count - 1) * spacing + HEADER_SIZE + template + len(rest) + TOKEN_SIZE, spacing
 
     def _views(self, template: int, slice_size: int) -> list[memoryview]:
-        """Return joint, template and slice of as many datagrams as a super-frame can have."""
-        found = self._gathers.get((template, slice_size))
-        if found is None:
+        """Return the iovec entries for as many datagrams as a super-frame can have, three for each."""
+        views = self._gathers.get((template, slice_size))
+        if views is None:
             if len(self._gathers) >= GATHERS_MAX:
                 self._gathers.clear()
             head = self.frame.view[:template]
             joints = self._joints.slices(JOINT_SIZE, JOINT_SIZE)
             slices = self.frame.slices(slice_size, slice_size, template)
-            # The last slice may be shorter, so `parts` puts in the real one.
-            found = [view for joint, one in zip(joints, [*slices, head], strict=False) for view in (joint, head, one)]
-            self._gathers[template, slice_size] = found
-        return found
+            # The last slice may be shorter, so `parts` substitutes the actual one.
+            views = [
+                view for joint, payload in zip(joints, [*slices, head], strict=False) for view in (joint, head, payload)
+            ]
+            self._gathers[template, slice_size] = views
+        return views
 
     def _write_headers(self, sending: SendState, word: int, count: int, spacing: int) -> None:
         first = sending.take(count)
@@ -297,7 +299,7 @@ class Encoder:
 
 
 def calls(total: int, spacing: int) -> Iterator[tuple[int, int]]:
-    """Yield start and end, in bytes, of the datagrams that can go to the kernel in one call."""
+    """Yield the start and end offsets of each group of datagrams that fits into one UDP GSO send."""
     step = spacing * max(1, min(SEGMENTS_MAX, SEND_MAX // spacing))
     for start in range(0, total, step):
         yield start, min(total, start + step)

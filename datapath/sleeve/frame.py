@@ -1,10 +1,10 @@
-"""Frames in the form that the TAP device has: virtio-net header, Ethernet, three VLAN tags, and the packet.
+"""Parses and rewrites frames in the format of the TAP device: virtio-net header, Ethernet, three VLAN tags, packet.
 
-The functions here read and change the headers of a frame in place. Encoder and decoder use them.
+The encoder and decoder use these functions to change headers in place.
 
-A super-frame is one frame of TCP or UDP with the payload of many segments, which the kernel would cut before sending.
-The sending worker cuts it into datagrams. The receiving worker makes one valid frame of any part that arrives
-(`fix_run`). Source: virtio 1.2 §5.1.6; RFC 1071, 1624 (checksums), 9293 (TCP), 8200 (IPv6).
+A super-frame is a TCP or UDP GSO frame that holds the payload of many segments. The sender splits it into datagrams,
+and the receiver builds one valid frame from whatever part arrives (`fix_run`). Source: virtio 1.2 §5.1.6; RFC 1071 and
+1624 (checksums), 9293 (TCP), 8200 (IPv6).
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from __future__ import annotations
 import struct
 
 VNET_SIZE = 10
-"""Bytes of the virtio-net header."""
+"""The size of the virtio-net header in bytes."""
 TAGS_AT = VNET_SIZE + 12
-"""Offset of the first tag's type. Its value follows, then the other two tags."""
+"""The offset of the first tag's TPID. Its TCI follows, then the other two tags."""
 L3_AT = TAGS_AT + 12 + 2
-"""Offset of the IP header, behind three tags and the Ethernet type."""
+"""The offset of the IP header, after three tags and the EtherType."""
 FRAME_SIZE_MAX = VNET_SIZE + 26 + 65_535
 """Size of the largest frame in bytes: the largest IP packet with all headers before it."""
 TAG_TYPES = (0x88A8, 0x8100)
-"""Valid types of a VLAN tag."""
+"""The valid TPIDs: 802.1ad and 802.1Q."""
 PROBE_TYPE, PROBE_TYPE_IPV6 = 0x88B5, 0x88B6
-"""Ethernet types of probes through VXLAN by IPv4 and by IPv6: IEEE's for local experiments."""
+"""The EtherTypes of probes over VXLAN with IPv4 and with IPv6: IEEE's local experimental values."""
 IPV4, IPV6 = 0x0800, 0x86DD
 NEEDS_CSUM = 1
 GSO_TCPV4, GSO_TCPV6, GSO_UDP = 1, 4, 5
@@ -42,8 +42,8 @@ _FIN_PSH, _CWR = 0x09, 0x80
 
 
 def tags(view: memoryview) -> tuple[int, int, int] | None:
-    """Return the values of the three tags, outermost first: neighbour, source, destination, each with 4 bits of
-    priority above 12 of number. None when the frame has no three tags."""
+    """Return the TCIs of the three tags, outermost first: neighbour, source and destination. Each has 4 priority bits
+    and a 12-bit short ID. Return None unless the frame has three tags."""
     if len(view) < L3_AT:
         return None
     one, via, two, source, three, destination, _ = _TAGS.unpack_from(view, TAGS_AT)
@@ -53,7 +53,7 @@ def tags(view: memoryview) -> tuple[int, int, int] | None:
 
 
 def small_via(view: memoryview) -> int:
-    """Return the number of the neighbour that a frame is for; -1 if it is a super-frame or has no three tags."""
+    """Return the short ID of a frame's next hop, or -1 if it is a super-frame or does not have three tags."""
     kind, one, via, two, three = _KIND_AND_TAGS.unpack_from(view)
     if kind & ~GSO_ECN or one not in TAG_TYPES or two not in TAG_TYPES or three not in TAG_TYPES:
         return -1
@@ -61,13 +61,13 @@ def small_via(view: memoryview) -> int:
 
 
 def set_via(view: memoryview, number: int) -> None:
-    """Write the neighbour's number into the outermost tag; its priority stays."""
+    """Write the neighbour's short ID into the outermost tag, keeping the priority bits."""
     view[TAGS_AT + 2] = view[TAGS_AT + 2] & 0xF0 | number >> 8
     view[TAGS_AT + 3] = number & 0xFF
 
 
 def replace_via(view: memoryview, number: int) -> bool:
-    """Do the same as `set_via` if the frame has three tags; say whether it has."""
+    """Like `set_via`, but only if the frame has three tags; return whether it does."""
     if len(view) < L3_AT:
         return False
     one, via, two, three = _TAG_TYPES_AND_VIA.unpack_from(view, TAGS_AT)
@@ -78,22 +78,22 @@ def replace_via(view: memoryview, number: int) -> bool:
 
 
 def ether_type(view: memoryview) -> int:
-    """Return the Ethernet type behind the tags."""
+    """Return the EtherType that follows the tags."""
     return view[L3_AT - 2] << 8 | view[L3_AT - 1]
 
 
 def gso(view: memoryview) -> int:
-    """Return the kind of a super-frame, as `GSO_TCPV4`; 0 when the frame is none."""
+    """Return the GSO type, such as `GSO_TCPV4`, or 0 if this is not a super-frame."""
     return view[1] & ~GSO_ECN
 
 
 def gso_size(view: memoryview) -> int:
-    """Return the bytes of payload per segment of a super-frame."""
+    """Return the segment size of a super-frame in bytes."""
     return view[4] | view[5] << 8
 
 
 def template_size(view: memoryview) -> int:
-    """Return the size of all headers of a super-frame, in bytes; 0 when it cannot be cut."""
+    """Return the size of all headers of a super-frame in bytes, or 0 if it cannot be segmented."""
     flags, kind, _, segment, l4, csum_offset = _VNET.unpack_from(view)
     kind &= ~GSO_ECN
     l4_at = VNET_SIZE + l4
@@ -101,10 +101,10 @@ def template_size(view: memoryview) -> int:
         return 0
     version = view[L3_AT] >> 4
     if version == 6:
-        is_plain = ether_type(view) == IPV6 and l4_at == L3_AT + 40
+        is_supported = ether_type(view) == IPV6 and l4_at == L3_AT + 40
     else:
-        is_plain = version == 4 and ether_type(view) == IPV4 and l4_at == L3_AT + (view[L3_AT] & 0xF) * 4
-    if not is_plain:
+        is_supported = version == 4 and ether_type(view) == IPV4 and l4_at == L3_AT + (view[L3_AT] & 0xF) * 4
+    if not is_supported:
         return 0
     if kind in (GSO_TCPV4, GSO_TCPV6):
         size, checksum_at = l4_at + (view[l4_at + 12] >> 4) * 4, 16
@@ -118,9 +118,9 @@ def template_size(view: memoryview) -> int:
 
 
 def set_slice(view: memoryview, size: int) -> None:
-    """Store in the template how many bytes of payload each datagram carries (the last one of a run may carry less).
+    """Store the payload size per datagram in the template. The last datagram of a run may carry less.
 
-    The number takes the place of `hdr_len`, a hint that the receiver can compute again.
+    The value replaces `hdr_len`, a hint that the receiver can recompute.
     """
     view[2] = size & 0xFF
     view[3] = size >> 8
@@ -132,7 +132,7 @@ def slice_size(view: memoryview) -> int:
 
 
 def restore(view: memoryview, template: int) -> None:
-    """Restore the header of a super-frame that has arrived whole."""
+    """Restore `hdr_len` in a super-frame that has arrived complete."""
     set_slice(view, template - VNET_SIZE)
 
 
@@ -181,14 +181,14 @@ def checksum(data: memoryview | bytes) -> int:
 
 
 def sum_words(data: memoryview | bytes) -> int:
-    """Return the sum of the 16-bit words of bytes, the last one filled up with 0."""
-    whole = len(data) & ~1
-    total: int = sum(struct.unpack(f"!{whole // 2}H", data[:whole]))
+    """Return the sum of the 16-bit words in `data`, padding the last one with zero."""
+    even_size = len(data) & ~1
+    total: int = sum(struct.unpack(f"!{even_size // 2}H", data[:even_size]))
     return total + (data[-1] << 8 if len(data) & 1 else 0)
 
 
 def fold(total: int) -> int:
-    """Return a sum of 16-bit words in ones' complement."""
+    """Fold a sum of 16-bit words into a 16-bit ones' complement sum."""
     while total >> 16:
         total = (total & 0xFFFF) + (total >> 16)
     return total

@@ -1,7 +1,7 @@
-"""Receives datagrams from neighbours, and writes their frames to the TAP device.
+"""Receives datagrams from neighbours, and writes the decoded frames to the TAP device.
 
-The worker calls `FrameReceiver.read` when a UDP socket is readable. The decoder also gets datagrams from TCP streams
-(`streams`); their frames take the same way to the TAP.
+The worker calls `FrameReceiver.read` when a UDP socket is readable. Datagrams from TCP streams (`streams`) go through
+the same decoder.
 """
 
 from __future__ import annotations
@@ -19,24 +19,24 @@ from datapath.sleeve.tap import is_gone
 from datapath.sleeve.tunnels import Tunnels
 
 RECEIVES_MAX = 64
-"""Calls to receive from one socket before the others have their turn."""
+"""The maximum number of receive calls on one socket before the others are served."""
 EMPTY = "empty datagrams"
 REFUSED = "refusals by neighbours"
 NOT_TAKEN = "frames that the kernel did not take"
 RECEIVE_MAX = 1 << 16
-"""Bytes that one call can receive."""
+"""The maximum number of bytes per receive call."""
 Series = tuple[int, int, int]
-"""Datagrams of one size, the last one perhaps shorter: offset in the inbox, total size, and spacing."""
+"""A batch of equally sized datagrams, of which the last may be shorter: inbox offset, total size and spacing."""
 SMALL_DATAGRAMS = 15
-"""After a datagram with small frames that came alone, this many are decoded without looking for more. That would take
-half as long as decoding one. Datagrams of a super-frame are always decoded together."""
+"""After a small datagram has arrived alone, this many are decoded without polling for more, because an empty receive
+costs half as much as decoding one. The datagrams of a super-frame are always decoded together."""
 
 
 class ReceiverActions(Protocol):
-    """What the receiver asks the worker to do."""
+    """The worker's callbacks for the receiver."""
 
     def handle_message(self, receiving: ReceiveState, body: bytes) -> None:
-        """Handle a message of a neighbour."""
+        """Handle a control message from a neighbour."""
 
     def connect(self, neighbour: Neighbour, remote: Address) -> None:
         """Connect a neighbour's socket to another address."""
@@ -46,10 +46,10 @@ class ReceiverActions(Protocol):
 
 
 class FrameReceiver:
-    """The way from neighbours to the kernel."""
+    """Forwards frames from neighbours to the kernel."""
 
     def __init__(self, tap: int, tunnels: Tunnels, worker: ReceiverActions, count: Callable[[str], None]) -> None:
-        """`count` notes why something was dropped."""
+        """`count` increments the drop counter for a reason."""
         self._tap = tap
         self._tunnels = tunnels
         self._worker = worker
@@ -58,23 +58,25 @@ class FrameReceiver:
         self.decoder = Decoder(self.deliver, worker.handle_message, worker.now_ms)
 
     def read(self, source: socket.socket, owner: Neighbour | None, first: Series | None = None) -> None:
-        """Receive datagrams that wait, and decode those of one size together. On a socket that is not connected to
-        a neighbour (`owner`), decode after each reception, because each may come from another address. If `first` says
-        what is in the inbox already, decode only that."""
+        """Receive the pending datagrams, and decode those of equal size as one batch.
+
+        If the socket is not connected to a neighbour (`owner`), decode after every receive, because each may come from
+        a different address. If `first` describes a batch that is already in the inbox, decode only that.
+        """
         if first is not None and owner is not None:
-            self._decode_trains([first], owner.endpoint.remote)
+            self._decode_batches([first], owner.endpoint.remote)
             return
         inbox, at = self.decoder.inbox, 0
-        trains: list[Series] = []
+        batches: list[Series] = []
         remote: Address | None = None
         for _ in range(RECEIVES_MAX):
             try:
                 size, spacing, remote = receive(source, inbox, at)
             except BlockingIOError:
-                self._small_datagrams = SMALL_DATAGRAMS * (len(trains) == 1 and self._is_small(*trains[0]))
+                self._small_datagrams = SMALL_DATAGRAMS * (len(batches) == 1 and self._is_small(*batches[0]))
                 break
             except OSError:
-                # The kernel reports here that a datagram sent earlier was refused (ICMP).
+                # This reports an ICMP error for a datagram that was sent earlier.
                 self._count(REFUSED)
                 continue
             if size == 0:
@@ -83,41 +85,41 @@ class FrameReceiver:
             if self._small_datagrams:
                 self._small_datagrams -= 1
                 if self._is_small(at, size, spacing):
-                    trains.append((at, size, spacing))
+                    batches.append((at, size, spacing))
                     break
-            start, before, usual = trains[-1] if trains else (0, 0, 0)
+            start, batch_size, batch_spacing = batches[-1] if batches else (0, 0, 0)
             # The last datagram of a super-frame is shorter than the others, and comes alone.
-            is_next = before > 0 and before % usual == 0 and at == start + before
-            if is_next and (spacing == usual or size == spacing < usual):
-                trains[-1] = (start, before + size, usual)
+            is_next = batch_size > 0 and batch_size % batch_spacing == 0 and at == start + batch_size
+            if is_next and (spacing == batch_spacing or size == spacing < batch_spacing):
+                batches[-1] = (start, batch_size + size, batch_spacing)
             else:
-                trains.append((at, size, spacing))
-            at = self._next(*trains[-1])
+                batches.append((at, size, spacing))
+            at = self._next_offset(*batches[-1])
             if owner is None or at > IN_SIZE - RECEIVE_MAX:
-                self._decode_trains(trains, remote)
-                at, trains = 0, []
+                self._decode_batches(batches, remote)
+                at, batches = 0, []
                 if source.fileno() < 0:
                     # The neighbour has moved to another address or its tunnel was removed, so the socket is closed.
                     return
-        if trains and remote is not None:
-            self._decode_trains(trains, remote)
+        if batches and remote is not None:
+            self._decode_batches(batches, remote)
 
     @staticmethod
-    def _next(at: int, size: int, spacing: int) -> int:
-        """Return where to receive after a series of datagrams."""
+    def _next_offset(at: int, size: int, spacing: int) -> int:
+        """Return the inbox offset for the next receive after a batch."""
         at += size
-        # If the last datagram was shorter, the next series starts at a new multiple of the spacing. For such positions,
-        # the decoder has prepared arguments and views.
+        # If the last datagram was shorter, start the next batch at a multiple of the spacing, because the decoder has
+        # cached arguments and views for those offsets.
         return (-(-at // spacing) * spacing + 7) & ~7 if size % spacing else at
 
     def _is_small(self, at: int, size: int, spacing: int) -> bool:
-        """Say whether this is one datagram, which contains small frames or a message."""
+        """Return whether this is a single PACK or CONTROL datagram."""
         return size == spacing and self.decoder.inbox.data[at] & KIND_MASK in (PACK, CONTROL)
 
-    def _decode_trains(self, trains: list[Series], remote: Address) -> None:
+    def _decode_batches(self, batches: list[Series], remote: Address) -> None:
         now_ms = self._worker.now_ms()
-        for train in trains:
-            receiving = self.decoder.open(*train)
+        for batch in batches:
+            receiving = self.decoder.open(*batch)
             if receiving is None:
                 continue
             neighbour = self._tunnels.by_receiver[receiving.receiver]

@@ -1,8 +1,8 @@
 """Reads frames from the TAP device and sends them to neighbours.
 
-The worker calls `FrameSender.read` when the TAP is readable. Small frames to one neighbour that wait together share
-datagrams. Looking for a frame that is not there takes as long as sending one, so frames that come singly are sent at
-once, and only now and then the sender looks whether more are waiting.
+The worker calls `FrameSender.read` when the TAP device is readable. Small frames that are queued for the same neighbour
+share datagrams. An empty read costs as much as sending a frame, so while frames arrive one at a time they are sent
+immediately, and the sender only occasionally checks whether more are queued.
 """
 
 from __future__ import annotations
@@ -19,26 +19,26 @@ from datapath.sleeve.tap import is_gone
 from datapath.sleeve.tunnels import Tunnels
 
 FRAMES_MAX = 64
-"""Frames read from the TAP before the others have their turn."""
+"""The maximum number of frames read from the TAP device before the sockets are served."""
 SINGLE_FRAMES = 15
-"""After a frame that came alone, this many are sent without looking for more."""
+"""After a frame has arrived alone, this many are sent without polling for more."""
 
 
 class SenderActions(Protocol):
-    """What the sender asks the worker to do."""
+    """The worker's callbacks for the sender."""
 
     def write_frame(self, data: bytes) -> None:
         """Write a frame to the TAP."""
 
     def take_untagged(self, view: memoryview) -> None:
-        """Handle a frame that the kernel has not sent to a neighbour."""
+        """Handle a frame without VLAN tags, which is not addressed to a neighbour."""
 
     def now_ms(self) -> int:
         """Return the time."""
 
 
 class FrameSender:
-    """The way from the kernel to neighbours."""
+    """Forwards frames from the kernel to neighbours."""
 
     def __init__(
         self,
@@ -49,18 +49,18 @@ class FrameSender:
         worker: SenderActions,
         count: Callable[[str], None],
     ) -> None:
-        """`count` notes why a frame was dropped."""
+        """`count` increments the drop counter for a reason."""
         self._tap = tap
         self._encoder = encoder
         self._tunnels = tunnels
         self._streams = streams
         self._worker = worker
         self._count = count
-        self._into = [encoder.frame.view]
+        self._read_buffers = [encoder.frame.view]
         self._single_frames = 0
         self.ordinary_to: int | None = None
-        """Short id of the neighbour to which the last ordinary frame was sent."""
-        self._too_big_answers = icmp.PacketTooBigReplies()
+        """The short ID of the neighbour to which the last ordinary frame was sent."""
+        self._too_big_replies = icmp.PacketTooBigReplies()
 
     def send(self, size: int) -> None:
         """Send the frame in the encoder's buffer."""
@@ -69,7 +69,7 @@ class FrameSender:
             self._flush()
 
     def read(self) -> None:
-        """Send one or several frames that wait. Raises: OSError when the TAP is gone."""
+        """Send one or more pending frames. Raises: OSError if the TAP device is gone."""
         if self._single_frames:
             self._single_frames -= 1
             size = self._read()
@@ -87,7 +87,7 @@ class FrameSender:
     def _read(self) -> int:
         """Read a frame; return its size, 0 when there is none."""
         try:
-            return os.readv(self._tap, self._into)
+            return os.readv(self._tap, self._read_buffers)
         except OSError as error:
             # If the device is down, there is nothing to read either.
             if is_gone(error):
@@ -95,8 +95,8 @@ class FrameSender:
             return 0
 
     def _send_small(self, size: int) -> bool:
-        """Send a small frame at once, the usual way; say whether that was possible. It does the same as `_send_frame`,
-        but in a third of the time."""
+        """The fast path for small frames; return whether it applied. It is equivalent to `_send_frame`, but takes a
+        third of the time."""
         number = frame.small_via(self._encoder.frame.view)
         neighbour = self._tunnels.by_number.get(number)
         if neighbour is None or neighbour.stream is not None or not frame.L3_AT <= size <= SMALL_MAX:
@@ -118,11 +118,11 @@ class FrameSender:
         encoder, sending = self._encoder, neighbour.sending
         if frame.gso(view):
             self._flush()
-            cut = encoder.seal_super_frame(sending, size)
-            if cut is None:
+            batch = encoder.seal_super_frame(sending, size)
+            if batch is None:
                 self._send_large(neighbour, view)
             else:
-                self._send(neighbour, *cut)
+                self._send(neighbour, *batch)
                 self.ordinary_to = tags[0] & 0xFFF
         elif encoder.fits(sending, size):
             if not encoder.bundle(sending, size):
@@ -133,19 +133,19 @@ class FrameSender:
             self._send_large(neighbour, view)
 
     def _send_large(self, neighbour: Neighbour, view: memoryview) -> None:
-        """Send a frame that needs several datagrams, or answer "too big" if it must not be fragmented."""
+        """Fragment a frame that needs several datagrams, or reply with ICMP "packet too big" if that is not allowed."""
         is_tcp = frame.gso(view) in (frame.GSO_TCPV4, frame.GSO_TCPV6)
         if not is_tcp and icmp.must_not_fragment(view, neighbour.mtu):
-            self._answer_too_big(neighbour, view)
+            self._reply_too_big(neighbour, view)
             return
         self._send(neighbour, *self._encoder.seal_fragments(neighbour.sending, len(view)))
         self._count("frames sent in pieces")
 
-    def _answer_too_big(self, neighbour: Neighbour, view: memoryview) -> None:
+    def _reply_too_big(self, neighbour: Neighbour, view: memoryview) -> None:
         self._count("frames that do not fit and must not be cut")
-        answer = self._too_big_answers.answer(view, neighbour.mtu, neighbour.wanted.number, self._worker.now_ms())
-        if answer is not None:
-            self._worker.write_frame(answer)
+        reply = self._too_big_replies.answer(view, neighbour.mtu, neighbour.wanted.number, self._worker.now_ms())
+        if reply is not None:
+            self._worker.write_frame(reply)
 
     def _flush(self) -> None:
         closed = self._encoder.close()
@@ -154,7 +154,7 @@ class FrameSender:
             self._send(self._tunnels.by_sending[sending], total, spacing)
 
     def _send(self, neighbour: Neighbour, total: int, spacing: int) -> None:
-        """Send a series of datagrams that contain frames, by the transport that works."""
+        """Send a batch of data datagrams over the neighbour's current transport."""
         if neighbour.stream is not None and neighbour.by_stream:
             self._streams.send(neighbour.stream, self._encoder, total, spacing)
         else:

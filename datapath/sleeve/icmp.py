@@ -1,8 +1,9 @@
-"""ICMP "packet too big": tells a container which size fits when its packet must not be fragmented.
+"""Generates ICMP "fragmentation needed" and ICMPv6 "packet too big" errors for packets that exceed the tunnel's MTU.
 
-The worker calls this for frames from the TAP, and writes the answer back to the TAP. The answer's source address is the
-destination of the packet, as if a router near that host had sent it. ICMP errors, fragments and multicast packets get
-no answer (RFC 1122 §3.2.2). Source: RFC 792 and 1191 (IPv4, type 3 code 4), RFC 4443 §3.2 (IPv6, type 2).
+The worker calls this for frames from the TAP device, and writes the error back to it. The error's source address is the
+packet's destination, as if a router near that host had sent it. No error is sent in response to ICMP errors,
+non-initial fragments or multicast (RFC 1122 §3.2.2). Source: RFC 792 and 1191 (IPv4, type 3 code 4), RFC 4443 §3.2
+(IPv6, type 2).
 """
 
 from __future__ import annotations
@@ -12,13 +13,12 @@ import struct
 from datapath.sleeve import frame
 
 IPV6_MTU_MIN = 1_280
-"""Packet size in bytes that every IPv6 path must carry. An answer must not demand less, so such packets are sent in
-pieces."""
+"""The minimum IPv6 MTU. An error must not report less, so on smaller paths the sleeve fragments the frame."""
 QUOTE_V4 = 548
-"""Bytes of the original packet in the answer; RFC 1812 §4.3.2.3 allows 576 in all."""
+"""How many bytes of the original packet an error quotes; RFC 1812 §4.3.2.3 allows 576 in total."""
 QUOTE_V6 = IPV6_MTU_MIN - 48
 ANSWERS_MAX = 100
-"""Answers per second; kernels limit their own in the same way."""
+"""The rate limit in errors per second, like the kernel's own."""
 _ICMP, _ICMPV6 = 1, 58
 _FRAGMENT_MASK = 0x1FFF
 _DF = 0x4000
@@ -27,10 +27,10 @@ _V6_INFORMATIVE = 0x80
 
 
 def must_not_fragment(view: memoryview, room: int) -> bool:
-    """Say whether a packet must not be fragmented, so that its sender needs an answer. `room` is the size that fits.
+    """Return whether an oversized packet must be rejected with an ICMP error. `room` is the tunnel's MTU.
 
-    That is so for IPv4 with the flag "don't fragment", and for IPv6 unless `room` is below what IPv6 demands. Multicast
-    gets no answer, so it is always sent in pieces.
+    That applies to IPv4 with the DF flag, and to IPv6 unless `room` is below the minimum IPv6 MTU. Multicast gets no
+    errors, so it is always fragmented.
     """
     kind = frame.ether_type(view)
     if view[frame.VNET_SIZE] & 1:
@@ -41,47 +41,47 @@ def must_not_fragment(view: memoryview, room: int) -> bool:
 
 
 def answer(view: memoryview, mtu: int, via: int) -> bytes | None:
-    """Return the answer to a frame, which tells its sender that `mtu` bytes fit; None when none is allowed.
+    """Return a frame with the ICMP error that reports `mtu`, or None if no error may be sent.
 
-    The answer is tagged as if it came from the neighbour `via`.
+    The frame is tagged as if it came from the neighbour `via`.
     """
     tags = frame.tags(view)
-    assert tags is not None, "only frames with tags get here"
+    assert tags is not None, "the frame must be tagged"
     packet = bytes(view[frame.L3_AT :])
     body = _v4(packet, mtu) if frame.ether_type(view) == frame.IPV4 else _v6(packet, mtu)
     if body is None:
         return None
     start = frame.VNET_SIZE
     to_via, source, _ = tags
-    # The answer goes back to the host where the frame entered, with the TTL that the frame had left.
+    # The error goes back to the host where the frame entered the overlay, with the frame's remaining TTL.
     new_tags = (to_via & 0xF000 | via, source & 0xF000 | via, source & 0x0FFF)
-    types = [bytes(view[frame.TAGS_AT + 4 * place : frame.TAGS_AT + 4 * place + 2]) for place in range(3)]
+    types = [bytes(view[frame.TAGS_AT + 4 * index : frame.TAGS_AT + 4 * index + 2]) for index in range(3)]
     tagged = b"".join(kind + struct.pack("!H", value) for kind, value in zip(types, new_tags, strict=True))
     addresses = bytes(view[start + 6 : start + 12]) + bytes(view[start : start + 6])
     return frame.NO_OFFLOAD + addresses + tagged + bytes(view[frame.L3_AT - 2 : frame.L3_AT]) + body
 
 
 class PacketTooBigReplies:
-    """Produces answers, and limits their number."""
+    """Generates ICMP errors with a rate limit."""
 
     def __init__(self) -> None:
         self._count = 0
         self._since_ms = 0
 
     def answer(self, view: memoryview, mtu: int, via: int, now_ms: int) -> bytes | None:
-        """Return the same as the function `answer`; also None when there were too many answers in this second."""
+        """Like the function `answer`, but return None if the limit for this second has been reached."""
         if now_ms - self._since_ms >= 1_000:
             self._count, self._since_ms = 0, now_ms
-        made = answer(view, mtu, via) if self._count < ANSWERS_MAX else None
-        self._count += made is not None
-        return made
+        reply = answer(view, mtu, via) if self._count < ANSWERS_MAX else None
+        self._count += reply is not None
+        return reply
 
 
 def _v4(packet: bytes, mtu: int) -> bytes | None:
     header_size = (packet[0] & 0xF) * 4
     fragment = struct.unpack_from("!H", packet, 6)[0] & _FRAGMENT_MASK
-    is_group = packet[16] >= 224 or packet[12] >= 224 or packet[12] == 0
-    if packet[0] >> 4 != 4 or not 20 <= header_size <= len(packet) or fragment or is_group:
+    is_multicast_or_unspecified = packet[16] >= 224 or packet[12] >= 224 or packet[12] == 0
+    if packet[0] >> 4 != 4 or not 20 <= header_size <= len(packet) or fragment or is_multicast_or_unspecified:
         return None
     if packet[9] == _ICMP and (len(packet) <= header_size or packet[header_size] not in _ECHO_TYPES_V4):
         return None
@@ -94,8 +94,8 @@ def _v4(packet: bytes, mtu: int) -> bytes | None:
 
 def _v6(packet: bytes, mtu: int) -> bytes | None:
     is_error = packet[6] == _ICMPV6 and (len(packet) < 41 or not packet[40] & _V6_INFORMATIVE)
-    is_group = packet[8] == 0xFF or packet[24] == 0xFF or packet[8:24] == bytes(16)
-    if packet[0] >> 4 != 6 or is_error or is_group:
+    is_multicast_or_unspecified = packet[8] == 0xFF or packet[24] == 0xFF or packet[8:24] == bytes(16)
+    if packet[0] >> 4 != 6 or is_error or is_multicast_or_unspecified:
         return None
     quote = packet[:QUOTE_V6]
     message = struct.pack("!BBHI", 2, 0, 0, mtu) + quote

@@ -1,13 +1,13 @@
-"""Keys of a tunnel: derives them from the link secret, and replaces them by the hour.
+"""Derives a tunnel's keys from the link secret, and rotates them every hour.
 
-Each direction has a chain of secrets, one per epoch. The next secret is derived from the current one, which is then
-overwritten, so a stolen key does not decrypt earlier traffic.
+Each direction has a hash ratchet with one secret per epoch. The next secret is derived from the current one, which is
+then wiped, so a stolen key does not decrypt earlier traffic.
 
-Changing keys needs no message. The header of each datagram carries the low bits of the epoch. The receiver keeps the
-keys of the previous, the current and the next epoch, and moves on when an authentic datagram of the next epoch arrives.
-A sender may be one epoch ahead of what its receiver has received, never two.
+Rekeying needs no messages, because each datagram header carries the low bits of the epoch. The receiver keeps the keys
+of the previous, current and next epochs, and advances when an authentic datagram of the next epoch arrives. A sender
+may be at most one epoch ahead of what its receiver has seen.
 
-Source: HKDF (RFC 5869) in form, BLAKE2b (RFC 7693) in substance; the hash ratchet of Signal's Double Ratchet.
+Source: the structure of HKDF (RFC 5869) with BLAKE2b (RFC 7693); the symmetric ratchet of Signal's Double Ratchet.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ EPOCH_MASK = 3
 EPOCH_MAX = 1 << 20
 """Limit on the epochs of one link; with one epoch an hour, it takes a century to get there."""
 ROTATION_MS = 3_600_000
-"""An epoch ends after an hour…"""
+"""The maximum duration of an epoch."""
 ROTATION_DATAGRAMS = 1 << 32
-"""…or after this number of datagrams, which is far below the limit of all ciphers for one key."""
+"""The maximum number of datagrams per epoch, which is far below the per-key limit of every cipher."""
 ROTATION_MS_MIN = 60_000
-"""An epoch is never shorter, because the receiver must have received something of each epoch."""
+"""The minimum duration of an epoch, because the receiver must see at least one datagram of each."""
 DIALLER, ACCEPTOR = b"o", b"i"
-"""Labels of the two directions: frames from the host that opened the connection, and frames from the other one."""
+"""The labels of the two directions: from the host that dialled the connection, and from the host that accepted it."""
 TAG_SIZE = 8
-"""Bytes of the public tag that names a session and a direction."""
+"""The size of the public tag that identifies a session and a direction."""
 
 
 def direction_of(*, outbound: bool) -> bytes:
@@ -51,10 +51,10 @@ def probe_key(secret: bytes | bytearray, direction: bytes) -> bytes:
 
 
 class Chain:
-    """The secrets of one direction of a tunnel."""
+    """The hash ratchet for one direction of a tunnel."""
 
     def __init__(self, secret: bytes | bytearray, direction: bytes, epoch: int, *, is_sealed: bool) -> None:
-        assert 0 <= epoch < EPOCH_MAX, "an epoch nobody can have reached"
+        assert 0 <= epoch < EPOCH_MAX, "the epoch is out of range"
         first = blake2b(direction + bytes(4), digest_size=SECRET_SIZE, key=secret, person=b"weave sleeve").digest()
         self._secret = bytearray(first)
         self._is_sealed = is_sealed
@@ -90,7 +90,7 @@ class SendKeys:
         self.aead = chain.aead(cipher)
         """The cipher in use, with the key of the current epoch."""
         self.name = datagram.key_name(cipher, chain.epoch)
-        """What a datagram's header says of the key."""
+        """The header bits that identify the key."""
 
     @property
     def epoch(self) -> int:
@@ -98,13 +98,13 @@ class SendKeys:
         return self._chain.epoch
 
     def use(self, cipher: int) -> None:
-        """Change to another cipher within the epoch. It has another key, so the same nonces may be used again."""
+        """Switch to another cipher within the epoch. It has a different key, so reusing nonces is safe."""
         old, self.aead = self.aead, self._chain.aead(cipher)
         self.name = datagram.key_name(cipher, self._chain.epoch)
         old.wipe()
 
     def is_rotation_due(self, now_ms: int, count: int) -> bool:
-        """Say whether it is time for the next epoch; `count` is the number of all datagrams encrypted so far."""
+        """Return whether it is time for the next epoch; `count` is the number of all datagrams encrypted so far."""
         age_ms = now_ms - self._since_ms
         if self.aead.cipher == aead.PLAIN or age_ms < ROTATION_MS_MIN or self.epoch + 1 >= EPOCH_MAX:
             return False
@@ -145,7 +145,7 @@ class ReceiveKeys:
         return None if slot is None else slot.get(cipher)
 
     def heard(self, low_bits: int) -> bool:
-        """Note that an authentic datagram came from an epoch; say whether that started a new epoch."""
+        """Record an authentic datagram from an epoch; return whether that started a new epoch."""
         if low_bits != self._chain.epoch & EPOCH_MASK or self._ciphers == (aead.PLAIN,):
             return False
         self._chain.advance()

@@ -1,13 +1,15 @@
-"""Lends tunnels to compiled code that carries ordinary frames (`ordinary_frames.c`).
+"""Bindings for the sleeve's fast path in C (`ordinary_frames.c`), which forwards the common kinds of frame.
 
-For packets of the MTU, Python's bookkeeping would take as long as everything else, and for small ones much longer. So
-the worker leaves ordinary frames to C. `NativeForwarder.carry` waits for frames and datagrams, and returns when one
-comes that needs Python.
+Python's per-packet overhead would double the cost of MTU-sized packets, and dominate that of small ones. The worker
+therefore leaves these "ordinary" frames to C. `NativeForwarder.carry` polls and forwards until a frame or datagram
+needs Python.
 
-A tunnel is lent for one call only: its key and its counter are copied into a lane before, and the counter is copied
-back afterwards. So no counter is used twice, and Python may change keys, sockets and tunnels at any other time.
+A tunnel is lent to C for one call at a time: its key address and counter are copied into a lane before the call, and
+the counter is copied back afterwards. No counter is reused, and Python may change keys, sockets and tunnels between
+calls.
 
-The compiled code is in the package, for x86-64 and ARM. On other machines `load` returns None, and Python does all.
+The package includes binaries for x86-64 and ARM64. On other architectures, `load` returns None and Python forwards
+everything.
 """
 
 from __future__ import annotations
@@ -28,11 +30,11 @@ from datapath.sleeve.neighbour import Neighbour
 from datapath.sleeve.tunnels import Tunnels
 
 LANES_MAX = 64
-"""Tunnels in each direction that C can use at a time."""
+"""The maximum number of tunnels per direction that C can use at a time."""
 JOINTS_MAX = 8
-"""Connections whose packets C joins at a time."""
+"""The maximum number of connections whose packets C coalesces at a time."""
 CALLS_MAX = 8
-"""Calls in which a tunnel may be lent in vain, because lending takes time."""
+"""A tunnel is no longer lent after this many calls without traffic, because setting up a lane takes time."""
 _LANE = struct.Struct("9Q2IiHBB")
 """`struct lane`."""
 _LANE_COUNTERS = struct.Struct("7Q")
@@ -47,7 +49,7 @@ _IN_AT = _OUT_AT + LANES_MAX * _LANE.size
 
 
 class NativeForwarder:
-    """Carries ordinary frames of the tunnels that have had some lately."""
+    """Forwards ordinary frames in C, for the tunnels that have had such frames recently."""
 
     def __init__(
         self,
@@ -58,10 +60,10 @@ class NativeForwarder:
         tunnels: Tunnels,
         count: Callable[[str, int], None],
     ) -> None:
-        """`descriptors` are those of the epoll object and of the TAP. `count` notes how often something was dropped."""
+        """`descriptors` are those of the epoll instance and the TAP device. `count` adds to a drop counter."""
         self._carry = library.carry
         self._carry.argtypes, self._carry.restype = (ctypes.c_void_p, ctypes.c_uint64), None
-        # The kernel gives this memory only when it is used.
+        # The kernel allocates these pages only when they are touched.
         self._joined = ctypes.c_char.from_buffer(mmap.mmap(-1, JOINTS_MAX * FRAME_SIZE_MAX))
         self._state = Buffer(_IN_AT + LANES_MAX * _LANE.size)
         into, inbox = encoder.frame, decoder.inbox
@@ -76,19 +78,19 @@ class NativeForwarder:
         self._words: dict[int, int] = {}
 
     def carry(self, until_ms: int, number: int | None, word: int | None) -> tuple[int, int, int, int]:
-        """Carry ordinary frames until something else comes, or until a time.
+        """Forward ordinary frames until something needs Python, or until `until_ms`.
 
-        `number` is the short id of a neighbour to which Python has sent an ordinary frame, and `word` names the key
-        under which it has received one (`datagram.KEY_MASK`). From now on, the like are handled here.
+        `number` is the short ID of a neighbour to which Python has just sent an ordinary frame, and `word` identifies
+        the key under which it has just received one (`datagram.KEY_MASK`). C handles such frames from now on.
 
-        Return the descriptor that is ready for Python, -1 for none; how many bytes were read from it already, into the
-        buffer for frames or the inbox; the spacing of datagrams; and their offset in the inbox.
+        Return the file descriptor that is ready for Python, or -1; the number of bytes already read from it into the
+        frame buffer or the inbox; the spacing of the datagrams; and their offset in the inbox.
         """
         if number is not None and len(self._numbers) < LANES_MAX:
             self._numbers[number] = CALLS_MAX
         if word is not None and len(self._words) < LANES_MAX:
             for other in tuple(self._words):
-                # After a change of keys, the old word is out of date.
+                # After rekeying, the old word is stale.
                 if (other ^ word) >> 16 & 0xFFFF_FFFF == 0:
                     del self._words[other]
             self._words[word] = CALLS_MAX
@@ -107,51 +109,51 @@ class NativeForwarder:
                 receivers.append(receiver)
         _LANES.pack_into(state, _READY.size, len(senders), len(receivers))
         self._carry(self._at, until_ms)
-        self._take_back(senders, receivers)
+        self._copy_counters_back(senders, receivers)
         fd, size, spacing, at = _READY.unpack_from(state)
         return fd, size, spacing, at
 
     def _lend_sending(self, number: int, at: int) -> Neighbour | None:
         """Write the lane for sending to a neighbour; return the neighbour, None if there is no ordinary tunnel."""
         neighbour = self._tunnels.by_number.get(number)
-        held = None if neighbour is None or neighbour.stream is not None else neighbour.endpoint.socket
-        if neighbour is None or held is None:
+        sock = None if neighbour is None or neighbour.stream is not None else neighbour.endpoint.socket
+        if neighbour is None or sock is None:
             del self._numbers[number]
             return None
         sending = neighbour.sending
         aead = sending.keys.aead
         key, seal, _, data_size, nonce_at = aead.native
-        numbers = (sending.word(0, total=0), sending.counter, sending.end, 0, 0, 0, 0, seal, key, number, sending.room)
-        _LANE.pack_into(self._state.data, at, *numbers, held.fileno(), aead.tag_size, data_size, nonce_at)
+        fields = (sending.word(0, total=0), sending.counter, sending.end, 0, 0, 0, 0, seal, key, number, sending.room)
+        _LANE.pack_into(self._state.data, at, *fields, sock.fileno(), aead.tag_size, data_size, nonce_at)
         return neighbour
 
     def _lend_receiving(self, word: int, at: int) -> Neighbour | None:
         """Write the lane for datagrams under a key; return their sender, None if the key is out of date."""
         neighbour = self._tunnels.by_receiver.get(word >> 16 & 0xFFFF_FFFF)
-        held = None if neighbour is None else neighbour.endpoint.socket
+        sock = None if neighbour is None else neighbour.endpoint.socket
         aead = None if neighbour is None else neighbour.receiving.keys.find(word >> 3 & 7, word >> 6 & 3)
-        if neighbour is None or held is None or aead is None:
+        if neighbour is None or sock is None or aead is None:
             del self._words[word]
             return None
         receiving = neighbour.receiving
         key, _, open_, data_size, nonce_at = aead.native
-        numbers = (word, receiving.replay.top, 0, 0, 0, 0, 0, open_, key, receiving.number, 0)
-        _LANE.pack_into(self._state.data, at, *numbers, held.fileno(), aead.tag_size, data_size, nonce_at)
+        fields = (word, receiving.replay.top, 0, 0, 0, 0, 0, open_, key, receiving.number, 0)
+        _LANE.pack_into(self._state.data, at, *fields, sock.fileno(), aead.tag_size, data_size, nonce_at)
         return neighbour
 
-    def _take_back(self, senders: list[Neighbour], receivers: list[Neighbour]) -> None:
+    def _copy_counters_back(self, senders: list[Neighbour], receivers: list[Neighbour]) -> None:
         """Copy the counters back."""
         state, at = self._state.data, _OUT_AT
         for number, neighbour in zip(tuple(self._numbers), senders, strict=True):
             _, neighbour.sending.counter, _, _, _, count, errors = _LANE_COUNTERS.unpack_from(state, at)
             neighbour.endpoint.errors += errors
-            _keep(self._numbers, number, count)
+            _note_lane_use(self._numbers, number, count)
             at += _LANE.size
         at = _IN_AT
         for neighbour in receivers:
             word, top, _, size, at_ms, count, errors = _LANE_COUNTERS.unpack_from(state, at)
             at += _LANE.size
-            _keep(self._words, word, count)
+            _note_lane_use(self._words, word, count)
             if count:
                 neighbour.receiving.replay.accept_next(count)
                 neighbour.receiving.bytes += size
@@ -164,21 +166,21 @@ class NativeForwarder:
             _DROPS.pack_into(state, _DROPS_AT, 0, 0, 0)
 
     def _count_drops(self, not_taken: int, refusals: int, empty: int) -> None:
-        for what, times in ((NOT_TAKEN, not_taken), (REFUSED, refusals), (EMPTY, empty)):
+        for reason, times in ((NOT_TAKEN, not_taken), (REFUSED, refusals), (EMPTY, empty)):
             if times:
-                self._count(what, times)
+                self._count(reason, times)
 
 
 def load() -> ctypes.CDLL | None:
-    """Return the compiled code; None where there is none for this machine."""
+    """Load the C library; return None if there is none for this architecture."""
     try:
         return ctypes.CDLL(str(Path(__file__).with_name(f"ordinary_frames-{platform.machine()}")))
     except OSError:
         return None
 
 
-def _keep(calls: dict[int, int], key: int, count: int) -> None:
-    """Note whether a lane was used; forget it after `CALLS_MAX` calls in vain."""
+def _note_lane_use(calls: dict[int, int], key: int, count: int) -> None:
+    """Record whether a lane was used, and drop it after `CALLS_MAX` calls without traffic."""
     calls[key] = CALLS_MAX if count else calls[key] - 1
     if calls[key] == 0:
         del calls[key]

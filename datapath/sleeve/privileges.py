@@ -1,4 +1,4 @@
-"""Gives up root's rights, before the worker reads the first datagram. Source: capabilities(7), prctl(2)."""
+"""Drops root privileges before the worker reads its first datagram. Source: capabilities(7), prctl(2)."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import os
 from datapath.bpf.syscall import is_release_before
 
 USER = 65_530
-"""User and group, from a range that Debian and systemd give to no account. Other programs run as `nobody`, and could
-send signals to a worker of that user."""
-PORTS_OF_ROOT = 1024
-MAPS_FOR_ALL_SINCE = (5, 19)
-"""Older kernels may refuse bpf(2) without CAP_BPF, even for reading a map that is open already."""
+"""The UID and GID, from a range that Debian and systemd never assign. `nobody` is shared with other programs, which
+could send signals to the worker."""
+UNPRIVILEGED_PORT_MIN = 1024
+UNPRIVILEGED_MAPS_SINCE = (5, 19)
+"""Older kernels may reject bpf(2) without CAP_BPF, even for reading a map that is already open."""
 _NET_BIND_SERVICE, _BPF = 1 << 10, 1 << 39
 _PR_SET_DUMPABLE, _PR_SET_KEEPCAPS, _PR_SET_NO_NEW_PRIVS = 4, 8, 38
 _CAPABILITY_VERSION_3 = 0x2008_0522
@@ -20,14 +20,15 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def disable_core_dumps() -> None:
-    """Keep this process's memory out of core files and debuggers. Raises: OSError."""
+    """Disable core dumps and ptrace access to this process. Raises: OSError."""
     _check(_libc.prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0))
 
 
 def drop_privileges(port: int) -> None:
-    """Become `USER` for good, with no capability but what the UDP port and this kernel need. Raises: OSError."""
-    needed = _NET_BIND_SERVICE if port < PORTS_OF_ROOT else 0
-    if is_release_before(os.uname().release, MAPS_FOR_ALL_SINCE):
+    """Switch to `USER` permanently, keeping only the capabilities that the port and the kernel need. Raises:
+    OSError."""
+    needed = _NET_BIND_SERVICE if port < UNPRIVILEGED_PORT_MIN else 0
+    if is_release_before(os.uname().release, UNPRIVILEGED_MAPS_SINCE):
         needed |= _BPF
     _check(_libc.prctl(_PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0))
     _check(_libc.prctl(_PR_SET_KEEPCAPS, 1, 0, 0, 0))
@@ -39,7 +40,7 @@ def drop_privileges(port: int) -> None:
     _check(_libc.capget(header, sets))
     low, high = sets[1] & needed, sets[4] & needed >> 32
     _check(_libc.capset(header, (ctypes.c_uint32 * 6)(low, low, 0, high, high, 0)))
-    # A change of user resets this.
+    # Changing the UID resets the dumpable flag.
     disable_core_dumps()
 
 

@@ -1,7 +1,7 @@
-"""Reassembly of frames that arrive in pieces, each in a datagram of its own.
+"""Reassembles frames that the sleeve has fragmented into several datagrams.
 
-The decoder calls `add` for each piece, and gets the frame with the last one. Memory and time are limited: a neighbour
-that sends only incomplete frames pushes out the oldest ones, its own or those of others.
+The decoder calls `add` for each fragment, and gets the frame with the last one. Memory and time are bounded: if a
+neighbour sends only incomplete frames, the oldest are evicted, whichever tunnel they belong to.
 """
 
 from __future__ import annotations
@@ -11,15 +11,15 @@ from dataclasses import dataclass, field
 from datapath.sleeve.frame import FRAME_SIZE_MAX
 
 HELD_MAX = 4 << 20
-"""Limit on the size of all waiting pieces together, in bytes."""
+"""The maximum total size of all buffered fragments, in bytes."""
 FRAMES_MAX = 256
 """Limit on the number of incomplete frames."""
 AGE_MAX_MS = 2_000
-"""Time after the first piece until an incomplete frame is dropped."""
+"""The reassembly timeout, measured from the first fragment."""
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PartialFrame:
     since_ms: int
     total: int
     pieces: dict[int, bytes] = field(default_factory=dict)
@@ -30,30 +30,30 @@ class Reassembly:
     """All incomplete frames of a worker."""
 
     def __init__(self) -> None:
-        self._waiting: dict[tuple[int, int], _Waiting] = {}
-        """By receiver and the counter of the first piece, oldest first."""
+        self._waiting: dict[tuple[int, int], _PartialFrame] = {}
+        """By tunnel ID and the counter of the first fragment, oldest first."""
         self.held = 0
-        """Size of all waiting pieces in bytes."""
+        """The total size of all buffered fragments in bytes."""
         self.given_up = 0
         """Number of incomplete frames that were dropped."""
 
-    def add(self, key: tuple[int, int], index: int, total: int, piece: bytes, now_ms: int) -> bytes | None:
-        """Add a piece, each only once; return the frame when it was the last one. Cost: O(pieces)."""
+    def add(self, key: tuple[int, int], index: int, total: int, fragment: bytes, now_ms: int) -> bytes | None:
+        """Add a fragment; return the frame if it is now complete. A duplicate drops the frame. Cost: O(fragments)."""
         frame = self._waiting.get(key)
         if frame is None:
-            frame = self._waiting[key] = _Waiting(now_ms, total)
+            frame = self._waiting[key] = _PartialFrame(now_ms, total)
         if total != frame.total or index >= total or index in frame.pieces:
             self._drop(key)
             return None
-        frame.pieces[index] = piece
-        frame.size += len(piece)
-        self.held += len(piece)
+        frame.pieces[index] = fragment
+        frame.size += len(fragment)
+        self.held += len(fragment)
         if frame.size > FRAME_SIZE_MAX:
             self._drop(key)
         elif len(frame.pieces) == total:
             del self._waiting[key]
             self.held -= frame.size
-            return b"".join(frame.pieces[place] for place in range(total))
+            return b"".join(frame.pieces[position] for position in range(total))
         while self.held > HELD_MAX or len(self._waiting) > FRAMES_MAX:
             self._drop(next(iter(self._waiting)))
         return None

@@ -25,7 +25,8 @@ class Replay:
         self._seen = _MASK
         """Bit k is set when counter top - 1 - `_successive` - k was accepted."""
         self._successive = 0
-        """Counters accepted in order since then. Counting them is faster than shifting the window for each."""
+        """The number of counters accepted in order since the window was last shifted. Counting is faster than
+        shifting."""
 
     @property
     def seen(self) -> str:
@@ -34,7 +35,7 @@ class Replay:
         return f"{self._seen:x}"
 
     def resume(self, seen: str) -> None:
-        """Continue with the window of the previous worker, so that overtaken datagrams are still accepted."""
+        """Continue with the previous worker's window, so that reordered datagrams are still accepted."""
         self._seen, self._successive = int(seen, 16) & _MASK, 0
 
     def fresh(self, first: int, count: int) -> int:
@@ -44,8 +45,8 @@ class Replay:
         self._shift()
         mask = 0
         for index in range(count):
-            back = self.top - 1 - first - index
-            if back < 0 or (back < WINDOW and not self._seen >> back & 1):
+            age = self.top - 1 - first - index
+            if age < 0 or (age < WINDOW and not self._seen >> age & 1):
                 mask |= 1 << index
         return mask
 
@@ -67,8 +68,8 @@ class Replay:
             self._seen = (self._seen << ahead) & _MASK if ahead < WINDOW else 0
             self.top += ahead
         if mask == (1 << count) - 1:
-            back = self.top - first - count
-            self._seen |= mask << back if back < WINDOW else 0
+            age = self.top - first - count
+            self._seen |= mask << age if age < WINDOW else 0
         else:
             for index in range(count):
                 if mask >> index & 1:

@@ -1,9 +1,10 @@
-"""UDP sockets of the sleeve: one for each neighbour, and unconnected ones for all other senders, all on the same port.
+"""The sleeve's UDP sockets: a connected socket for each neighbour and unconnected ones for other senders.
 
-`Sockets` is the sending side for one neighbour. The worker receives from all sockets with `receive`.
+All of them share one port through SO_REUSEPORT, and IPv4 and IPv6 have separate sockets. `Sockets` sends to one
+neighbour, and the worker reads from any socket with `receive`.
 
-A neighbour's socket is connected, so the kernel sorts the datagrams by neighbour and knows the MTU of the path. IP
-never fragments the datagrams: `pmtu` finds out how large they may be. IPv4 and IPv6 have separate sockets.
+Connecting a socket lets the kernel demultiplex datagrams by neighbour and report the path MTU. Datagrams are never
+fragmented by IP; `pmtu` discovers how large they may be.
 """
 
 from __future__ import annotations
@@ -18,18 +19,18 @@ from datapath.sleeve.buffer import Buffer
 from datapath.sleeve.encoder import Encoder, calls
 
 BUFFER_SIZE = 4 << 20
-"""Size of the socket buffers in bytes. With the default, bursts of super-frames were dropped; 16 MB were no better."""
+"""The socket buffer size in bytes. With the default, bursts of super-frames were dropped; 16 MB was no better."""
 _SOL_UDP, _UDP_SEGMENT, _UDP_GRO = socket.IPPROTO_UDP, 103, 104
 _IP_MTU_DISCOVER, _IP_MTU, _PROBE = 10, 14, 3
 _IPV6_MTU_DISCOVER, _IPV6_MTU = 23, 24
 _HEADERS, _HEADERS_IPV6 = 28, 48
-"""Bytes of IP and UDP headers."""
+"""The size of the IP and UDP headers in bytes."""
 _SO_SNDBUFFORCE, _SO_RCVBUFFORCE = 32, 33
 _SO_MEMINFO = 55
 _MEMINFO = struct.Struct("9I")
 """The last word counts dropped datagrams. Source: linux/sock_diag.h, SK_MEMINFO_DROPS."""
 ANCILLARY_SIZE = socket.CMSG_SPACE(4)
-"""Size of the ancillary data of datagrams that the kernel has joined, in bytes."""
+"""The size of the control message with which UDP GRO reports the segment size."""
 _SEGMENT = struct.Struct("H")
 _GRO = struct.Struct("i")
 _NO_OFFLOAD = (errno.EINVAL, errno.EIO, errno.EOPNOTSUPP)
@@ -57,46 +58,46 @@ def open_unconnected(host: str, port: int) -> tuple[socket.socket, ...]:
 
 def open_socket(host: str, port: int) -> socket.socket:
     """Return an unconnected socket on a port. Raises: OSError."""
-    made = unbound_socket(family_of(host))
+    sock = unbound_socket(family_of(host))
     try:
-        made.bind(resolved((host, port)))
+        sock.bind(resolved((host, port)))
     except OSError:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock
 
 
 def unbound_socket(family: int) -> socket.socket:
-    """Return a socket with all its options, which only root can set. Raises: OSError."""
-    made = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
+    """Return an unbound socket with all options set, some of which require root. Raises: OSError."""
+    sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC)
     try:
         # SO_REUSEADDR would let processes of other users share the port, and receive its datagrams.
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
-            made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            made.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PROBE)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PROBE)
         else:
-            made.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PROBE)
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MTU_DISCOVER, _PROBE)
         for option in (_SO_SNDBUFFORCE, _SO_RCVBUFFORCE):
-            made.setsockopt(socket.SOL_SOCKET, option, BUFFER_SIZE)
+            sock.setsockopt(socket.SOL_SOCKET, option, BUFFER_SIZE)
         with contextlib.suppress(OSError):
-            # Kernels before 5.0 cannot join datagrams; that is only slower.
-            made.setsockopt(_SOL_UDP, _UDP_GRO, 1)
+            # Kernels before 5.0 have no UDP GRO, which only costs performance.
+            sock.setsockopt(_SOL_UDP, _UDP_GRO, 1)
     except OSError:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock
 
 
 def family_of(host: str) -> socket.AddressFamily:
-    """Return the family of an address; a name, as `--host` may be, counts as one of IPv4."""
+    """Return the address family of a host. A hostname, which `--host` may be, counts as IPv4."""
     return socket.AF_INET6 if ":" in host else socket.AF_INET
 
 
 def resolved(address: Address) -> Any:
     """Return an address in the form of the socket API, which differs between IPv4 and IPv6. Raises: OSError."""
     host, port = address
-    # Pass bytes: for text, Python would load its tables for international names.
+    # Pass bytes, because for a str Python would import its IDNA codec.
     return socket.getaddrinfo(host.encode(), port, family_of(host), socket.SOCK_DGRAM)[0][4]
 
 
@@ -131,7 +132,7 @@ def receive(source: socket.socket, inbox: Buffer, at: int) -> tuple[int, int, Ad
 
 
 def count_overruns(source: socket.socket) -> int:
-    """Return how many datagrams a socket has dropped because its buffer was full. Joined datagrams count as one."""
+    """Return the number of receive buffer overruns of a socket. Datagrams coalesced by GRO count as one."""
     return int(_MEMINFO.unpack(source.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size))[-1])
 
 
@@ -147,7 +148,7 @@ class Sockets:
         self.socket: socket.socket | None = None
         """The socket that is connected to it; None while it cannot be reached."""
         self.errors = 0
-        """Number of calls that the kernel refused."""
+        """The number of failed sends."""
 
     def connect(self, remote: Address, unbound: socket.socket) -> socket.socket | None:
         """Connect a new socket to an address and return it; None when there is no route."""
@@ -168,8 +169,8 @@ class Sockets:
         self.socket, self.remote = held, remote
 
     def send(self, encoder: Encoder, total: int, spacing: int) -> None:
-        """Send a series of datagrams of `spacing` bytes, the last one perhaps shorter. Datagrams that the kernel
-        refuses are lost, and counted."""
+        """Send a batch of datagrams of `spacing` bytes, of which the last may be shorter. Failed sends are counted, and
+        not retried."""
         if self.socket is None:
             self.errors += 1
             return
@@ -199,7 +200,7 @@ class Sockets:
         self.errors += 1
 
     def room(self) -> int | None:
-        """Return the largest UDP payload, in bytes, that fits into the MTU which the kernel knows for the path."""
+        """Return the largest UDP payload in bytes that fits the kernel's path MTU, or None if it is unknown."""
         if self.socket is None:
             return None
         try:
@@ -216,13 +217,13 @@ class Sockets:
             self.socket = None
 
     def _send_each(self, encoder: Encoder, start: int, stop: int, spacing: int) -> None:
-        assert self.socket is not None, "just used"
-        for here, there in _one_by_one(start, stop, spacing):
+        assert self.socket is not None, "the socket must be open"
+        for offset, end in _one_by_one(start, stop, spacing):
             try:
-                self.socket.sendmsg(encoder.parts(here, there))
+                self.socket.sendmsg(encoder.parts(offset, end))
             except OSError:
                 self.errors += 1
 
 
 def _one_by_one(start: int, stop: int, spacing: int) -> list[tuple[int, int]]:
-    return [(here, min(stop, here + spacing)) for here in range(start, stop, spacing)]
+    return [(offset, min(stop, offset + spacing)) for offset in range(start, stop, spacing)]

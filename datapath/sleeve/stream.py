@@ -1,18 +1,17 @@
-"""TCP stream: carries the sleeve's datagrams over TCP, between two hosts where no UDP gets through.
+"""The `stream` transport: carries sleeve datagrams over TCP between two hosts where UDP is blocked.
 
-`streams` opens and accepts the connections; this module sends and receives on one of them. The protocol:
+`streams` opens and accepts the connections; this module implements the framing on one of them. The protocol is:
 
-1. The host that asks for the stream sends `frame` and 8 bytes that identify the tunnel (`keys.tag`). It sends nothing
-   else until it has received a record.
-2. Both ends send records, the other host first. The first record of each end contains a probe that exists only in
-   streams (`probe.STREAM_PROBE`).
+    1. The client sends `frame` and the 8-byte tag of the tunnel (`keys.tag`), and then waits for a record.
+    2. Both ends send records, the server first. The first record from each end contains a probe that is used only on
+       streams (`probe.STREAM_PROBE`).
 
-A record begins with 8 bytes: the total size of its datagrams, and the spacing between them. The datagrams follow, in
-the same form as by UDP, then zeros up to a multiple of 8. Each datagram is authenticated and encrypted by itself, so
-the connection needs no protection of its own. An attacker on the path can only delay or end it, as with UDP.
+A record has an 8-byte header with the total size of its datagrams and their spacing. The datagrams follow in the same
+format as over UDP, padded with zeros to a multiple of 8. Each datagram is authenticated and encrypted individually, so
+the connection needs no protection of its own. An on-path attacker can only delay or interrupt it, as with UDP.
 
-Data that TCP does not accept at once waits in a queue. When the queue is full, frames are dropped, as a switch would
-do; then the containers' own TCP slows down. Messages are sent before waiting frames.
+Data that TCP does not accept immediately is queued. If the queue is full, frames are tail-dropped, which slows down the
+containers' own TCP connections. Control messages are sent ahead of queued frames.
 """
 
 from __future__ import annotations
@@ -32,38 +31,38 @@ from datapath.sleeve.sockets import Address, family_of, local_address, resolved
 HEAD = struct.Struct("<II")
 """Total size of the datagrams in bytes, and their spacing; the last one may be shorter."""
 RECORD_MAX = 1 << 17
-"""Largest record in bytes. The largest super-frame, in the smallest datagrams that any path needs, has some 100 KB."""
+"""The maximum record size in bytes. The largest super-frame takes about 100 KB with the smallest datagram size."""
 FIRST_MAX = 512
-"""The same for a connection that has not proved to be from the neighbour yet; a probe has less than 100 bytes."""
+"""The maximum record size before the connection is authenticated. A probe has fewer than 100 bytes."""
 QUEUE_MAX = 3 << 16
-"""Limit on the waiting data in bytes: three super-frames. A longer queue would only add delay…"""
+"""The maximum queue size in bytes: three super-frames. A longer queue would only add latency."""
 MESSAGES_SIZE = 1 << 12
-"""…but there is always this much room for messages."""
+"""The additional queue space that is reserved for control messages."""
 UNSENT_SIZE = 1 << 16
-"""Bytes that TCP accepts before it can send them; enough to keep it busy until this process runs again."""
+"""TCP_NOTSENT_LOWAT: enough unsent data to keep TCP busy until this process is scheduled again."""
 TIMEOUT_MS = 10_000
 """The connection fails when data stays unacknowledged for this long."""
 MSS = 1_220
-"""Largest TCP segment in both directions: it fits the minimum MTU of IPv6, 1280. The kernel does not find a lower path
-MTU by itself where ICMP is filtered, and the connection would stall."""
+"""The maximum segment size in both directions, which fits the minimum IPv6 MTU of 1280. Where ICMP is filtered, the
+kernel cannot discover a lower path MTU, and the connection would stall."""
 _PADDING = bytes(8)
 
 
 class StreamProtocolError(Exception):
-    """The other end does not follow the protocol of streams; the text says how."""
+    """The other end violated the stream protocol; the message says how."""
 
 
 class Stream:
     """One TCP stream."""
 
     def __init__(self, connection: socket.socket, greeting: bytes, now_ms: int) -> None:
-        """Use a connection, which may not be established yet. `greeting` is sent first; empty for none."""
+        """Wrap a connection, which may still be connecting. `greeting` is sent first, unless it is empty."""
         self.connection = connection
         """Non-blocking."""
         self.since_ms = now_ms
         """When the stream was created."""
         self.is_proved = False
-        """Whether an authentic probe has come, so that the other end is known to be the neighbour."""
+        """Whether an authentic probe has arrived, which proves that the other end is the neighbour."""
         self._in = b""
         self._out: deque[bytes | memoryview] = deque(filter(None, (greeting,)))
         self._queued = len(greeting)
@@ -74,7 +73,7 @@ class Stream:
         return self._in, b"".join(self._out)
 
     def resume(self, received: bytes, queued: bytes) -> None:
-        """Continue a stream of the previous worker with its buffers. It has proved itself already."""
+        """Resume an authenticated stream of the previous worker, with its buffers."""
         self.is_proved = True
         self._in = received
         self._out = deque(filter(None, (queued,)))
@@ -86,8 +85,8 @@ class Stream:
         return bool(self._out)
 
     def send(self, parts: list[memoryview], total: int, spacing: int, *, is_message: bool = False) -> bool:
-        """Send a series of datagrams as one record; say whether there was room for it. Raises: OSError."""
-        assert total <= RECORD_MAX, "more than a frame makes"
+        """Send a batch of datagrams as one record; return False if the queue is full. Raises: OSError."""
+        assert total <= RECORD_MAX, "the record is larger than any frame produces"
         record: list[bytes | memoryview] = [HEAD.pack(total, spacing), *parts, _PADDING[: -total % 8]]
         if not self._out:
             self._queue(b"".join(record), self._write(record))
@@ -116,21 +115,21 @@ class Stream:
 
         Raises: BlockingIOError when there is nothing, OSError, StreamProtocolError.
         """
-        kept = len(self._in)
-        inbox.view[:kept] = self._in
-        size = self.connection.recv_into(inbox.view[kept:])
+        buffered = len(self._in)
+        inbox.view[:buffered] = self._in
+        size = self.connection.recv_into(inbox.view[buffered:])
         if size == 0:
             raise StreamProtocolError("closed by the other end")
-        at, end = 0, kept + size
+        at, end = 0, buffered + size
         while end - at >= HEAD.size:
             total, spacing = HEAD.unpack_from(inbox.data, at)
             if not SIZE_MIN <= spacing <= RECORD_MAX or not 0 < total <= (RECORD_MAX if self.is_proved else FIRST_MAX):
-                raise StreamProtocolError(f"a record of {total} bytes, cut every {spacing}")
-            there = at + HEAD.size + total + -total % 8
-            if there > end:
+                raise StreamProtocolError(f"invalid record: {total} bytes with a spacing of {spacing}")
+            record_end = at + HEAD.size + total + -total % 8
+            if record_end > end:
                 break
             yield at + HEAD.size, total, spacing
-            at = there
+            at = record_end
         self._in = bytes(inbox.view[at:end])
 
     def close(self) -> None:
@@ -153,8 +152,8 @@ assert HEAD.size + RECORD_MAX + 8 <= IN_SIZE, "a record fits into the inbox"
 
 
 def greeting(tag: bytes) -> bytes:
-    """Return the greeting that asks for a stream of a tunnel; `tag` is that of our direction."""
-    assert len(tag) == TAG_SIZE, "a whole tag"
+    """Return the preamble that requests a stream for a tunnel; `tag` is the tag of our direction."""
+    assert len(tag) == TAG_SIZE, "wrong tag size"
     return STREAM_PREAMBLE + tag
 
 
@@ -167,17 +166,17 @@ def prepare(connection: socket.socket) -> None:
 
 
 def connect(host: str, remote: Address) -> socket.socket:
-    """Begin to open a connection from the address `host` and return it. Raises: OSError."""
+    """Start a non-blocking connect from the local address `host`; return the socket. Raises: OSError."""
     family = family_of(remote[0])
-    made = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
+    sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
-        prepare(made)
-        made.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
-        made.bind(local_address(family, host, 0))
-        made.connect(resolved(remote))
+        prepare(sock)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
+        sock.bind(local_address(family, host, 0))
+        sock.connect(resolved(remote))
     except BlockingIOError:
         pass
     except OSError:
-        made.close()
+        sock.close()
         raise
-    return made
+    return sock

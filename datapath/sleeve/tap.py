@@ -1,6 +1,6 @@
-"""Opens the TAP device through which the worker exchanges frames with the kernel, including super-frames.
+"""Opens the TAP device through which the worker exchanges frames with the kernel, with checksum and GSO offloads.
 
-`datapath.devices.tap` creates the device in the agent; this module runs in the worker.
+The agent creates the device (`datapath.devices.tap`); this module runs in the worker.
 
 Source: Documentation/networking/tuntap.rst, linux/if_tun.h.
 """
@@ -41,16 +41,16 @@ def open_tap(name: str) -> int:
 
 
 def restrict_to_root(fd: int) -> None:
-    """Let nobody but root attach to a device, also while no process holds it. Raises: OSError.
+    """Allow only root to attach to the device, even while no process has it open. Raises: OSError.
 
-    Many kernels let every user attach to a device without owner and group. A group is not set: some kernels then let in
-    its members, too.
+    Many kernels let any user attach to a device that has neither an owner nor a group. No group is set, because some
+    kernels would then admit its members as well.
     """
     fcntl.ioctl(fd, _TUNSETOWNER, 0)
 
 
 def _offload(fd: int) -> None:
-    """Accept all kinds of super-frames that this kernel supports; those of UDP exist since 6.2."""
+    """Enable all GSO types that the kernel supports. UDP segmentation requires Linux 6.2."""
     tcp = _CSUM | _TSO4 | _TSO6 | _TSO_ECN
     with contextlib.suppress(OSError):
         fcntl.ioctl(fd, _TUNSETOFFLOAD, tcp | _USO4 | _USO6)
@@ -59,5 +59,5 @@ def _offload(fd: int) -> None:
 
 
 def is_gone(error: OSError) -> bool:
-    """Say whether an error means that the device was deleted while in use."""
+    """Return whether an error means that the device was deleted while in use."""
     return error.errno in (errno.EBADFD, errno.ENODEV)

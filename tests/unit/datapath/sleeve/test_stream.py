@@ -131,7 +131,7 @@ def test_an_unproved_stream_may_send_only_a_small_record(wire: Wire) -> None:
     wire.far.is_proved = False
     rng = random.Random(3)
     wire.send(small_frame(rng, FIRST_MAX))
-    with pytest.raises(StreamProtocolError, match="a record of"):
+    with pytest.raises(StreamProtocolError, match="invalid record"):
         wire.hear()
 
 
