@@ -17,7 +17,7 @@ import sys
 from pathlib import Path
 
 from datapath.sleeve.aead import is_aegis_fast
-from datapath.sleeve.control import Failed, Place, encode
+from datapath.sleeve.control import PACKET_MAX, Failed, Place, encode
 from datapath.sleeve.privileges import disable_core_dumps, drop_privileges
 from datapath.sleeve.worker import Worker
 
@@ -36,8 +36,13 @@ def main() -> int:
     # Ignore interrupts from the terminal: the agent handles them, and closes the socket.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     _raise_priority()
-    tap, host, port, directory = sys.argv[1:]
-    return _serve(socket.socket(fileno=sys.stdin.fileno()), Place(tap, host, int(port)), directory)
+    control = socket.socket(fileno=sys.stdin.fileno())
+    # A worker that was started ahead of time receives its arguments in the first packet.
+    arguments = sys.argv[1:] or control.recv(PACKET_MAX).decode().split("\0")
+    if arguments == [""]:
+        return 0
+    tap, host, port, directory = arguments
+    return _serve(control, Place(tap, host, int(port)), directory)
 
 
 def _serve(control: socket.socket, config: Place, directory: str) -> int:
