@@ -59,6 +59,17 @@ class Tunnels:
         session = neighbour.wanted.session
         return (session, SLEEVE) in self._working or (session, STREAM) in self._working
 
+    def may_reconnect(self, silent: Neighbour) -> bool:
+        """Return whether a silent tunnel may replace its socket.
+
+        It may not while another tunnel to the same peer works over UDP. The kernel would deliver that tunnel's
+        datagrams to the new socket, and closing it at the next attempt would discard those that are queued.
+        """
+        others = (item for item in self.of(silent.wanted.peer) if item is not silent)
+        return silent.endpoint.socket is None or all(
+            (item.wanted.session, SLEEVE) not in self._working for item in others
+        )
+
     def previous_in_use(self, session: str) -> Neighbour | None:
         """Return the former tunnel, if it still carries the frames because this session is not proved yet."""
         for peer, new in self._newest.items():
@@ -136,6 +147,10 @@ class Tunnels:
             if new is not None and self.by_number.get(new.wanted.number) is old and self._is_better(new, old, now_ms):
                 self._use(new, new.wanted.number)
                 self._until_ms[old] = now_ms + LINGER_MS
+        for old, until_ms in self._until_ms.items():
+            new = self._newest.get(old.wanted.peer)
+            if new is not None and self.by_number.get(new.wanted.number) is new and self.carries(new):
+                self._until_ms[old] = min(until_ms, now_ms + LINGER_MS)
         return tuple(item for item, until_ms in self._until_ms.items() if now_ms >= until_ms)
 
     def _in_use(self, peer: str) -> Neighbour | None:

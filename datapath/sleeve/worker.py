@@ -231,7 +231,7 @@ class Worker:
         for neighbour in self._tunnels:
             next_ms = min(next_ms, neighbour.tick(now_ms, self))
             remote = neighbour.next_remote(now_ms)
-            if remote is not None:
+            if remote is not None and self._tunnels.may_reconnect(neighbour):
                 self.connect(neighbour, remote)
         for neighbour in self._tunnels.settle(now_ms):
             self._drop_tunnel(neighbour)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from dataclasses import replace
 
 from datapath.sleeve.control import Path, SetTunnel
@@ -158,3 +159,31 @@ def test_a_neighbour_is_found_by_its_new_short_id() -> None:
     assert old.receiving.number == NUMBER + 2
     tunnels.remove(old)
     assert tunnels.by_number == {NUMBER + 2: new}
+
+
+def test_all_inherited_tunnels_expire_soon_after_a_new_one_takes_over() -> None:
+    """One of them may be from before the password, and every further handover would renew its time."""
+    tunnels = Tunnels()
+    spare, used = neighbour(OLD), neighbour(NEW)
+    for each in (spare, used):
+        tunnels.add_inherited(each, bytearray(32), NOW_MS)
+    goes(tunnels, NEW)
+    add(tunnels, NEWEST)
+    assert tunnels.settle(NOW_MS) == ()
+    goes(tunnels, NEWEST)
+    assert tunnels.settle(NOW_MS + 1_000) == ()
+    assert set(tunnels.settle(NOW_MS + 1_000 + LINGER_MS)) == {spare, used}
+
+
+def test_a_silent_tunnel_gets_no_new_socket_while_another_one_to_that_peer_works() -> None:
+    tunnels = Tunnels()
+    spare, used = neighbour(OLD), neighbour(NEW)
+    for each in (spare, used):
+        tunnels.add_inherited(each, bytearray(32), NOW_MS)
+    goes(tunnels, NEW)
+    assert tunnels.may_reconnect(spare), "it has no socket yet"
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
+        spare.endpoint.inherit(sock, ("127.0.0.1", 6783))
+        assert not tunnels.may_reconnect(spare)
+        goes(tunnels, NEW, is_up=False)
+        assert tunnels.may_reconnect(spare)
