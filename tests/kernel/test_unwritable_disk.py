@@ -61,7 +61,8 @@ def fill(disk: Path) -> None:
 
 
 def remount(disk: Path, mode: str) -> None:
-    subprocess.run(("mount", "-o", f"remount,{mode}", disk), check=True)
+    """The mount is busy until the last thread of a killed agent has closed its files."""
+    eventually(lambda: subprocess.run(("mount", "-o", f"remount,{mode}", disk)).returncode == 0)
 
 
 @pytest.mark.parametrize("is_killed", [True, False], ids=["killed", "stopped"])
