@@ -1,24 +1,19 @@
-"""Load balancing for services: the nftables table `weave-services`, which leads ports of this host to endpoints.
+"""Load balancing for services: the nftables table `weave-services`, which forwards local ports to endpoints.
 
-The driver calls `ensure` with all listeners (`core.kernel.nat_objects`), `observe` to read them back, and `remove`.
+The driver calls `ensure` with all listeners (`core.kernel.nat_objects`), `observe` to read them back, and `remove`. The
+DNAT maps are those of `datapath.firewall.dnat`; a random slot selects the endpoint for each new connection.
 
-The endpoints are in nftables maps. So a connection costs the same with any number of services: at most two look-ups,
-and only for its first packet. Each listener has `SLOTS` elements in a map, spread evenly over its targets, and a random
-number selects one. If a listener has more targets than that, only the first `SLOTS` get connections. The others have
-elements as well, which no random number reaches, so that `observe` returns what `ensure` was given.
+    prerouting, output    DNAT. A port on a specific address serves only this host and clients in the container network.
+                          Clients on loopback are forwarded only for the ports in the set `loopback`.
+    postrouting           Masquerades connections that enter through a wildcard port and go to an endpoint outside the
+                          container network, so that replies return through this host. `datapath.firewall.nat` does the
+                          same for connections into the network.
+    input                 Blocks containers from loopback addresses (`datapath.firewall.loopback`).
+    forward, unmark       Exist only if another firewall would drop these packets. They set and clear a mark that our
+                          iptables rule accepts (`datapath.firewall.iptables_accept`).
 
-    prerouting, output    Packets for an address of this host and a port in a map go to a target of that port. A port of
-                          one address comes before the same port of all addresses, and serves only clients in the
-                          containers' network. Callers on loopback are led only for the ports in the set `loopback`.
-    postrouting           Connections through a port of all addresses that leave the containers' network again are
-                          masqueraded; otherwise the answers would not come back through this host.
-                          `datapath.firewall.nat` does the same for connections into the network.
-    input                 Keeps containers away from loopback (`datapath.firewall.loopback`).
-    forward, unmark       Exist only where other firewalls would drop these packets; they are marked, so that the others
-                          accept them (`datapath.firewall.iptables_accept`).
-
-The priorities come before the usual ones for NAT, -100 and 100. Existing TCP connections keep their endpoint, because
-the kernel does not read the maps again for them. UDP flows never end, so they are moved when a listener changes.
+The chains run before the standard NAT priorities, -100 and 100. Established TCP connections keep their endpoint. UDP
+flows are reset when their endpoint is removed.
 """
 
 from __future__ import annotations
@@ -26,37 +21,30 @@ from __future__ import annotations
 import errno
 import ipaddress
 import itertools
-import json
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from typing import Any
 
 from core.kernel.nat_objects import Listener, Services
 from datapath.devices import interfaces
 from datapath.devices.host_devices import ObjectConflict
-from datapath.firewall import conntrack, iptables_accept, loopback, nftables, published_ports
+from datapath.firewall import dnat, iptables_accept, loopback, nftables, published_ports
+from datapath.firewall.dnat import FAMILY, PORT, VERSIONS, Elements
 from datapath.firewall.iptables_accept import MARK, TRANSLATED
 from datapath.firewall.nat import FORWARD_PRIORITY, UNMARK, UNMARK_PRIORITY, needs_marks
 from datapath.firewall.nftables_cache import NftablesCache, forward_chains
 
-FAMILY = "inet"
 TABLE = "weave-services"
-SLOTS = 16
-PROTOCOLS = {"tcp": 6, "udp": 17}
-NAMES: dict[str | int, str] = {"tcp": "tcp", "udp": "udp", 6: "tcp", 17: "udp"}
-"""Names of protocols, by the names and numbers that nft may print."""
-VERSIONS = {4: "ip", 6: "ip6"}
-PORT = "meta l4proto . th dport"
-SLOT = f"numgen random mod {SLOTS}"
+MAPS = dnat.DnatMaps(slots=16)
+PROTOCOLS = ("tcp", "udp")
 OUTBOUND_ACTIONS = {
     "postrouting": "masquerade",
     "forward": f"meta mark set meta mark | {MARK}",
     UNMARK: f"meta mark set meta mark & {0xFFFF_FFFF ^ MARK}",
 }
-"""By chain, the action for connections through a port of all addresses that leave the containers' network again."""
+"""By chain, the action for connections from a wildcard port to an endpoint outside the container network."""
 PLAIN_NAME = re.compile(r"[\w.-]+", re.ASCII)
-"""Matches names of devices that need no quoting in nft's language."""
+"""Matches device names that need no escaping in nft's syntax."""
 CHAINS: dict[str, tuple[str, str, int]] = {
     "prerouting": ("nat", "prerouting", -110),
     "output": ("nat", "output", -110),
@@ -68,8 +56,6 @@ CHAINS: dict[str, tuple[str, str, int]] = {
 """Type, hook and priority of each chain."""
 MARKING_CHAINS = ("forward", UNMARK)
 """Chains that exist only if marks are needed, because they slow down every packet."""
-Elements = dict[tuple[str, str], str]
-"""Elements of maps and sets in nft's syntax: (name, key) → value. Sets have empty values."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,15 +77,16 @@ def observe(bridge: str, rules: NftablesCache) -> Services | None:
 
 
 def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
-    """Create or change the table in one transaction; say whether anything was different.
+    """Create or change the table in one transaction; return whether anything changed.
 
-    Raises: OSError, EAGAIN when somebody else changes it at the same time; ObjectConflict for a bridge
-    with a name that nft might read as something else."""
+    Raises: OSError, with EAGAIN if another program changes the table concurrently; ObjectConflict if the bridge's name
+    cannot be written in nft's syntax.
+    """
     table = rules.recall(lambda: _read(bridge), TABLE)
     with_marks = needs_marks(rules) or (table is not None and table.has_marks)
     is_whole = table is not None and table.services.is_whole and table.has_marks == with_marks
-    had = table.services.listeners if table is not None and is_whole else ()
-    old, new = _difference(had, wanted.listeners), _difference(wanted.listeners, had)
+    current = table.services.listeners if table is not None and is_whole else ()
+    old, new = dnat.difference(current, wanted.listeners), dnat.difference(wanted.listeners, current)
     has_changed_rule = _ensure_accept_rule(wanted, bridge, rules)
     if is_whole and not old and not new:
         return loopback.route(bridge, is_on=True) or has_changed_rule
@@ -112,7 +99,7 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
         raise BlockingIOError(errno.EAGAIN, f"somebody else has changed table {TABLE}") from error
     rules.replaced(_Table(wanted, with_marks), TABLE)
     loopback.route(bridge, is_on=True)
-    _reset_udp_flows(wanted, (*old, *new))
+    dnat.reset_udp_flows(current, wanted.listeners)
     return True
 
 
@@ -124,7 +111,7 @@ def remove(bridge: str, rules: NftablesCache) -> bool:
         loopback.route(bridge, is_on=False)
     if table is None or not nftables.remove_table(FAMILY, TABLE):
         return False
-    _reset_udp_flows(Services(()), table.services.listeners)
+    dnat.reset_udp_flows(table.services.listeners, ())
     return True
 
 
@@ -154,26 +141,12 @@ def _has_right_accept_rule(wanted: Services, bridge: str, rules: NftablesCache) 
 
 
 def _has_external_targets(wanted: Services, bridge: str) -> bool:
-    """Return whether a port of all addresses forwards to an endpoint outside the subnets of our bridge."""
+    """Return whether a wildcard port forwards to an endpoint outside the subnets of our bridge."""
     link = interfaces.find(bridge)
     own = () if link is None else interfaces.addresses(link.index)
     subnets = [ipaddress.ip_interface(item.cidr).network for item in own]
     targets = {address: None for item in wanted.listeners if not item.address for address, _ in item.targets}
     return not all(any(target in subnet for subnet in subnets) for target in map(ipaddress.ip_address, targets))
-
-
-def _difference(listeners: tuple[Listener, ...], others: tuple[Listener, ...]) -> tuple[Listener, ...]:
-    known = dict.fromkeys(others)
-    return tuple(listener for listener in listeners if listener not in known)
-
-
-def _reset_udp_flows(wanted: Services, changed: tuple[Listener, ...]) -> None:
-    """Remove UDP flows to changed ports from conntrack if their endpoint is no longer a target of the port."""
-    targets = {(item.address, item.port): item.targets for item in wanted.listeners if item.protocol == "udp"}
-    ports = tuple({listener.port: None for listener in changed if listener.protocol == "udp"})
-    conntrack.delete_stale_udp(
-        ports, lambda port, target: target not in targets.get(port, targets.get(("", port[1]), ()))
-    )
 
 
 def _change(old_listeners: tuple[Listener, ...], new_listeners: tuple[Listener, ...]) -> str:
@@ -182,26 +155,24 @@ def _change(old_listeners: tuple[Listener, ...], new_listeners: tuple[Listener, 
     removed = ((listener_key, "") for listener_key, value in old.items() if new.get(listener_key) != value)
     added = ((listener_key, value) for listener_key, value in new.items() if old.get(listener_key) != value)
     # Unlike `add`, `create` fails when the element exists already.
-    return _element_commands("delete", removed) + _element_commands("create", added)
+    return dnat.element_commands("delete", TABLE, removed) + dnat.element_commands("create", TABLE, added)
 
 
 def _script(wanted: Services, bridge: str, *, with_marks: bool) -> str:
-    """Return the script that replaces the table. It is in nft's own language, because nft's JSON has no `typeof`."""
+    """Return the script that replaces the table."""
     if not PLAIN_NAME.fullmatch(bridge):
         raise ObjectConflict(
             f"services need a bridge whose name has letters, digits, '.', '_' and '-' only, not {bridge!r}"
         )
     lines = [f"table {FAMILY} {TABLE}", f"delete table {FAMILY} {TABLE}", f"table {FAMILY} {TABLE} {{"]
-    for version, ip in VERSIONS.items():
-        lines.append(f"map addresses{version} {{ typeof {ip} daddr . {PORT} . {SLOT} : {ip} daddr . th dport; }}")
-        lines.append(f"map ports{version} {{ typeof {PORT} . {SLOT} : {ip} daddr . th dport; }}")
-        lines += [f"set {name}{version} {{ typeof th dport; }}" for name in PROTOCOLS]
+    lines += MAPS.declarations()
+    lines += [f"set {name}{version} {{ typeof th dport; }}" for version in VERSIONS for name in PROTOCOLS]
     lines.append(f"set loopback {{ typeof {PORT}; }}")
     for chain, (kind, hook, priority) in _chains(with_marks=with_marks).items():
         lines.append(f"chain {chain} {{ type {kind} hook {hook} priority {priority}; policy accept;")
         lines += [f'{rule} comment "{comment}"' for comment, rule in _rules(chain, bridge)]
         lines.append("}")
-    return "\n".join((*lines, "}", _element_commands("add", _elements(wanted.listeners).items())))
+    return "\n".join((*lines, "}", dnat.element_commands("add", TABLE, _elements(wanted.listeners).items())))
 
 
 def _chains(*, with_marks: bool) -> dict[str, tuple[str, str, int]]:
@@ -227,43 +198,25 @@ def _rules(chain: str, bridge: str) -> Iterator[tuple[str, str]]:
 
 
 def _dnat_rules(chain: str, bridge: str) -> Iterator[tuple[str, str]]:
-    yield "elsewhere", "fib daddr type != local accept"
+    yield "elsewhere", dnat.SKIP_NON_LOCAL
     if chain == "output":
         yield "loopback4", f"ip daddr {loopback.SUBNET} {PORT} != @loopback accept"
         yield "loopback6", loopback.SKIP_IPV6
-    for version, ip in VERSIONS.items():
-        source = f'iifname "{bridge}" ' if chain == "prerouting" else ""
-        address = f"{ip} daddr . {PORT} . {SLOT} map @addresses{version}"
-        yield f"addresses{version}", f"{source}dnat {ip} addr . port to {address}"
-        yield f"ports{version}", f"dnat {ip} addr . port to {PORT} . {SLOT} map @ports{version}"
+    for name, rule in MAPS.rules():
+        is_internal = chain == "prerouting" and name.startswith("addresses")
+        yield name, f'iifname "{bridge}" {rule}' if is_internal else rule
 
 
-def _element_commands(verb: str, elements: Iterable[tuple[tuple[str, str], str]]) -> str:
-    """Return one command for each map or set."""
-    lines: dict[str, list[str]] = {}
-    for (name, key), value in elements:
-        lines.setdefault(name, []).append(f"{key} : {value}" if value else key)
-    return "".join(f"{verb} element {FAMILY} {TABLE} {name} {{ {', '.join(each)} }}\n" for name, each in lines.items())
-
-
-def _elements(listeners: Iterable[Listener]) -> Elements:
-    elements: Elements = {}
+def _elements(listeners: tuple[Listener, ...]) -> Elements:
+    """Return the elements of the DNAT maps, and of the sets of wildcard ports."""
+    elements = MAPS.elements(listeners)
     for listener in listeners:
-        values: dict[int, list[str]] = {}
-        for address, port in listener.targets:
-            parsed = ipaddress.ip_address(address)
-            values.setdefault(parsed.version, []).append(f"{parsed} . {port}")
-        listener_key = f"{PROTOCOLS[listener.protocol]} . {listener.port}"
         if listener.address:
-            listener_key = f"{ipaddress.ip_address(listener.address)} . {listener_key}"
-        elif not listener.spares_loopback:
-            elements["loopback", listener_key] = ""
-        for version, each in values.items():
-            if not listener.address:
-                elements[f"{listener.protocol}{version}", str(listener.port)] = ""
-            name = f"addresses{version}" if listener.address else f"ports{version}"
-            for slot in range(max(SLOTS, len(each))):
-                elements[name, f"{listener_key} . {slot}"] = each[slot % len(each)]
+            continue
+        if not listener.spares_loopback:
+            elements["loopback", dnat.port_key(listener.protocol, listener.port)] = ""
+        for address, _ in listener.targets:
+            elements[f"{listener.protocol}{ipaddress.ip_address(address).version}", str(listener.port)] = ""
     return elements
 
 
@@ -273,16 +226,13 @@ def _read(bridge: str) -> _Table | None:
         return None
     chains: dict[str, tuple[str, str, int]] = {}
     rules: list[tuple[str, str]] = []
-    elements: Elements = {}
     for item in items:
         if "chain" in item:
             chain = item["chain"]
             chains[chain["name"]] = (chain.get("type", ""), chain.get("hook", ""), chain.get("prio", 0))
         elif "rule" in item:
             rules.append((item["rule"]["chain"], item["rule"].get("comment", "")))
-        elif "set" in item or "map" in item:
-            table = item.get("set") or item["map"]
-            elements.update(_parse_element(table["name"], element) for element in table.get("elem", ()))
+    elements = MAPS.parse(items)
     listeners = _listeners(elements)
     has_marks = UNMARK in chains
     is_whole = (
@@ -293,30 +243,11 @@ def _read(bridge: str) -> _Table | None:
     return _Table(Services(listeners, is_whole=is_whole), has_marks)
 
 
-def _parse_element(name: str, element: Any) -> tuple[tuple[str, str], str]:
-    """Return an element of nft's JSON in our syntax. One in another form becomes an element that we never write."""
-    match element:
-        case int(port):
-            return (name, str(port)), ""
-        case {"concat": [protocol, port]} if protocol in NAMES:
-            return (name, f"{PROTOCOLS[NAMES[protocol]]} . {port}"), ""
-        case [{"concat": [*address, protocol, port, slot]}, {"concat": [target, target_port]}] if protocol in NAMES:
-            listener_key = (*address, PROTOCOLS[NAMES[protocol]], port, slot)
-            return (name, " . ".join(map(str, listener_key))), f"{target} . {target_port}"
-    return (name, json.dumps(element)), ""
-
-
 def _listeners(elements: Elements) -> tuple[Listener, ...]:
-    """Return the listeners that these elements belong to."""
-    found: dict[tuple[str, str, int], dict[tuple[str, int], None]] = {}
-    for (_, key), value in elements.items():
-        if value:
-            *address, protocol, port, _ = key.split(" . ")
-            target, _, target_port = value.partition(" . ")
-            listener_key = (NAMES[int(protocol)], "".join(address), int(port))
-            found.setdefault(listener_key, {})[target, int(target_port)] = None
-    listeners = []
-    for (name, own, number), targets in sorted(found.items()):
-        is_spared = not own and ("loopback", f"{PROTOCOLS[name]} . {number}") not in elements
-        listeners.append(Listener(name, own, number, tuple(sorted(targets)), is_spared))
-    return tuple(listeners)
+    """Return the listeners that these elements describe; the inverse of `_elements`."""
+    return tuple(
+        listener
+        if listener.address or ("loopback", dnat.port_key(listener.protocol, listener.port)) in elements
+        else replace(listener, spares_loopback=True)
+        for listener in MAPS.listeners(elements)
+    )
