@@ -92,7 +92,7 @@ from core.log_level import LogLevel
 from core.replica import Replica
 from core.types import IPV6
 from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
-from datapath.devices import container_interfaces, gateway_link, interfaces, tap
+from datapath.devices import container_interfaces, gateway_link, host_addresses, interfaces, tap
 from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
 from datapath.devices.routes import overlapping_route, read_underlay, underlay_mtu
@@ -122,7 +122,6 @@ def run(start: Start, ready_fd: int | None = None) -> int:
     raise_limit()
     gc.set_threshold(COLLECT_AFTER)
     try:
-        # This must come before the event loop starts: netlink sockets cannot be opened inside one.
         warning = _check_host(start.settings)
         settings, moved = prepare_node(start.settings, _has_containers, partial(_discard_cluster, start.settings))
         warning = "; ".join(filter(None, (warning, moved)))
@@ -130,7 +129,7 @@ def run(start: Start, ready_fd: int | None = None) -> int:
         if not await_turn(start.settings.runtime):
             raise StartError("'weave import' has ended before it stopped Weave Net")
         if start.settings.config.dns:
-            check_address(start.settings.name_server, start.settings.runtime)
+            check_address(start.settings.name_server, start.settings.runtime, host_addresses)
         asyncio.run(_serve(start, warning, lambda text: report_to_launcher(ready_fd, text)))
     except StartError as error:
         print(f"FATA: {error}", file=sys.stderr, flush=True)
@@ -276,7 +275,7 @@ def user_facing_parts(
     name_server, redirect, ports = None, RedirectTable(), PortsTable(config.bridge)
     if config.dns:
         options, namespace = settings.name_server, driver.name_server_namespace
-        listeners = Listeners(options, config.name_server_addresses, namespace, redirect)
+        listeners = Listeners(options, config.name_server_addresses, namespace, redirect, host_addresses)
         name_server = DnsServerProcess(options, settings.runtime, listeners, report=report, note=note)
     others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
     others += more

@@ -1,8 +1,7 @@
-"""Reads this host's interface addresses, routes and listening ports through ioctl and /proc.
+"""Reads this host's listening sockets from /proc, and the address and route information that the CLI needs.
 
-It uses only the standard library, because importing a netlink library would slow down the CLI. `weave attach` uses it
-to warn about a route that overlaps a container's subnet. `Checker` uses it to report the ports that local programs
-listen on, so that no service takes them over.
+The CLI has to start in milliseconds and works without an agent, so it cannot use pyroute2 or `datapath`. `ipv4_of` and
+`overlap` exist only for it; the agent reads addresses and routes over netlink (`datapath.devices.interfaces`).
 """
 
 from __future__ import annotations
@@ -14,6 +13,7 @@ import socket
 import struct
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 SIOCGIFADDR = 0x8915
 NAME_SIZE_MAX = 15
@@ -31,14 +31,22 @@ STATES = {"tcp": "0A", "udp": "07"}
 """The values of the state column for a listening TCP socket and an unconnected UDP socket."""
 
 
+class ListeningSocket(NamedTuple):
+    """A listening TCP socket or an unconnected UDP socket."""
+
+    address: ipaddress.IPv4Address | ipaddress.IPv6Address
+    port: int
+    inode: int
+
+
 def ipv4_of(name: str) -> str:
     """Return the IPv4 address of an interface; empty if it has none or does not exist."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         try:
-            answer = fcntl.ioctl(asking.fileno(), SIOCGIFADDR, struct.pack("256s", os.fsencode(name)[:NAME_SIZE_MAX]))
+            ifreq = fcntl.ioctl(sock.fileno(), SIOCGIFADDR, struct.pack("256s", os.fsencode(name)[:NAME_SIZE_MAX]))
         except OSError:
             return ""
-    return socket.inet_ntoa(answer[20:24])
+    return socket.inet_ntoa(ifreq[20:24])
 
 
 def overlap(cidr: str, routes: Path = ROUTES, bridge: str = BRIDGE) -> str:
@@ -60,8 +68,7 @@ def _routes(lines: list[str], bridge: str) -> Iterator[ipaddress.IPv4Network]:
     for line in lines:
         device, destination, _, flags, _, _, _, mask, *_ = line.split()
         if device != bridge and int(flags, 16) & UP and int(mask, 16):
-            # The kernel prints these values in host byte order.
-            network, netmask = (socket.inet_ntoa(struct.pack("=I", int(text, 16))) for text in (destination, mask))
+            network, netmask = map(_parse_address, (destination, mask))
             yield ipaddress.IPv4Network(f"{network}/{netmask}", strict=False)
 
 
@@ -72,11 +79,17 @@ def listening_on(ports: Sequence[tuple[str, int]], *, on_loopback: bool = False)
     UDP O(sockets).
     """
     protocols = dict.fromkeys(protocol for protocol, _ in ports)
-    listened = {(protocol, port) for protocol in protocols for port in _listening_ports(protocol, on_loopback)}
-    return tuple(port for port in ports if port in listened)
+    in_use = {
+        (protocol, each.port)
+        for protocol in protocols
+        for each in listening_sockets(protocol)
+        if _is_loopback(each.address) == on_loopback
+    }
+    return tuple(port for port in ports if port in in_use)
 
 
-def _listening_ports(protocol: str, on_loopback: bool) -> Iterator[int]:
+def listening_sockets(protocol: str) -> Iterator[ListeningSocket]:
+    """Yield the listening IPv4 and IPv6 sockets for `tcp` or `udp`. Raises: OSError."""
     for name in FILES[protocol]:
         try:
             lines = (SOCKETS / name).open(encoding="ascii")
@@ -86,19 +99,21 @@ def _listening_ports(protocol: str, on_loopback: bool) -> Iterator[int]:
         with lines:
             next(lines)
             for line in lines:
-                _, local, _, state, _ = line.split(maxsplit=4)
-                if state == STATES[protocol]:
-                    address, _, port = local.partition(":")
-                    if _is_loopback(address) == on_loopback:
-                        yield int(port, 16)
+                fields = line.split()
+                if fields[3] == STATES[protocol]:
+                    address, _, port = fields[1].partition(":")
+                    yield ListeningSocket(_parse_address(address), int(port, 16), int(fields[9]))
                 elif protocol == "tcp":
                     # Listening sockets come first. The rest, perhaps a hundred thousand connections, need not be read.
                     break
 
 
-def _is_loopback(text: str) -> bool:
-    """Return whether an address from /proc is loopback. It is printed as 32-bit words in host byte order."""
+def _parse_address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    """Parse an address from /proc, which is printed as 32-bit words in host byte order."""
     words = (int(text[start : start + 8], 16) for start in range(0, len(text), 8))
-    found = ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
-    mapped = found.ipv4_mapped if isinstance(found, ipaddress.IPv6Address) else None
-    return (mapped or found).is_loopback
+    return ipaddress.ip_address(b"".join(struct.pack("=I", word) for word in words))
+
+
+def _is_loopback(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
+    mapped = address.ipv4_mapped if isinstance(address, ipaddress.IPv6Address) else None
+    return (mapped or address).is_loopback

@@ -20,7 +20,7 @@ from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupt
 
 from datapath import kernel_errors
 from datapath.bpf import syscall, tc_filters
-from datapath.devices import interfaces, ipv6, rate_limits
+from datapath.devices import host_addresses, interfaces, ipv6, rate_limits
 from datapath.firewall import policy_gate
 from datapath.netlink import changes, client, iproute
 from datapath.netns import CLONE_NEWNET
@@ -96,6 +96,9 @@ def test_addresses_are_read_as_they_were_added() -> None:
         "fd00::1/64": None,
     }
     assert read["fd00::1/64"].flags & ipv6.NO_DAD
+    assert host_addresses.read("eth0") == ("10.32.0.1", "10.0.0.0", "fd00::1")
+    assert set(host_addresses.read(None)) == {*host_addresses.read("eth0"), "192.0.2.1"}
+    assert [host_addresses.read(name) for name in ("missing", "", "longer-than-any-interface")] == [(), (), ()]
     for cidr in read:
         changes.remove_address(ETH0, cidr)
     assert [item.cidr for item in interfaces.addresses() if item.scope == interfaces.SCOPE_UNIVERSE] == ["192.0.2.1/32"]

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Protocol, TypeVar
 
-from adapters.agent.dns.host_addresses import docker_address, has_other_server, host_addresses
+from adapters.agent.dns.host_addresses import HostAddresses, docker_address, has_other_server, host_addresses
 from adapters.shared.dns.sockets import (
     SocketAddress,
     host_port_text,
@@ -56,13 +56,19 @@ class Listeners:
     """All sockets of the DNS server. Methods may block, and must not run concurrently."""
 
     def __init__(
-        self, options: ServerOptions, fixed: tuple[str, ...], namespace: Namespace, redirect: Redirect
+        self,
+        options: ServerOptions,
+        fixed: tuple[str, ...],
+        namespace: Namespace,
+        redirect: Redirect,
+        host: HostAddresses,
     ) -> None:
         """`fixed` are the addresses in the namespace."""
         self._options = options
         self._fixed = fixed
         self._namespace = namespace
         self._redirect = redirect
+        self.host = host
         self._inherited_inodes: tuple[int, ...] = ()
         self.sockets: Mapping[str, socket.socket] = {}
         """By name. A socket that is removed from here is closed when its last reference is dropped."""
@@ -84,7 +90,7 @@ class Listeners:
 
         Queries are redirected only once the server `is_serving`; until then a previous one may be serving port 53.
         """
-        options, hosts = self._options, host_addresses(self._options)
+        options, hosts = self._options, host_addresses(self._options, self.host)
         is_redirected = bool(hosts) and not options.host and options.port == DNS_PORT and self._redirect.is_supported()
         sockets, addresses, troubles = dict[str, socket.socket](), list[SocketAddress](), list[str]()
         for host in (*hosts, *self._fixed):
@@ -104,7 +110,7 @@ class Listeners:
         self.sockets, self.addresses, self.trouble = sockets, tuple(addresses), "; ".join(troubles)
         if is_serving:
             redirected = tuple(host for host, _ in addresses if is_redirected and host in hosts)
-            docker = docker_address(options)
+            docker = docker_address(options, self.host)
             # Docker's containers reach any address of the host.
             usable = (host for host in hosts if ":" not in host and not host.startswith("127."))
             self._redirect.ensure(redirected, options.docker_bridge, docker and next(usable, docker))

@@ -22,7 +22,7 @@ from typing import Any
 
 from adapters.agent.children.handover import NAMES, PersistentProcess, find_processes, module_command
 from adapters.agent.children.supervisor import Supervisor
-from adapters.agent.dns.host_addresses import changes, host_addresses
+from adapters.agent.dns.host_addresses import HostAddresses, host_addresses
 from adapters.agent.dns.listeners import Listeners
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.dns.control import packed, send_sockets, unpacker
@@ -57,7 +57,7 @@ class DnsServerError(StartError):
     """The name server cannot listen on the address of `--dns-listen-address`; the text says why."""
 
 
-def check_address(options: ServerOptions, runtime: Path) -> None:
+def check_address(options: ServerOptions, runtime: Path, host: HostAddresses) -> None:
     """Check that the name server can listen on the address that the user gave. Blocks for up to two seconds.
 
     Without such an address nothing is checked: the name server finds its addresses later, when they exist. The name
@@ -73,7 +73,7 @@ def check_address(options: ServerOptions, runtime: Path) -> None:
                 made.close()
         except OSError as error:
             where = host_port_text((options.host, options.port))
-            if _is_used_by_earlier_name_server(options, runtime):
+            if _is_used_by_earlier_name_server(options, runtime, host):
                 return
             if count + 1 == FREE_TRIES:
                 what = os.strerror(error.errno or 0)
@@ -83,9 +83,9 @@ def check_address(options: ServerOptions, runtime: Path) -> None:
             return
 
 
-def _is_used_by_earlier_name_server(options: ServerOptions, runtime: Path) -> bool:
+def _is_used_by_earlier_name_server(options: ServerOptions, runtime: Path, host: HostAddresses) -> bool:
     # For 0.0.0.0, the name server has a socket for each address of the host.
-    addresses = [socket_names((host, options.port))[0] for host in host_addresses(options)]
+    addresses = [socket_names((address, options.port))[0] for address in host_addresses(options, host)]
     found = find_processes(runtime, (NAMES,))
     for process in found:
         process.close()
@@ -173,7 +173,7 @@ class DnsServerProcess(AgentPart):
 
     async def run(self) -> None:
         """Follow the host's addresses and its upstream servers. Raises: OSError."""
-        with changes() as notifications:
+        with self._listeners.host.subscribe() as notifications:
             self._asyncio.add_reader(notifications, self._read_notification, notifications)
             try:
                 while True:

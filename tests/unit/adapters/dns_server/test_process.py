@@ -22,6 +22,7 @@ from adapters.shared.options.dns import ServerOptions
 from core.effects import ServeNames
 from core.events import DnsServerStarted
 from core.log_level import LogLevel
+from datapath.devices import host_addresses
 from datapath.devices.dns_port import Namespace
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.dns_server.server import free_port, host_answers
@@ -74,7 +75,11 @@ class Agent:
         self.tells = True
         """Names are told as soon as they are asked for."""
         self.server = DnsServerProcess(
-            options, folder, Listeners(options, (), Namespace(), NoRules()), report=self._asked, note=self._note
+            options,
+            folder,
+            Listeners(options, (), Namespace(), NoRules(), host_addresses),
+            report=self._asked,
+            note=self._note,
         )
         self._running = asyncio.get_running_loop().create_task(self._run())
 
@@ -221,7 +226,7 @@ async def check_while_it_serves(folder: Path) -> None:
     await until(lambda: not agent.server.status.trouble)
     await agent.server.ready()
     await agent.end()
-    await asyncio.to_thread(check_address, options, folder)
+    await asyncio.to_thread(check_address, options, folder, host_addresses)
     await asyncio.to_thread(stop_processes, folder)
     assert not list(folder.iterdir())
 
@@ -233,12 +238,12 @@ def test_the_address_of_the_worker_of_an_earlier_agent_is_ours(tmp_path: Path) -
 def test_an_address_that_was_asked_for_must_be_free(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("adapters.agent.dns.process.FREE_WAIT_S", 0.001)
     options = free_options()
-    check_address(options, tmp_path)
+    check_address(options, tmp_path, host_addresses)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as holder:
         holder.bind((options.host, options.port))
         with pytest.raises(DnsServerError, match=r"Unable to start dns server: listen 127.*: Address already in use"):
-            check_address(options, tmp_path)
-    check_address(ServerOptions(host="", port=options.port), tmp_path)
+            check_address(options, tmp_path, host_addresses)
+    check_address(ServerOptions(host="", port=options.port), tmp_path, host_addresses)
 
 
 async def look_at_a_worker(folder: Path) -> tuple[tuple[str, ...], str]:
