@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -20,12 +19,12 @@ from tests.docker.proxied import certificates
 from tests.docker.systemd_host import NEEDS, ROOT, WEAVE, SystemdHost, eventually
 from tests.docker.test_systemd import ALONE, OPTIONS, is_enabled, launch, reboot, report, targets
 from tests.docker.test_systemd import host as host
+from tests.support.releases import VERSION_0_6_0, released_weave
 from tests.unit.adapters.shared.test_defaults_file import LOSE_THE_PASSWORD, WORK
 
 pytestmark = NEEDS
 PASSWORD, PEER = "correct horse", "198.18.0.2"
 TOKEN = encode(PASSWORD, PEER)
-VERSION_0_6_0 = "7e4effb1"
 NEIGHBOUR = ("nsenter", "--net=/run/netns/neighbour", "env", "WEAVE_RUNTIME_DIR=/run/b", "WEAVE_DATA_DIR=/run/b/data")
 """Runs a command on a second host, whose agent is a plain daemon."""
 
@@ -231,16 +230,7 @@ def test_the_proxy_has_the_tls_and_the_group_of_a_daemon_that_starts_after_it(ho
 @pytest.fixture(scope="module")
 def old_weave(tmp_path_factory: pytest.TempPathFactory) -> str:
     """The command of version 0.6.0."""
-    directory = tmp_path_factory.mktemp("0.6.0")
-    packages = ("adapters", "core", "crdt", "datapath")
-    archive = subprocess.run(("git", "-C", ROOT, "archive", VERSION_0_6_0, *packages), capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks commit {VERSION_0_6_0}: the upgrade from 0.6.0 is not tested")
-    subprocess.run(("tar", "-x", "-C", directory), input=archive.stdout, check=True)
-    command = directory / "weave"
-    command.write_text(f'#!/bin/sh\nPYTHONPATH={directory} exec {sys.executable} -P -m adapters.command.cli "$@"\n')
-    command.chmod(0o755)
-    return str(command)
+    return released_weave(VERSION_0_6_0, tmp_path_factory.mktemp("0.6.0"))
 
 
 def start_neighbour(host: SystemdHost) -> None:

@@ -1,0 +1,25 @@
+"""The code of a released version, taken from this repository's history."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+VERSION_0_6_0 = "7e4effb1"
+
+
+def released_weave(commit: str, directory: Path) -> str:
+    """Unpack a release into `directory`, and return the path of its `weave` command. Skips in a shallow clone."""
+    packages = ("adapters", "core", "crdt", "datapath")
+    archive = subprocess.run(("git", "-C", ROOT, "archive", commit, *packages), capture_output=True)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks commit {commit}: the upgrade from that release is not tested")
+    subprocess.run(("tar", "-x", "-C", directory), input=archive.stdout, check=True)
+    command = directory / "weave"
+    command.write_text(f'#!/bin/sh\nPYTHONPATH={directory} exec {sys.executable} -P -m adapters.command.cli "$@"\n')
+    command.chmod(0o755)
+    return str(command)
