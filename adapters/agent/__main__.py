@@ -26,10 +26,10 @@ VERBS: dict[str, Callable[[list[str]], int]] = {
 }
 
 
-def main(words: list[str]) -> int:
+def main(args: list[str]) -> int:
     """Run a subcommand; return the exit status."""
     try:
-        return VERBS[words[0]](words[1:])
+        return VERBS[args[0]](args[1:])
     except Failure as error:
         tell(str(error))
         return 1

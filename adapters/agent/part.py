@@ -1,11 +1,11 @@
-"""What the parts of the agent have in common: each is an `AgentPart`, and `main` has the list of them.
+"""The interface that all components of the agent implement: `AgentPart`.
 
-`main` starts them in the order of the list, all or none, and closes them in reverse. A part overrides what concerns it.
-What it needs of other parts it gets as objects in its constructor. So a new container runtime, page or watcher is one
-folder and one line in `main`, and goes with these.
+`main` lists the components, starts them in order (all or none), and closes them in reverse order. A component overrides
+only the methods that it needs, and receives its dependencies through its constructor. Adding a container runtime, a web
+page or a watcher therefore takes one directory and one line in `main`.
 
-Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`); `core/component.py` is the same for
-the replica.
+Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`). `core/component.py` is the equivalent
+for the replica.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ Row = tuple[str, str, Handler]
 
 
 class Audience(Enum):
-    """Who may use a route."""
+    """The listeners on which a route is served. The control socket serves all but `BROWSERS`."""
 
     MONITORS = "monitors"
-    """Whoever reaches one of the addresses for status, metrics or reading."""
+    """`--metrics-addr`, `--status-addr` and `--http-addr`."""
     WATCHERS = "watchers"
-    """Whoever reaches the address for status or for reading."""
+    """`--status-addr` and `--http-addr`."""
     READERS = "readers"
-    """Whoever reaches the address for reading."""
+    """`--http-addr`."""
     BROWSERS = "browsers"
-    """The same, and only there: root's socket has no use for it."""
+    """`--http-addr` only, and not the control socket: the web UI."""
     ROOT = "root"
-    """Only who may open the control socket, which serves all but the page."""
+    """The control socket only, which requires root."""
 
 
 class Route(NamedTuple):
@@ -53,56 +53,57 @@ def routes_for(audience: Audience, rows: Iterable[Row]) -> Iterator[Route]:
 
 
 class Entry(NamedTuple):
-    """What `weave status` and `weave report` say of a part."""
+    """A component's contribution to `weave status` and `weave report`."""
 
     lines: tuple[tuple[str, str], ...]
-    """Labels and texts of a block of the status."""
+    """The labels and values of its block in the status."""
     key: str
-    """Name of its section in the report."""
+    """The name of its section in the report."""
     section: Mapping[str, Any]  # JSON of any kind
 
 
 class StartError(Exception):
-    """The agent cannot start; the text says why and what to do."""
+    """The agent cannot start; the message gives the reason and the remedy."""
 
 
 class AgentPart:
-    """One part of the agent. All methods are called on the asyncio thread."""
+    """A component of the agent. All methods are called on the asyncio thread."""
 
     name = ""
-    """What people call it, if `weave launch` is to wait until it is ready."""
+    """The display name. If it is set, `weave launch` waits for the component to become ready."""
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:  # each method takes the effect of its kind
-        """Return which effects of the replica this part carries out, each with the method that does it at once."""
+        """Return the replica's effects that this component handles, each with its non-blocking handler."""
         return {}
 
     def routes(self) -> Iterable[Route]:
-        """Return what it adds to the HTTP server."""
+        """Return the component's HTTP routes."""
         return ()
 
     def alarm(self) -> str:
-        """Say what is wrong with it, for `weave status`; empty if nothing is."""
+        """Return the component's alarm for `weave status`, or an empty string if it has none."""
         return ""
 
     def entry(self) -> Entry | None:
-        """Return what `weave status` shows of it; None for nothing."""
+        """Return the component's entry for `weave status`, or None."""
         return None
 
     async def start(self) -> None:
-        """Prepare all that can fail. Raises: StartError."""
+        """Do all initialisation that can fail. Raises: StartError."""
 
     async def ready(self) -> None:
-        """Wait until it serves others. Called once the agent works, which does not wait for it."""
+        """Wait until the component serves clients. This is called once the agent is running, and does not block it."""
 
     async def run(self) -> None:
-        """Work on its own until cancelled, from the moment when all parts have started."""
+        """Run the component's background work until cancelled. This is called after all components have started."""
 
     async def close(self, *, is_over: bool = False) -> None:
-        """End its work. `is_over`: the host leaves the network, so end what would outlive the agent, too."""
+        """Shut down. If `is_over`, the host is leaving the network, so also stop anything that would outlive the
+        agent."""
 
 
 class Alarm(AgentPart):
-    """Shows the alarm of an object that is not a part itself."""
+    """Reports the alarm of an object that is not itself a component."""
 
     def __init__(self, read: Callable[[], str]) -> None:
         self._read = read

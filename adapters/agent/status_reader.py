@@ -1,4 +1,4 @@
-"""Describes the agent for people and scripts: what the replica says, and what is wrong with the parts around it."""
+"""Builds the agent's status from the replica's state and the alarms of the other components."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ class StatusReader:
         self, replica: Replica, journal: Journal, name_server: DnsServerProcess | None, parts: Sequence[AgentPart]
     ) -> None:
         self.is_ready = False
-        """All parts have started: containers can be attached."""
+        """Whether all components have started, so that containers can be attached."""
         self._replica = replica
         self._journal = journal
-        self._name_server = name_server
+        self._dns_server = name_server
         self._parts = parts
         self._snapshots = Shared(self._read)
 
@@ -38,14 +38,14 @@ class StatusReader:
 
     async def wait_for_dns(self) -> None:
         """Wait until the DNS server, if there is one, answers queries, or has been down for too long."""
-        if self._name_server is not None:
-            await self._name_server.wait_until_serving()
+        if self._dns_server is not None:
+            await self._dns_server.wait_until_serving()
 
     def read(self) -> Status:
-        """Return the status of this moment. O(all facts)."""
+        """Return the current status. O(all facts)."""
         status = self._replica.describe(now())
-        if self._name_server is not None:
-            status = replace(status, server=self._name_server.status)
+        if self._dns_server is not None:
+            status = replace(status, server=self._dns_server.status)
         alarms = (self._journal.history_trouble, *(part.alarm() for part in self._parts))
         return replace(status, alarms=(*problem_list.alarms(status), *filter(None, alarms)))
 
@@ -62,7 +62,7 @@ class StatusReader:
         return shared_names(self.read(), self._replica.facts)
 
     def entries(self) -> Iterable[Entry]:
-        """Return what the parts say of themselves."""
+        """Return the status entries of all components."""
         return [entry for part in self._parts if (entry := part.entry()) is not None]
 
     async def _read(self) -> Snapshot:

@@ -13,21 +13,21 @@ from adapters.shared.options.settings import Settings
 from core.log_level import WriteLog
 
 
-def docker_plugin(settings: Settings, note: WriteLog) -> AgentPart:
+def docker_plugin(settings: Settings, log: WriteLog) -> AgentPart:
     """Return the component that runs the plugin or, if it is disabled, stops a leftover one."""
     options = settings.of(PluginOptions)
     return (
-        DisabledProcess(PLUGIN, settings.runtime) if options is None else DockerPlugin(options, settings.runtime, note)
+        DisabledProcess(PLUGIN, settings.runtime) if options is None else DockerPlugin(options, settings.runtime, log)
     )
 
 
 class DockerPlugin(DockerProcess):
     """The Docker network plugin's process."""
 
-    def __init__(self, options: PluginOptions, runtime: Path, note: WriteLog) -> None:
+    def __init__(self, options: PluginOptions, runtime: Path, log: WriteLog) -> None:
         command = module_command("adapters.docker_plugin", options.to_text())
         process = PersistentProcess(PLUGIN, command, runtime, alone_s=ORPHAN_TIMEOUT_S)
-        super().__init__(process, "the Docker plugin", note)
+        super().__init__(process, "the Docker plugin", log)
         self._drivers = options.drivers
 
     def entry(self) -> Entry | None:
@@ -36,10 +36,10 @@ class DockerPlugin(DockerProcess):
         section = {"Config": {"EnableV2": False}, "DriverName": first, "MeshDriverName": last}
         return Entry((("Service", "plugin (legacy)"), ("DriverName", first)), "Plugin", section)
 
-    def open_sockets(self, there: Sockets) -> Sockets:
+    def open_sockets(self, inherited: Sockets) -> Sockets:
         """Return the listeners. Raises: ListenError."""
-        wanted = [driver.socket for driver in self._drivers]
-        for path in there:
-            if path not in wanted:
+        paths = [driver.socket for driver in self._drivers]
+        for path in inherited:
+            if path not in paths:
                 Path(path).unlink(missing_ok=True)
-        return {path: there[path] if path in there else open_listener(Path(path)) for path in wanted}
+        return {path: inherited[path] if path in inherited else open_listener(Path(path)) for path in paths}

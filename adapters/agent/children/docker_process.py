@@ -34,17 +34,17 @@ Sockets = Mapping[str, socket.socket]
 class DockerProcess(AgentPart):
     """The base class for the proxy and plugin processes."""
 
-    def __init__(self, process: PersistentProcess, name: str, note: WriteLog) -> None:
+    def __init__(self, process: PersistentProcess, name: str, log: WriteLog) -> None:
         self.name = name
         self._process = process
         self._sockets: Sockets = {}
         self._is_ready = asyncio.Event()
         self._supervisor = Supervisor(
-            process, name, note, connect=lambda: process.connect(self._sockets), follow=self._follow
+            process, name, log, connect=lambda: process.connect(self._sockets), follow=self._follow
         )
 
-    def open_sockets(self, there: Sockets) -> Sockets:
-        """Return the listening sockets; `there` holds those of a previous process. May block."""
+    def open_sockets(self, inherited: Sockets) -> Sockets:
+        """Return the listening sockets; `inherited` holds those of a previous process. May block."""
         raise NotImplementedError
 
     async def start(self) -> None:
@@ -66,8 +66,8 @@ class DockerProcess(AgentPart):
         up.
         """
         await self._supervisor.close(is_over=is_over)
-        for one in self._sockets.values():
-            one.close()
+        for sock in self._sockets.values():
+            sock.close()
 
     async def _follow(self, connection: socket.socket) -> str:
         connection.setblocking(False)

@@ -1,7 +1,7 @@
-"""The agent's part for the Docker proxy: opens its listeners, places the shim that containers mount, and runs it.
+"""Runs the Docker proxy: opens its listeners, installs the shim that containers mount, and supervises its process.
 
-This happens at the agent's start, so that errors are reported at once. The proxy's process inherits the listeners, and
-so does the process that follows it.
+The listeners are opened when the agent starts, so that errors are reported immediately. The proxy process and its
+successors inherit them.
 """
 
 from __future__ import annotations
@@ -32,63 +32,63 @@ from core.log_level import LogLevel, WriteLog
 
 SHIMS = Path(__file__).parents[2] / "shared/docker/shim"
 BACKLOG = 1024
-"""Clients that wait while there is no process; the kernel may allow less."""
+"""The listen backlog, in which clients wait while no process is running. The kernel may cap it."""
 POLL_S, SETTLED_POLL_S = 0.25, 2.0
-"""How often to look for the daemon. It takes longer than `POLL_S` to start serving its API."""
+"""The polling intervals for the Docker daemon, which takes longer than `POLL_S` to start serving its API."""
 
 
-def docker_proxy(settings: Settings, note: WriteLog) -> AgentPart:
-    """Return the agent's part for the proxy."""
+def docker_proxy(settings: Settings, log: WriteLog) -> AgentPart:
+    """Return the component that runs the proxy or, if it is disabled, stops a leftover one."""
     if settings.proxy is None:
         return DisabledProcess(PROXY, settings.runtime)
-    return DockerProxy(settings.proxy, settings.runtime, settings.data, note)
+    return DockerProxy(settings.proxy, settings.runtime, settings.data, log)
 
 
 class DockerProxy(DockerProcess):
-    """The process in front of Docker's API.
+    """The Docker API proxy's process.
 
-    At boot it starts before the daemon, from which it copies the TLS settings and the permissions of the socket.
+    At boot it starts before the Docker daemon, from which it later copies the TLS settings and the socket permissions.
     """
 
-    def __init__(self, options: ProxyOptions, runtime: Path, data: Path, note: WriteLog) -> None:
-        super().__init__(_process(options, runtime), "the Docker proxy", note)
+    def __init__(self, options: ProxyOptions, runtime: Path, data: Path, log: WriteLog) -> None:
+        super().__init__(_process(options, runtime), "the Docker proxy", log)
         self._options = options
         self._runtime = runtime
         self._data = data
-        self._note = note
-        self._trouble = ""
+        self._log = log
+        self._problem = ""
 
     async def run(self) -> None:
-        """Follow the settings of the daemon."""
+        """Track the daemon's socket permissions and TLS settings."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._follow_permissions())
             tasks.create_task(self._follow_tls())
 
     def routes(self) -> Iterable[Route]:
-        """Return the route that tells `weave env` where Docker's clients connect."""
+        """Return the route from which `weave env` reads the proxy's addresses."""
         return (Route("GET", "/proxyaddrs", self._show_addresses, Audience.READERS),)
 
     def alarm(self) -> str:
-        """Say at which addresses strangers control Docker."""
-        return self._trouble or alarm_of(self._options)
+        """Return an alarm if the proxy is down, or exposes Docker to unauthenticated clients."""
+        return self._problem or alarm_of(self._options)
 
     def entry(self) -> Entry | None:
-        """Return where Docker's clients connect."""
+        """Return the status entry with the proxy's addresses."""
         listen = self._options.listen
         lines = (("Service", "proxy"), *(("Address", address) for address in listen))
         return Entry(lines, "Proxy", {"Addresses": list(listen)}) if listen else None
 
-    def open_sockets(self, there: Sockets) -> Sockets:
+    def open_sockets(self, inherited: Sockets) -> Sockets:
         """Return the listeners. Raises: ProxyError."""
         options = self._options
-        for address in there:
+        for address in inherited:
             if address not in options.listen:
-                stop_listening(address, there[address])
+                stop_listening(address, inherited[address])
         tls_contexts(options)
         if options.listen or os.path.isdir(options.shim):
             install_shims(Path(options.shim), is_waiting=True)
         return {
-            address: there[address] if address in there else open_listener(address, options)
+            address: inherited[address] if address in inherited else open_listener(address, options)
             for address in options.listen
         }
 
@@ -100,7 +100,9 @@ class DockerProxy(DockerProcess):
     async def _follow_permissions(self) -> None:
         """Copy the permissions of the daemon's socket whenever they change, including when the socket appears."""
         docker, copied = self._options.docker, None
-        paths = [Path(one.removeprefix("unix://")) for one in self._options.listen if one.startswith("unix://")]
+        paths = [
+            Path(address.removeprefix("unix://")) for address in self._options.listen if address.startswith("unix://")
+        ]
         while paths and docker.startswith("unix://"):
             permissions = _permissions(docker)
             # The daemon sets the group right after it has created the socket.
@@ -110,7 +112,7 @@ class DockerProxy(DockerProcess):
                     for path in paths:
                         _set_permissions(path, permissions)
                 except OSError as error:
-                    self._note(
+                    self._log(
                         LogLevel.WARNING, f"cannot copy the permissions of {docker} to the proxy's socket: {error}"
                     )
             copied = permissions
@@ -136,23 +138,26 @@ class DockerProxy(DockerProcess):
             if tls != saved_config.docker_tls(self._data):
                 saved_config.update(self._data, lambda saved: replace(saved, docker_tls=tls))
         except OSError as error:
-            self._note(LogLevel.WARNING, saved_config.unsaved_warning(self._data, error))
+            self._log(LogLevel.WARNING, saved_config.unsaved_warning(self._data, error))
 
     async def _restart_with(self, tls: Tls) -> None:
         """Replace the process with one that uses TLS. If that cannot start, there is no proxy."""
-        self._note(LogLevel.INFO, "Docker has started with TLS; restarting the proxy with the same settings")
+        self._log(LogLevel.INFO, "Docker has started with TLS; restarting the proxy with the same settings")
         await self.close(is_over=True)
         self._options = replace(self._options, tls=tls.files, tls_verify=tls.is_verifying)
-        super().__init__(_process(self._options, self._runtime), self.name, self._note)
+        super().__init__(_process(self._options, self._runtime), self.name, self._log)
         try:
             await self.start()
         except StartError as error:
-            self._trouble = f"the Docker proxy is down: {error}; fix this, then run 'weave upgrade --force'"
-            self._note(LogLevel.ERROR, self._trouble)
+            self._problem = f"the Docker proxy is down: {error}; fix this, then run 'weave upgrade --force'"
+            self._log(LogLevel.ERROR, self._problem)
 
 
 def install_shims(directory: Path, *, is_waiting: bool) -> None:
-    """Copy the shims to where containers mount them from, or one that does not wait for all. Raises: ProxyError."""
+    """Copy the shims to the directory from which containers mount them. Raises: ProxyError.
+
+    Without `is_waiting`, install a variant that does not wait for the network.
+    """
     machine = os.uname().machine
     for kind in SHIM_KINDS:
         source = SHIMS / f"{kind if is_waiting else NO_WAIT}-{machine}"
@@ -161,7 +166,7 @@ def install_shims(directory: Path, *, is_waiting: bool) -> None:
             raise ProxyError(f"no shim is available for {machine}: build one with adapters/shared/docker/shim/build.sh")
         try:
             target.parent.mkdir(parents=True, exist_ok=True)
-            # Containers have it mounted and may be running it: replaced only as a whole, and only by another one.
+            # Containers may be running the mounted file, so replace it atomically, and only if it has changed.
             if not target.exists() or target.read_bytes() != source.read_bytes():
                 shutil.copyfile(source, target.with_suffix(".new"))
                 target.with_suffix(".new").chmod(0o755)
@@ -188,30 +193,30 @@ def open_listener(address: str, options: ProxyOptions) -> socket.socket:
 
 
 def stop_listening(address: str, listener: socket.socket) -> None:
-    """Let nobody connect to an address any more, although an earlier process still has its listener."""
+    """Stop accepting connections on an address, even though a previous process still holds the listener."""
     remove_path(address)
     if address.startswith("tcp://"):
-        # Otherwise no other address with the same port could be opened, as 127.0.0.1 after 0.0.0.0.
+        # Otherwise the port could not be bound on another address, such as 127.0.0.1 after 0.0.0.0.
         with contextlib.suppress(OSError):
             listener.shutdown(socket.SHUT_RDWR)
 
 
 def _listen_unix(path: Path, docker: str, runtime: Path) -> socket.socket:
-    """Listen at a socket that the same users may open as the daemon's own."""
+    """Listen on a Unix socket with the same permissions as the daemon's."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if path.parent == runtime:
         # The agent's directory is private. Users of Docker must be able to pass through it, but not to list it.
         path.parent.chmod(0o711)
     if path.is_dir():
-        # Docker makes one at boot for a container that mounts the socket.
+        # Docker creates a directory at boot for a container that mounts the socket.
         path.rmdir()
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    before = os.umask(0o177)
+    old_umask = os.umask(0o177)
     try:
         listener.bind(str(path))
     finally:
-        os.umask(before)
+        os.umask(old_umask)
     if docker.startswith("unix://") and (permissions := _permissions(docker)) is not None:
         _set_permissions(path, permissions)
     listener.listen(BACKLOG)

@@ -40,7 +40,7 @@ KINDS = (NAMES, PROXY, PLUGIN, SLEEVE)
 """The kinds of helper process: DNS server, Docker proxy, Docker plugin, sleeve."""
 GREETING_S = 10.0
 """The timeout for a process's greeting. A process that exceeds it is considered hung, and is killed."""
-HELD_UP_S = 30
+BLOCKED_MAX_S = 30
 """Extra seconds allowed while the process is waiting for a CPU or in uninterruptible sleep (states R and D)."""
 GREETING_SIZE_MAX = 256 * 1024
 PLUGIN_PID = "plugin.pid"
@@ -49,7 +49,7 @@ END_S = 20.0
 """How long to wait for processes to exit. The plugin first has Docker remove a network."""
 
 
-OWN_TROUBLES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
+RESOURCE_ERRORS = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
 """Errors that mean resource exhaustion in this process, and do not indicate a fault of the helper process."""
 
 
@@ -79,8 +79,8 @@ class ExistingProcess:
     def close(self) -> None:
         """Close the connection and the sockets that came with the greeting."""
         self.connection.close()
-        for one in self.sockets.values():
-            one.close()
+        for sock in self.sockets.values():
+            sock.close()
 
 
 class ChildProcess:
@@ -91,19 +91,19 @@ class ChildProcess:
         self._command = command
         self._child: subprocess.Popen[bytes] | None = None
         self.pid: int | None = None
-        """Process id of the process that this agent is connected to."""
+        """Process ID of the process that this agent is connected to."""
 
     def spawn(self, *options: str, kind: int = socket.SOCK_STREAM, inherited: Collection[int] = ()) -> socket.socket:
         """Start the process with extra options; return our end of the socket pair that is its standard input.
 
         `kind` is the socket type, and `inherited` are further descriptors to pass. Raises: OSError.
         """
-        ours, theirs = socket.socketpair(socket.AF_UNIX, kind)
+        parent_end, child_end = socket.socketpair(socket.AF_UNIX, kind)
         path = os.pathsep.join(filter(None, (str(ROOT), os.environ.get("PYTHONPATH"))))
         try:
             self._child = subprocess.Popen(
                 (*self._command, *options),
-                stdin=theirs.fileno(),
+                stdin=child_end.fileno(),
                 stdout=subprocess.DEVNULL,
                 pass_fds=inherited,
                 env={**os.environ, "PYTHONPATH": path},
@@ -111,12 +111,12 @@ class ChildProcess:
                 start_new_session=True,
             )
         except OSError:
-            ours.close()
+            parent_end.close()
             raise
         finally:
-            theirs.close()
+            child_end.close()
         self.pid = self._child.pid
-        return ours
+        return parent_end
 
     def kill(self) -> None:
         """Kill the process, because it hangs or has nothing to finish."""
@@ -157,7 +157,7 @@ class PersistentProcess(ChildProcess):
         self._identity = _identity(command, files)
         self._lock = threading.Lock()
         """Serialises starting and stopping, which two threads may attempt concurrently."""
-        self._is_ended = False
+        self._is_stopped = False
         self._predecessors: list[ExistingProcess] = []
 
     def find_existing(self) -> dict[str, socket.socket]:
@@ -165,24 +165,24 @@ class PersistentProcess(ChildProcess):
 
         The caller must close the sockets. Raises: TakeoverError.
         """
-        for found in self._predecessors:
-            found.close()
+        for process in self._predecessors:
+            process.close()
         self._predecessors = []
         sockets: dict[str, socket.socket] = {}
-        for found in find_processes(self._path.parent, (self._path.name,)):
-            if found.state == LEAVING:
-                found.close()
-            elif found.state == STARTING and found.identity != self._identity:
+        for process in find_processes(self._path.parent, (self._path.name,)):
+            if process.state == LEAVING:
+                process.close()
+            elif process.state == STARTING and process.identity != self._identity:
                 # Its agent exited before it became ready, and its version or options differ from ours.
-                found.send(END)
-                found.close()
+                process.send(END)
+                process.close()
             else:
-                self._predecessors.append(found)
-                for name, one in found.sockets.items():
+                self._predecessors.append(process)
+                for name, sock in process.sockets.items():
                     # Two processes usually have the same sockets, because one has inherited them from the other.
-                    if sockets.setdefault(name, one) is not one:
-                        one.close()
-                found.sockets = {}
+                    if sockets.setdefault(name, sock) is not sock:
+                        sock.close()
+                process.sockets = {}
         return sockets
 
     def connect(self, sockets: Mapping[str, socket.socket]) -> socket.socket:
@@ -190,29 +190,29 @@ class PersistentProcess(ChildProcess):
 
         Returns the connection to it. Raises: OSError if no process can be started.
         """
-        same = [found for found in self._predecessors if found.identity == self._identity]
-        if not same:
+        matching = [process for process in self._predecessors if process.identity == self._identity]
+        if not matching:
             with self._lock:
                 return self._start(sockets)
-        taken = min(same, key=lambda found: found.state != SERVING)
-        self._predecessors.remove(taken)
-        taken.send(SERVE)
-        self.pid = taken.pid
-        return taken.connection
+        adopted = min(matching, key=lambda process: process.state != SERVING)
+        self._predecessors.remove(adopted)
+        adopted.send(SERVE)
+        self.pid = adopted.pid
+        return adopted.connection
 
     def retire_predecessors(self) -> None:
         """Tell the previous processes to drain and exit. Call this once this agent's process is serving clients."""
-        for found in self._predecessors:
-            found.send(LEAVE if found.state == SERVING else END)
-            found.close()
+        for process in self._predecessors:
+            process.send(LEAVE if process.state == SERVING else END)
+            process.close()
         self._predecessors.clear()
         if self._path.name == PLUGIN:
-            _end_plugin_of_0_1_0(self._path.parent)
+            _stop_plugin_of_0_1_0(self._path.parent)
 
     def end(self) -> None:
         """Stop all processes of this kind, because the host is leaving the network. Blocks until they have exited."""
         with self._lock:
-            self._is_ended = True
+            self._is_stopped = True
             stop_processes(self._path.parent, (self._path.name,))
             if self._child is not None:
                 # A process that has just been started has no control socket yet, so `stop_processes` cannot find it.
@@ -220,9 +220,9 @@ class PersistentProcess(ChildProcess):
             self.reap()
 
     def _start(self, sockets: Mapping[str, socket.socket]) -> socket.socket:
-        if self._is_ended:
+        if self._is_stopped:
             raise InterruptedError(errno.EINTR, "the host is leaving the network")
-        passed = {name: one.fileno() for name, one in tuple(sockets.items())[:SOCKETS_MAX]}
+        passed = {name: sock.fileno() for name, sock in tuple(sockets.items())[:SOCKETS_MAX]}
         setup = Setup(str(self._path), self._identity, self._alone_s, passed)
         return self.spawn(setup.to_text(), inherited=tuple(passed.values()))
 
@@ -239,60 +239,60 @@ def find_processes(
 
     Without `with_sockets`, some of their sockets may be missing. Raises: TakeoverError.
     """
-    found: list[ExistingProcess] = []
+    processes: list[ExistingProcess] = []
     try:
         names = os.listdir(runtime) if runtime.exists() else []
         paths = [runtime / name for name in names if name.endswith(".sock") and name.partition("-")[0] in kinds]
         for path in sorted(paths, key=_modified_ns):
-            one = _greeting_of(path, with_sockets=with_sockets)
-            if one is not None:
-                found.append(one)
+            process = _read_greeting(path, with_sockets=with_sockets)
+            if process is not None:
+                processes.append(process)
     except OSError as error:
-        for one in found:
-            one.close()
+        for process in processes:
+            process.close()
         text = f"cannot take over the processes in {runtime}: {os.strerror(error.errno or 0).lower()}"
         raise TakeoverError(error.errno, f"{text}; raise the agent's limit on open files or memory") from error
-    return found
+    return processes
 
 
 def stop_processes(runtime: Path, kinds: Collection[str] = KINDS) -> None:
     """Stop the processes started by previous agents. Blocks until they have exited, for at most `END_S`."""
-    ending = find_processes(runtime, kinds, with_sockets=False)
-    for found in ending:
-        found.send(END)
+    processes = find_processes(runtime, kinds, with_sockets=False)
+    for process in processes:
+        process.send(END)
     deadline = time.monotonic() + END_S
-    for found in ending:
-        found.connection.settimeout(max(0.01, deadline - time.monotonic()))
+    for process in processes:
+        process.connection.settimeout(max(0.01, deadline - time.monotonic()))
         try:
-            while found.connection.recv(4096):
+            while process.connection.recv(4096):
                 continue
         except TimeoutError:
-            _kill(found.pid)
+            _kill(process.pid)
         except OSError:
             # The process exited with unread data, which resets the connection.
             pass
-        found.close()
-        _await_end(found.pid, deadline)
-        found.path.unlink(missing_ok=True)
+        process.close()
+        _wait_for_exit(process.pid, deadline)
+        process.path.unlink(missing_ok=True)
     if PLUGIN in kinds:
-        _end_plugin_of_0_1_0(runtime)
+        _stop_plugin_of_0_1_0(runtime)
     # The sleeve process has nothing to drain. If a successor is taking over from it, the next iteration finds that.
     while SLEEVE in kinds and (pid := _sleeve_pid(runtime)) and time.monotonic() < deadline:
         _kill(pid)
-        _await_end(pid, deadline)
+        _wait_for_exit(pid, deadline)
 
 
-def _await_end(pid: int, deadline: float) -> None:
+def _wait_for_exit(pid: int, deadline: float) -> None:
     """Wait for a process that has closed its connection: Python takes a few more milliseconds to exit."""
     # There is no such process any more, or it is in a PID namespace that is not visible here.
     with contextlib.suppress(OSError), open(os.pidfd_open(pid), "rb", buffering=0) as process:
-        ended = select.poll()
-        ended.register(process, select.POLLIN)
-        ended.poll(max(0.0, deadline - time.monotonic()) * 1000)
+        poller = select.poll()
+        poller.register(process, select.POLLIN)
+        poller.poll(max(0.0, deadline - time.monotonic()) * 1000)
 
 
 def _sleeve_pid(runtime: Path) -> int:
-    """Return the process id of the sleeve; 0 if none is found."""
+    """Return the process ID of the sleeve; 0 if none is found."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection, contextlib.suppress(OSError):
         connection.settimeout(GREETING_S)
         connection.connect(str(runtime / f"{SLEEVE}.sock"))
@@ -300,7 +300,7 @@ def _sleeve_pid(runtime: Path) -> int:
     return 0
 
 
-def _end_plugin_of_0_1_0(runtime: Path) -> None:
+def _stop_plugin_of_0_1_0(runtime: Path) -> None:
     pid = running_pid(runtime, PLUGIN_PID)
     if pid is not None:
         with contextlib.suppress(ProcessLookupError):
@@ -308,7 +308,7 @@ def _end_plugin_of_0_1_0(runtime: Path) -> None:
     (runtime / PLUGIN_PID).unlink(missing_ok=True)
 
 
-def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
+def _read_greeting(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
     """Connect to the process that listens at `path` and read its greeting; None if there is no such process.
 
     Raises: OSError if this process has run out of descriptors or memory.
@@ -319,17 +319,17 @@ def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
     try:
         connection.connect(str(path))
         pid = _peer_pid(connection)
-        _wait_while_held_up(connection, pid)
+        _wait_while_blocked(connection, pid)
         data = b""
         while not data.endswith(b"\n") and len(data) < GREETING_SIZE_MAX:
-            part, numbers, flags, _ = socket.recv_fds(connection, GREETING_SIZE_MAX, SOCKETS_MAX)
-            sockets += [socket.socket(fileno=number) for number in numbers]
+            chunk, fds, flags, _ = socket.recv_fds(connection, GREETING_SIZE_MAX, SOCKETS_MAX)
+            sockets += [socket.socket(fileno=fd) for fd in fds]
             if flags & socket.MSG_CTRUNC and with_sockets:
                 # The kernel drops the passed descriptors that exceed our open file limit.
                 raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
-            if not part:
+            if not chunk:
                 raise ConnectionResetError("the process is exiting")
-            data += part
+            data += chunk
         greeting = json.loads(data)
         named = dict(zip(greeting["sockets"], sockets, strict=with_sockets))
         return ExistingProcess(path, connection, pid, str(greeting["identity"]), str(greeting["state"]), named)
@@ -337,7 +337,7 @@ def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
         # It hangs, or this is not a greeting of one of our processes.
         _kill(pid)
     except OSError as error:
-        if error.errno in OWN_TROUBLES:
+        if error.errno in RESOURCE_ERRORS:
             _close(connection, *sockets)
             raise
         # The process has exited, possibly without unlinking its socket.
@@ -346,13 +346,13 @@ def _greeting_of(path: Path, *, with_sockets: bool) -> ExistingProcess | None:
     return None
 
 
-def _wait_while_held_up(connection: socket.socket, pid: int) -> None:
+def _wait_while_blocked(connection: socket.socket, pid: int) -> None:
     """Wait until a process has sent data or is in neither state R nor state D. Source: proc_pid_stat(5)."""
     readable = select.poll()
     readable.register(connection, select.POLLIN)
     # The process may have exited, or be in a PID namespace that is not visible here.
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-        for _ in range(HELD_UP_S):
+        for _ in range(BLOCKED_MAX_S):
             if readable.poll(1000) or Path(f"/proc/{pid}/stat").read_bytes().rpartition(b") ")[2][0] not in b"DR":
                 return
 
@@ -363,8 +363,8 @@ def _peer_pid(connection: socket.socket) -> int:
 
 
 def _close(*sockets: socket.socket) -> None:
-    for one in sockets:
-        one.close()
+    for sock in sockets:
+        sock.close()
 
 
 def _kill(pid: int) -> None:

@@ -29,12 +29,12 @@ class Supervisor:
     """The supervisor of one process."""
 
     def __init__(
-        self, process: PersistentProcess, name: str, note: WriteLog, *, connect: Connect, follow: Follow
+        self, process: PersistentProcess, name: str, log: WriteLog, *, connect: Connect, follow: Follow
     ) -> None:
-        """`name` appears in log messages; `note` logs a message, given its level and text."""
+        """`name` appears in log messages; `log` writes a message, given its level and text."""
         self._process = process
         self._name = name
-        self._note = note
+        self._log = log
         self._connect = connect
         self._follow = follow
         self._running: asyncio.Task[None] | None = None
@@ -53,17 +53,17 @@ class Supervisor:
 
     async def _run(self) -> None:
         while True:
-            began_s = time.monotonic()
+            started_s = time.monotonic()
             try:
                 with await asyncio.to_thread(self._connect) as connection:
-                    why = await self._follow(connection)
+                    reason_text = await self._follow(connection)
                 status = await asyncio.to_thread(self._process.reap)
             except (OSError, RuntimeError) as error:
                 # At the host's process limit, creating a thread also fails, with a RuntimeError.
                 reason = error.strerror if isinstance(error, OSError) else error
-                self._note(LogLevel.ERROR, f"{self._name}: cannot start the process: {reason}")
+                self._log(LogLevel.ERROR, f"{self._name}: cannot start the process: {reason}")
             else:
-                text = f"{why} (status {status})" if status is not None else why
-                self._note(LogLevel.WARNING, f"{self._name}: {text}; restarting it")
-            if time.monotonic() - began_s < RESTART_S:
+                text = f"{reason_text} (status {status})" if status is not None else reason_text
+                self._log(LogLevel.WARNING, f"{self._name}: {text}; restarting it")
+            if time.monotonic() - started_s < RESTART_S:
                 await asyncio.sleep(RESTART_S)

@@ -51,15 +51,15 @@ def _shared_names(control: Path) -> Iterator[Finding]:
 
 
 def _docker(proxy: ProxyOptions, attached: Mapping[str, list[str]]) -> Iterator[Finding]:
-    """Yield containers that are off the network by accident, and published ports that refuse connections."""
+    """Yield containers that are unintentionally not attached, and published ports that refuse connections."""
 
     def get(path: str) -> Any:  # JSON of any kind
         response = exchange(proxy.docker, "GET", path, timeout_s=TIMEOUT_S, context=tls_contexts(proxy)[1])
         return json.loads(checked(path, response))
 
-    for one in off_network(get, attached):
-        if not one.is_intended:
-            yield Finding(LOOK, "containers", f"{one.name} is not on the network: {one.why}", one.remedy)
+    for stray in off_network(get, attached):
+        if not stray.is_intended:
+            yield Finding(LOOK, "containers", f"{stray.name} is not on the network: {stray.why}", stray.remedy)
     publishing = [
         item["Id"]
         for item in get("/containers/json")

@@ -1,8 +1,8 @@
-"""Checks everything that an agent needs from its host except the kernel: ports, name lookup, clock and disk.
+"""The host checks of `weave doctor`: the agent, ports, DNS, systemd, the clock and the disk.
 
-`weave doctor` calls `host_findings`; `datapath/checks/diagnostics.py` checks the kernel. If an agent runs, its troubles
-are reported, too. Nothing is changed, and no check takes longer than a second or two. Names are looked up on threads,
-because a resolver that does not answer blocks for long.
+`datapath/checks/diagnostics.py` has the kernel checks. If an agent is running, its problems are reported too. Nothing
+is changed, and no check takes more than a second or two. DNS lookups run on threads, because an unresponsive resolver
+blocks for a long time.
 """
 
 from __future__ import annotations
@@ -34,10 +34,10 @@ from adapters.shared.problems import TIMEOUT_S, fetch_problems
 from core.health.diagnostic import LOOK, OK, WRONG, Finding, Trouble
 from core.views.problem_list import ports_text
 
-CONFIGURATIONS = (".conf", ".conflist", ".json")
-"""Names of network configurations end so, for containerd and CRI-O."""
+CNI_EXTENSIONS = (".conf", ".conflist", ".json")
+"""The file extensions of CNI network configurations that containerd and CRI-O read."""
 FREE_MIN_BYTES = 64 * 1024 * 1024
-"""Free space on the disk of the journal. A journal has some MiB."""
+"""The minimum free space on the journal's filesystem. A journal takes a few MiB."""
 CLOCK_MIN_S = 1_735_689_600
 """2025-01-01. A clock that shows an earlier time has never been set."""
 TIMEX_SIZE, STATUS_OFFSET, UNSYNCHRONISED = 208, 40, 0x40
@@ -48,13 +48,13 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def effective_settings(settings: Settings) -> Settings:
-    """Return the settings with what the options do not tell: whether the agent has a password, and its neighbours."""
+    """Return the settings, completed from the running agent: whether it has a password, and its neighbours."""
     try:
         router = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]
     except AgentError:
         return settings
-    linked = [item["Address"] for item in router["Connections"] if item["State"] == "established"]
-    config = replace(settings.config, targets=tuple(linked or router["Targets"]), has_password=router["Encryption"])
+    connected = [item["Address"] for item in router["Connections"] if item["State"] == "established"]
+    config = replace(settings.config, targets=tuple(connected or router["Targets"]), has_password=router["Encryption"])
     return replace(settings, config=config)
 
 
@@ -63,7 +63,7 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
     try:
         yield from _running_agent(settings)
     except PermissionDenied as error:
-        # Without root's rights it is unknown whether an agent uses the ports, so they are not checked.
+        # Without root, we cannot tell whether it is an agent that uses the ports, so they are not checked.
         yield Finding(LOOK, "agent", str(error), "run this as root")
     except AgentError as error:
         if running_pid(settings.runtime) is not None:
@@ -75,31 +75,31 @@ def host_findings(settings: Settings) -> Iterator[Finding]:
             yield from _sockets(settings.proxy.listen if settings.proxy else (), is_running=False)
     if settings.config.is_node:
         yield check_pod_network(Path(install.NETWORKS))
-    yield from _names(settings)
+    yield from _dns(settings)
     yield _clock()
     yield _disk(settings)
 
 
 def _running_agent(settings: Settings) -> Iterator[Finding]:
-    """Yield what the agent knows to be wrong, and what is wrong around it. Raises: AgentError."""
+    """Yield the problems that the agent reports, then check its sockets, containers and unit. Raises: AgentError."""
     report = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)
     try:
-        troubles = fetch_problems(settings.socket)
+        problems = fetch_problems(settings.socket)
     except RouteNotFound as error:
-        ours = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))["Weavenet"]
-        texts = [*ours["Alarms"], *(f"{item['What']}: {item['Why']}" for item in ours["KernelTroubles"])]
-        troubles = [*(Trouble(WRONG, "agent", text) for text in texts), Trouble(LOOK, "peers", f"not checked: {error}")]
-    answering = ping.answering([one.host_to_ping for one in troubles if one.host_to_ping])
-    for one in troubles:
-        result, advice = with_short_ids(one.result), one.advice
-        if one.host_to_ping in answering:
+        extensions = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))["Weavenet"]
+        texts = [*extensions["Alarms"], *(f"{item['What']}: {item['Why']}" for item in extensions["KernelTroubles"])]
+        problems = [*(Trouble(WRONG, "agent", text) for text in texts), Trouble(LOOK, "peers", f"not checked: {error}")]
+    reachable = ping.answering([problem.host_to_ping for problem in problems if problem.host_to_ping])
+    for problem in problems:
+        result, advice = with_short_ids(problem.result), problem.advice
+        if problem.host_to_ping in reachable:
             result += ", but the host responds to ping: a firewall rejects the connection"
             advice = f"open {ports_text(settings.config.port)} on that host"
-        yield Finding(one.verdict, one.what, result, advice, code=one.code)
-    if not any(one.what == "peers" for one in troubles):
+        yield Finding(problem.verdict, problem.what, result, advice, code=problem.code)
+    if not any(problem.what == "peers" for problem in problems):
         count = sum(item["State"] == "established" for item in report["Router"]["Connections"])
         yield Finding(OK, "peers", f"connections: {count}, total peers: {len(report['Router']['Peers'])}")
-    if not any(one.verdict == WRONG for one in troubles):
+    if not any(problem.verdict == WRONG for problem in problems):
         yield Finding(OK, "agent", f"version {report['Version']} is running with no alarms")
     listen = _proxy_addresses(settings)
     yield from _sockets(listen, is_running=True)
@@ -117,7 +117,7 @@ def _proxy_addresses(settings: Settings) -> list[str]:
 
 
 def _sockets(listen: Iterable[str], *, is_running: bool) -> Iterator[Finding]:
-    """Yield the unix sockets of the Docker proxy that are gone, or in whose place something else is."""
+    """Yield a finding for each Unix socket of the Docker proxy that is missing or has been replaced."""
     for path in (Path(address.removeprefix("unix://")) for address in listen if address.startswith("unix://")):
         if os.path.isdir(path):
             text = f"{path} is a directory: Docker creates one when a container mounts a socket that does not exist"
@@ -128,7 +128,7 @@ def _sockets(listen: Iterable[str], *, is_running: bool) -> Iterator[Finding]:
 
 
 def _next_boot() -> Iterator[Finding]:
-    """Check whether systemd starts the agent of this host when it boots, and with the unit of this version."""
+    """Check that systemd starts the agent at boot, and with this version's unit."""
     unit = systemd_unit.find(os.environ)
     if unit is None:
         return
@@ -146,27 +146,27 @@ def _next_boot() -> Iterator[Finding]:
 
 
 def _ports(settings: Settings) -> Iterator[Finding]:
-    """Yield ports that an agent needs and another program uses. Only valid while no agent runs."""
-    config, taken = settings.config, False
-    for name, host, port, option in _wanted_ports(settings):
-        why = _why_taken(socket.SOCK_STREAM if name == "TCP" else socket.SOCK_DGRAM, host, port)
+    """Check that no other program uses the agent's ports. This is valid only while no agent is running."""
+    config, is_in_use = settings.config, False
+    for name, host, port, option in _required_ports(settings):
+        why = _bind_error(socket.SOCK_STREAM if name == "TCP" else socket.SOCK_DGRAM, host, port)
         if why:
-            taken = True
+            is_in_use = True
             advice = (
                 f"find the process with 'ss -ln{name[0].lower()}p sport = :{port}', or launch with another {option}"
             )
             yield Finding(WRONG, "ports", f"{name} {host or '*'}:{port}: {why}", advice)
-    if not taken:
+    if not is_in_use:
         yield Finding(OK, "ports", f"TCP and UDP {config.port}, UDP {config.port + 1} and the loopback ports are free")
 
 
-def _wanted_ports(settings: Settings) -> Iterator[tuple[str, str, int, str]]:
+def _required_ports(settings: Settings) -> Iterator[tuple[str, str, int, str]]:
     """Yield protocol, address and number of each port that an agent needs, and the option that sets it."""
     config = settings.config
     yield "TCP", settings.host, config.port, "--port"
     yield "UDP", settings.host, config.port, "--port"
-    if not _is_there(f"vxlan-{config.port + 1}"):
-        # The interface of an earlier agent still uses the port. The next agent takes over the interface.
+    if not _interface_exists(f"vxlan-{config.port + 1}"):
+        # Otherwise the VXLAN device of a previous agent holds the port, and the next agent will reuse that device.
         yield "UDP", settings.host, config.port + 1, "--port"
     served = {settings.metrics: "--metrics-addr", settings.status: "--status-addr", settings.http: "--http-addr"}
     served |= {address.removeprefix("tcp://"): "-H" for address in (settings.proxy.listen if settings.proxy else ())}
@@ -179,11 +179,11 @@ def _wanted_ports(settings: Settings) -> Iterator[tuple[str, str, int, str]]:
             yield name, settings.name_server.host, settings.name_server.port, "--dns-listen-address"
 
 
-def _why_taken(kind: int, host: str, port: int) -> str:
-    is_both = not host and socket.has_dualstack_ipv6()
-    family = socket.AF_INET6 if is_both or ":" in host else socket.AF_INET
+def _bind_error(kind: int, host: str, port: int) -> str:
+    is_dual_stack = not host and socket.has_dualstack_ipv6()
+    family = socket.AF_INET6 if is_dual_stack or ":" in host else socket.AF_INET
     with socket.socket(family, kind) as trial:
-        if is_both:
+        if is_dual_stack:
             trial.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         if kind == socket.SOCK_STREAM:
             trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -196,32 +196,32 @@ def _why_taken(kind: int, host: str, port: int) -> str:
     return ""
 
 
-def check_pod_network(folder: Path) -> Finding:
-    """Check whether the container runtime uses this network: it takes the first configuration by name."""
+def check_pod_network(directory: Path) -> Finding:
+    """Check that the container runtime uses this network. It picks the first configuration in alphabetical order."""
     try:
-        found = sorted(path.name for path in folder.iterdir() if path.suffix in CONFIGURATIONS)
+        names = sorted(path.name for path in directory.iterdir() if path.suffix in CNI_EXTENSIONS)
     except OSError:
-        found = []
-    others = [name for name in found if name != install.NETWORK]
-    if install.NETWORK not in found:
-        text = f"{folder} has no {install.NETWORK}: the agent writes it once it can allocate addresses"
+        names = []
+    others = [name for name in names if name != install.NETWORK]
+    if install.NETWORK not in names:
+        text = f"{directory} has no {install.NETWORK}: the agent writes it once it can allocate addresses"
         return Finding(LOOK, "pods", text, "run 'weave status' to see what it is waiting for")
-    if found[0] != install.NETWORK:
-        text = f"pods use another network: {folder}/{found[0]} takes precedence over {install.NETWORK}"
+    if names[0] != install.NETWORK:
+        text = f"pods use another network: {directory}/{names[0]} takes precedence over {install.NETWORK}"
         return Finding(
             WRONG, "pods", text, "remove that file if the other network is no longer installed, and restart the pods"
         )
     if others:
-        text = f"{folder} also contains configurations of other networks: {', '.join(others)}"
+        text = f"{directory} also contains configurations of other networks: {', '.join(others)}"
         return Finding(LOOK, "pods", text, "remove them if those networks are no longer installed")
-    return Finding(OK, "pods", f"the container runtime uses {folder}/{install.NETWORK}")
+    return Finding(OK, "pods", f"the container runtime uses {directory}/{install.NETWORK}")
 
 
-def _names(settings: Settings) -> Iterator[Finding]:
+def _dns(settings: Settings) -> Iterator[Finding]:
     file = settings.name_server.resolv_conf
     try:
-        with open(file, "rb") as opened:
-            servers = servers_of(opened.read())
+        with open(file, "rb") as resolv_conf:
+            servers = servers_of(resolv_conf.read())
     except OSError as error:
         servers = ()
         yield Finding(
@@ -231,10 +231,10 @@ def _names(settings: Settings) -> Iterator[Finding]:
         if servers:
             yield Finding(OK, "names", f"upstream DNS servers in {file}: {', '.join(host for host, _ in servers)}")
         else:
-            what = "external DNS queries go to 127.0.0.1" if os.path.isfile(file) else "external names do not resolve"
-            yield Finding(LOOK, "names", f"{file} lists no DNS server", what)
-    unknown = start_lookups(settings.config.targets)()
-    for name, why in unknown.items():
+            effect = "external DNS queries go to 127.0.0.1" if os.path.isfile(file) else "external names do not resolve"
+            yield Finding(LOOK, "names", f"{file} lists no DNS server", effect)
+    unresolved = start_lookups(settings.config.targets)()
+    for name, why in unresolved.items():
         yield Finding(
             WRONG,
             "names",
@@ -262,19 +262,19 @@ def _clock() -> Finding:
 
 def _disk(settings: Settings) -> Finding:
     """Check whether the directory of the journal can be written, and has enough free space."""
-    folder = settings.data
-    while not folder.exists():
-        folder = folder.parent
-    free = shutil.disk_usage(folder).free
-    if not os.access(folder, os.W_OK):
-        return Finding(WRONG, "disk", f"{folder} is not writable", "make it writable for root, or use --data-dir")
+    directory = settings.data
+    while not directory.exists():
+        directory = directory.parent
+    free = shutil.disk_usage(directory).free
+    if not os.access(directory, os.W_OK):
+        return Finding(WRONG, "disk", f"{directory} is not writable", "make it writable for root, or use --data-dir")
     text = f"{free >> 20} MiB are free for the journal in {settings.data}"
     if free < FREE_MIN_BYTES:
         return Finding(WRONG, "disk", text, "free some disk space: changes that cannot be saved are rejected")
     return Finding(OK, "disk", text)
 
 
-def _is_there(name: str) -> bool:
+def _interface_exists(name: str) -> bool:
     try:
         return socket.if_nametoindex(name) > 0
     except OSError:

@@ -20,12 +20,12 @@ HOSTS_MAX = 16
 
 def answering(hosts: Sequence[str]) -> list[str]:
     """Return those of the first `HOSTS_MAX` hosts that reply."""
-    asked = hosts[:HOSTS_MAX]
+    targets = hosts[:HOSTS_MAX]
     with ThreadPoolExecutor(HOSTS_MAX) as threads:
-        return [host for host, answers in zip(asked, threads.map(_answers, asked), strict=True) if answers]
+        return [host for host, has_replied in zip(targets, threads.map(_replies, targets), strict=True) if has_replied]
 
 
-def _answers(host: str) -> bool:
+def _replies(host: str) -> bool:
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as icmp:
             icmp.connect((host, 0))

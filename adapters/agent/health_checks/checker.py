@@ -36,7 +36,7 @@ RESOLVE_S = 5.0
 """How often an endpoint's host name is resolved."""
 THREADS_MAX = 16
 """The maximum number of threads for check programs and DNS lookups, which block. Further checks wait."""
-IN_A_ROW = 2
+CONSECUTIVE_RESULTS = 2
 """The number of consecutive results needed to change the state."""
 
 
@@ -75,12 +75,12 @@ class _EndpointState:
             return CheckResult(self.check, (), self.why) if self.why else None
         if self.reported is None and any(state.is_healthy is None for state in self.addresses.values()):
             return None
-        well = tuple(sorted(address for address, state in self.addresses.items() if state.is_healthy))
-        troubles = (
+        healthy = tuple(sorted(address for address, state in self.addresses.items() if state.is_healthy))
+        reasons = (
             state.why if address == self.check.host else f"{address}: {state.why}"
             for address, state in sorted(self.addresses.items())
         )
-        return CheckResult(self.check, well, "" if well else "; ".join(troubles))
+        return CheckResult(self.check, healthy, "" if healthy else "; ".join(reasons))
 
 
 class Checker(AgentPart):
@@ -107,7 +107,7 @@ class Checker(AgentPart):
         self._ports_s = 0.0
         self._ports_in_use: tuple[tuple[str, int], ...] | None = None
         self._on_loopback: tuple[tuple[str, int], ...] = ()
-        self._listened_s: dict[tuple[str, int], float] = {}
+        self._last_listening_s: dict[tuple[str, int], float] = {}
         self._threads = 0
         self._step: asyncio.TimerHandle | None = None
 
@@ -118,10 +118,10 @@ class Checker(AgentPart):
     def check(self, effect: CheckEndpoints) -> None:
         """Replace the set of checks and ports. Checks that are in the old set, too, keep their state."""
         now_s = self._asyncio.time()
-        fresh = [check for check in effect.checks if check not in self._endpoints]
+        added = [check for check in effect.checks if check not in self._endpoints]
         endpoints = {check: self._endpoints.get(check) for check in effect.checks}
-        gap_s = self._pace.interval_s / max(1, len(fresh))
-        new = {check: _EndpointState(check, now_s + index * gap_s) for index, check in enumerate(fresh)}
+        gap_s = self._pace.interval_s / max(1, len(added))
+        new = {check: _EndpointState(check, now_s + index * gap_s) for index, check in enumerate(added)}
         self._endpoints = {check: endpoint or new[check] for check, endpoint in endpoints.items()}
         self._due = [(endpoint.due_s, check) for check, endpoint in self._endpoints.items()]
         heapq.heapify(self._due)
@@ -160,24 +160,24 @@ class Checker(AgentPart):
             endpoint.resolve_s = math.inf
             if is_address(host):
                 self._set_addresses(endpoint, self._resolve(host))
-            elif not self._in_thread(lambda: self._resolve(host), lambda found: self._on_lookup(endpoint, found)):
+            elif not self._in_thread(lambda: self._resolve(host), lambda resolved: self._on_lookup(endpoint, resolved)):
                 endpoint.resolve_s = 0
                 self._schedule(endpoint, now_s + self._pace.again_s)
         self._check_addresses(endpoint)
 
-    def _on_lookup(self, endpoint: _EndpointState, found: Resolved) -> None:
+    def _on_lookup(self, endpoint: _EndpointState, resolved: Resolved) -> None:
         """Handle the result of a name lookup; check new addresses at once."""
         endpoint.resolve_s = self._asyncio.time() + RESOLVE_S
-        self._set_addresses(endpoint, found)
+        self._set_addresses(endpoint, resolved)
         if any(state.is_healthy is None for state in endpoint.addresses.values()):
             self._check_addresses(endpoint)
 
-    def _set_addresses(self, endpoint: _EndpointState, found: Resolved) -> None:
-        if found.is_certain or not endpoint.addresses:
+    def _set_addresses(self, endpoint: _EndpointState, resolved: Resolved) -> None:
+        if resolved.is_certain or not endpoint.addresses:
             endpoint.addresses = {
-                address: endpoint.addresses.get(address) or HealthState() for address in found.addresses
+                address: endpoint.addresses.get(address) or HealthState() for address in resolved.addresses
             }
-            endpoint.why = found.why
+            endpoint.why = resolved.why
             self._changed[endpoint.check] = None
 
     def _check_addresses(self, endpoint: _EndpointState) -> None:
@@ -210,9 +210,9 @@ class Checker(AgentPart):
         have_ports_changed = False
         if self._ports_s <= now_s:
             self._ports_s = now_s + self._pace.interval_s
-            found = self._find_ports_in_use(now_s), listening_on(self._ports, on_loopback=True)
-            have_ports_changed = found != (self._ports_in_use, self._on_loopback)
-            self._ports_in_use, self._on_loopback = found
+            ports = self._find_ports_in_use(now_s), listening_on(self._ports, on_loopback=True)
+            have_ports_changed = ports != (self._ports_in_use, self._on_loopback)
+            self._ports_in_use, self._on_loopback = ports
         results = []
         for endpoint in filter(None, map(self._endpoints.get, self._changed)):
             result = endpoint.result()
@@ -226,9 +226,11 @@ class Checker(AgentPart):
 
     def _find_ports_in_use(self, now_s: float) -> tuple[tuple[str, int], ...]:
         """Return the ports on which programs of this host listen, or have listened within the last `free_s`."""
-        last_s = {port: self._listened_s[port] for port in self._ports if port in self._listened_s}
-        self._listened_s = {**last_s, **dict.fromkeys(listening_on(self._ports), now_s)}
-        return tuple(port for port in self._ports if now_s - self._listened_s.get(port, -math.inf) <= self._pace.free_s)
+        last_s = {port: self._last_listening_s[port] for port in self._ports if port in self._last_listening_s}
+        self._last_listening_s = {**last_s, **dict.fromkeys(listening_on(self._ports), now_s)}
+        return tuple(
+            port for port in self._ports if now_s - self._last_listening_s.get(port, -math.inf) <= self._pace.free_s
+        )
 
     def _in_thread(self, work: Callable[[], T], done: Callable[[T], None]) -> bool:
         """Run `work` on a thread, then `done` on the asyncio thread; return False if the thread limit is reached.
@@ -273,8 +275,8 @@ class HealthState:
 
     def record_result(self, why: str) -> None:
         """Record the result of a check: the reason for failure, or an empty string for success."""
-        answers = not why
-        self.contradictions = 0 if answers == self.is_healthy else self.contradictions + 1
-        if self.contradictions >= IN_A_ROW or (answers and self.is_healthy is None):
-            self.is_healthy, self.contradictions = answers, 0
+        is_success = not why
+        self.contradictions = 0 if is_success == self.is_healthy else self.contradictions + 1
+        if self.contradictions >= CONSECUTIVE_RESULTS or (is_success and self.is_healthy is None):
+            self.is_healthy, self.contradictions = is_success, 0
         self.why = why or self.why

@@ -73,10 +73,10 @@ class TcpChecks:
             return False
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-        problem = connection.connect_ex((address, port))
-        if problem not in (0, errno.EINPROGRESS):
+        code = connection.connect_ex((address, port))
+        if code not in (0, errno.EINPROGRESS):
             connection.close()
-            self._asyncio.call_soon(on_result, _error_text(problem))
+            self._asyncio.call_soon(on_result, _error_text(code))
             return True
         self._open[connection.fileno()] = _TcpCheck(connection, self._asyncio.time() + self._timeout_s, on_result)
         self._epoll.register(connection.fileno(), select.EPOLLOUT)
@@ -98,10 +98,10 @@ class TcpChecks:
         self._epoll.close()
 
     def _read(self) -> None:
-        for number, _ in self._epoll.poll(0):
-            check = self._open[number]
-            problem = check.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
-            self._end(check, _error_text(problem) if problem else "")
+        for fd, _ in self._epoll.poll(0):
+            check = self._open[fd]
+            code = check.connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+            self._end(check, _error_text(code) if code else "")
 
     def _end(self, check: _TcpCheck, why: str) -> None:
         del self._open[check.connection.fileno()]
@@ -111,26 +111,33 @@ class TcpChecks:
         check.on_result(why)
 
 
-def _error_text(problem: int) -> str:
-    return os.strerror(problem).lower()
+def _error_text(code: int) -> str:
+    return os.strerror(code).lower()
 
 
-def run_check_program(folder: Path, name: str, address: str, port: int) -> str:
+def run_check_program(directory: Path, name: str, address: str, port: int) -> str:
     """Run a program with an address and a port; return why the endpoint is not healthy, empty if it is.
 
     Blocks for `TIMEOUT_S` at most.
     """
-    why = _why_not_run(folder, name)
+    why = _refusal_reason(directory, name)
     if why:
         return why
-    words = [str(folder / name), address, str(port)]
-    quiet = subprocess.DEVNULL
+    command = [str(directory / name), address, str(port)]
+    devnull = subprocess.DEVNULL
     try:
         process = subprocess.Popen(
-            words, stdin=quiet, stdout=quiet, stderr=quiet, env={"PATH": SEARCH_PATH}, cwd="/", start_new_session=True
+            command,
+            stdin=devnull,
+            stdout=devnull,
+            stderr=devnull,
+            env={"PATH": SEARCH_PATH},
+            cwd="/",
+            start_new_session=True,
         )
     except OSError as error:
-        return f"cannot run {folder / name}: {_script_fault(folder / name) or (error.strerror or str(error)).lower()}"
+        reason = _diagnose_script(directory / name) or (error.strerror or str(error)).lower()
+        return f"cannot run {directory / name}: {reason}"
     try:
         status = process.wait(TIMEOUT_S)
     except subprocess.TimeoutExpired:
@@ -139,10 +146,12 @@ def run_check_program(folder: Path, name: str, address: str, port: int) -> str:
             os.killpg(process.pid, signal.SIGKILL)
         process.wait()
         return f"{name} timed out after {TIMEOUT_S:g} s"
-    return f"{name} exited with status {status}: {_script_fault(folder / name)}".removesuffix(": ") if status else ""
+    return (
+        f"{name} exited with status {status}: {_diagnose_script(directory / name)}".removesuffix(": ") if status else ""
+    )
 
 
-def _script_fault(path: Path) -> str:
+def _diagnose_script(path: Path) -> str:
     """Diagnose a script's shebang line, for which the kernel would only report a missing file."""
     try:
         with path.open("rb") as file:
@@ -151,25 +160,28 @@ def _script_fault(path: Path) -> str:
         return ""
     if line.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return "it begins with a byte order mark; save it as UTF-8 without one"
-    words = line[2:].split() if line.startswith(b"#!") else []
-    if words and line.endswith(b"\r\n"):
+    shebang = line[2:].split() if line.startswith(b"#!") else []
+    if shebang and line.endswith(b"\r\n"):
         return f"it has Windows line endings (CRLF); convert them: sed -i 's/\\r$//' {path}"
-    if words and not os.path.exists(words[0]):
-        return f"its interpreter {words[0].decode(errors='replace')} is not installed"
+    if shebang and not os.path.exists(shebang[0]):
+        return f"its interpreter {shebang[0].decode(errors='replace')} is not installed"
     return ""
 
 
-def _why_not_run(folder: Path, name: str) -> str:
+def _refusal_reason(directory: Path, name: str) -> str:
     if not NAME.fullmatch(name):
         return f"{name[:64]!r} is not a valid program name"
-    for path, is_right, what in ((folder, stat.S_ISDIR, "directory"), (folder / name, stat.S_ISREG, "regular file")):
+    for path, has_expected_type, expected_type in (
+        (directory, stat.S_ISDIR, "directory"),
+        (directory / name, stat.S_ISREG, "regular file"),
+    ):
         try:
-            found = path.lstat()
+            status = path.lstat()
         except OSError as error:
             return f"cannot find the health check {path}: {(error.strerror or str(error)).lower()}"
-        if not is_right(found.st_mode):
-            return f"refusing to run {path}: not a {what}"
+        if not has_expected_type(status.st_mode):
+            return f"refusing to run {path}: not a {expected_type}"
         # Agents run as root, so `geteuid` differs from 0 only in tests.
-        if found.st_uid not in (0, os.geteuid()) or found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        if status.st_uid not in (0, os.geteuid()) or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
             return f"refusing to run {path}: it must be owned by root and writable only by root"
     return ""

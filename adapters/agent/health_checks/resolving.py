@@ -37,24 +37,24 @@ def is_address(host: str) -> bool:
 def resolve(host: str) -> Resolved:
     """Resolve a name; an IP address resolves to itself. Blocks for as long as the resolver takes."""
     try:
-        found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+        results = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
         is_certain = not isinstance(error, socket.gaierror) or error.errno not in (socket.EAI_AGAIN, socket.EAI_SYSTEM)
         reason = getattr(error, "strerror", None) or str(error)
         return Resolved((), f"cannot resolve {host}: {reason.lower()}", is_certain)
     # Link-local addresses are omitted: they include an interface name, which the kernel rules cannot express.
-    all_of_it = sorted({str(place[0]) for *_, place in found if "%" not in str(place[0])})
-    good = tuple(address for address in all_of_it if _is_elsewhere(address))
-    if not good:
-        what = f" ({all_of_it[0]})" if all_of_it and all_of_it[0] != host else ""
+    addresses = sorted({str(sockaddr[0]) for *_, sockaddr in results if "%" not in str(sockaddr[0])})
+    usable = tuple(address for address in addresses if _is_forwardable(address))
+    if not usable:
+        detail = f" ({addresses[0]})" if addresses and addresses[0] != host else ""
         why = (
-            f"{host}{what} is reachable only from this host itself, so containers cannot be forwarded to it; use one "
+            f"{host}{detail} is reachable only from this host itself, so containers cannot be forwarded to it; use one "
             "of the host's other addresses"
         )
         return Resolved((), why)
-    return Resolved(good[:ADDRESSES_MAX])
+    return Resolved(usable[:ADDRESSES_MAX])
 
 
-def _is_elsewhere(address: str) -> bool:
-    found = ipaddress.ip_address(address)
-    return not (found.is_loopback or found.is_unspecified or found.is_multicast)
+def _is_forwardable(address: str) -> bool:
+    ip = ipaddress.ip_address(address)
+    return not (ip.is_loopback or ip.is_unspecified or ip.is_multicast)

@@ -57,7 +57,7 @@ class AttachRoutes(AgentPart):
         # Without the proxy nothing watches Docker, so the addresses could not be restored after a container restart.
         is_by_hand = form.get("hand") == "true" and self._settings.proxy is not None
         workload = await workload_from_form(request, container)
-        asked = AttachRequested(
+        event = AttachRequested(
             RequestId(0),
             container,
             ifname,
@@ -69,7 +69,7 @@ class AttachRoutes(AgentPart):
             is_by_hand=is_by_hand,
             workload=workload if workload.name else None,
         )
-        return answer(await self._requests.ask(lambda number: replace(asked, request=number)))
+        return answer(await self._requests.ask(lambda number: replace(event, request=number)))
 
     async def _detach(self, request: web.Request) -> web.Response:
         form = await request.post()
@@ -81,12 +81,12 @@ class AttachRoutes(AgentPart):
         form = await request.post()
         addresses, names = (tuple(str(item) for item in form.getall(field, [])) for field in ("address", "name"))
         masquerade = str(form.get("masquerade", "true")) == "true"
-        return answer(await self._requests.ask(lambda number: _exposing(number, addresses, names, masquerade)))
+        return answer(await self._requests.ask(lambda number: _expose_event(number, addresses, names, masquerade)))
 
     async def _expose_cidr(self, request: web.Request) -> web.Response:
         cidr = f"{request.match_info['ip']}/{request.match_info['plen']}"
         masquerade = request.query.get("skipNAT") != "true"
-        reply = await self._requests.ask(lambda number: _exposing(number, (cidr,), (), masquerade))
+        reply = await self._requests.ask(lambda number: _expose_event(number, (cidr,), (), masquerade))
         return web.Response(status=204) if isinstance(reply, Ok) else answer(reply)
 
     async def _hide(self, request: web.Request) -> web.Response:
@@ -99,11 +99,11 @@ class AttachRoutes(AgentPart):
         return web.Response(status=204)
 
     async def _attach_bridge(self, request: web.Request) -> web.Response:
-        why = await self._kernel.join((await parameters(request)).get("bridge", [""])[0])
-        return web.Response(status=400, text=f"{why}\n") if why else web.Response(status=204)
+        error = await self._kernel.join((await parameters(request)).get("bridge", [""])[0])
+        return web.Response(status=400, text=f"{error}\n") if error else web.Response(status=204)
 
 
-def _exposing(
+def _expose_event(
     number: RequestId, addresses: tuple[str, ...], names: tuple[str, ...], masquerade: bool
 ) -> AttachRequested:
     return AttachRequested(

@@ -38,14 +38,14 @@ def guarded(handler: Handler, listens_on: str, names: Collection[str] = ()) -> H
     `listens_on` is the host part of the listening address; `names` are further accepted host names.
     """
 
-    async def answer(request: web.Request) -> web.StreamResponse:
+    async def guarded_handler(request: web.Request) -> web.StreamResponse:
         refusal = why_refused(request.headers, listens_on, names)
         response = web.Response(status=403, text=f"{refusal}\n") if refusal else await handler(request)
         if not response.prepared:
             response.headers.update(HEADERS)
         return response
 
-    return answer
+    return guarded_handler
 
 
 def why_refused(headers: Mapping[str, str], listens_on: str, names: Collection[str] = ()) -> str:
@@ -58,8 +58,8 @@ def why_refused(headers: Mapping[str, str], listens_on: str, names: Collection[s
         return f"cross-origin request from {origin[:100]!r} is not allowed"
     # Top-level navigation from another site is allowed: the user sees the destination, and that site cannot read the
     # response.
-    is_followed = headers.get("Sec-Fetch-Mode") == "navigate" and headers.get("Sec-Fetch-Dest") == "document"
-    if headers.get("Sec-Fetch-Site", "") not in OWN_SITES and not is_followed:
+    is_navigation = headers.get("Sec-Fetch-Mode") == "navigate" and headers.get("Sec-Fetch-Dest") == "document"
+    if headers.get("Sec-Fetch-Site", "") not in OWN_SITES and not is_navigation:
         return "cross-site requests are not allowed"
     return ""
 
@@ -112,8 +112,8 @@ def _lines(file: Path) -> list[list[str]]:
 
 def _name_of(host: str) -> str:
     """Return the name or address in a Host header, without port and brackets; empty if the header is malformed."""
-    found = HOST.fullmatch(host.lower())
-    return "" if found is None else found["ipv6"] or found["name"].removesuffix(".")
+    match = HOST.fullmatch(host.lower())
+    return "" if match is None else match["ipv6"] or match["name"].removesuffix(".")
 
 
 def _address(text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:

@@ -1,4 +1,4 @@
-"""The routes for names, as with Weave Net, and `/lookup` for `weave dns-lookup`."""
+"""The DNS HTTP routes: Weave Net's `/name` and `/domain` API, and `/lookup` for `weave dns-lookup`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from core.events import NameAdd, NameLookup, NameRemove, SetNames
 from core.kernel.desired import dns_server_for
 from core.views.status import Status
 
-NAMES_ARE_OFF = "DNS is disabled: --no-dns\n"
+DNS_DISABLED = "DNS is disabled: --no-dns\n"
 
 
 class NameRoutes(AgentPart):
@@ -30,8 +30,8 @@ class NameRoutes(AgentPart):
         self._commands = commands
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
-        reading: list[Row] = [
+        """Return the routes; those that change DNS records require root."""
+        read_routes: list[Row] = [
             ("GET", "/domain", self._show_domain),
             ("GET", "/dns-address", self._show_address),
             ("GET", "/dns-address-port", self._show_address),
@@ -40,24 +40,24 @@ class NameRoutes(AgentPart):
             ("GET", "/name", self._show),
             ("GET", "/lookup/{name}", self._lookup),
         ]
-        changing: list[Row] = [
+        write_routes: list[Row] = [
             ("PUT", "/name/{container}/{ip}", self._put),
             ("POST", "/name/{container}", self._add),
-            ("POST", "/names/{container}", self._are),
+            ("POST", "/names/{container}", self._set_names),
         ]
         for path in ("/name", "/name/{container}", "/name/{container}/{ip}"):
-            changing.append(("DELETE", path, self._remove))
-        yield from (*routes_for(Audience.READERS, reading), *routes_for(Audience.ROOT, changing))
+            write_routes.append(("DELETE", path, self._remove))
+        yield from (*routes_for(Audience.READERS, read_routes), *routes_for(Audience.ROOT, write_routes))
 
     async def _show_domain(self, _request: web.Request) -> web.Response:
         if not self._settings.config.dns:
-            return web.Response(status=404, text=NAMES_ARE_OFF)
+            return web.Response(status=404, text=DNS_DISABLED)
         return web.Response(text=self._settings.config.domain)
 
     async def _show_address(self, request: web.Request) -> web.Response:
         server = (await self._status.snapshot()).status.server
         if not self._settings.config.dns:
-            return web.Response(status=404, text=NAMES_ARE_OFF)
+            return web.Response(status=404, text=DNS_DISABLED)
         if server is None or not server.addresses:
             return web.Response(status=404, text="the DNS server has no address yet\n")
         host, _, port = server.addresses[0].rpartition(":")
@@ -65,7 +65,7 @@ class NameRoutes(AgentPart):
 
     async def _show_fixed_address(self, _request: web.Request) -> web.Response:
         if not self._settings.config.dns:
-            return web.Response(status=404, text=NAMES_ARE_OFF)
+            return web.Response(status=404, text=DNS_DISABLED)
         return web.Response(text=dns_server_for(map(str, self._settings.config.subnets)))
 
     async def _wait_for_dns(self, _request: web.Request) -> web.Response:
@@ -75,7 +75,7 @@ class NameRoutes(AgentPart):
 
     async def _show(self, _request: web.Request) -> web.Response:
         if not self._settings.config.dns:
-            return web.Response(status=404, text=NAMES_ARE_OFF)
+            return web.Response(status=404, text=DNS_DISABLED)
         text = await (await self._status.snapshot()).text("names", _names_json)
         return web.Response(text=text, content_type="application/json")
 
@@ -83,7 +83,7 @@ class NameRoutes(AgentPart):
         return await self._commands.carry_out(NameLookup(request.match_info["name"]))
 
     async def _put(self, request: web.Request) -> web.Response:
-        """Register one address of a name; one of another domain is ignored, as scripts expect it."""
+        """Register one address for a name. A name outside the weave domain is silently ignored, as scripts expect."""
         name = (await parameters(request)).get("fqdn", [""])[0]
         try:
             absolute(name, self._settings.config.domain)
@@ -95,26 +95,26 @@ class NameRoutes(AgentPart):
     async def _add(self, request: web.Request) -> web.Response:
         form = await request.post()
         addresses, ports, texts = (
-            tuple(str(one) for one in form.getall(field, [])) for field in ("address", "port", "txt")
+            tuple(str(value) for value in form.getall(field, [])) for field in ("address", "port", "txt")
         )
         ttl = str(form.get("ttl", "-1"))
         if not ttl.removeprefix("-").isdigit():
             return web.Response(status=400, text=f"invalid TTL {ttl[:64]!r}: expected a number of seconds\n")
         container, name = request.match_info["container"], str(form.get("fqdn", ""))
-        # A text is a warning.
+        # A successful reply has a body only if there is a warning.
         reply = await self._commands.carry_out(NameAdd(container, name, addresses, int(ttl), ports, texts))
         return reply if reply.text else web.Response(status=204)
 
-    async def _are(self, request: web.Request) -> web.Response:
-        """Let a container's interfaces have these names only, and those given by hand."""
+    async def _set_names(self, request: web.Request) -> web.Response:
+        """Replace the DNS names of a container's interfaces, keeping those that were added manually."""
         names = tuple(str(name) for name in (await request.post()).getall("name", []))
         return await self._commands.carry_out(SetNames(request.match_info["container"], names), empty=True)
 
     async def _remove(self, request: web.Request) -> web.Response:
-        """Remove names; with `remark=true`, the answer has a text if there were none."""
-        part = request.match_info.get
-        address = part("ip", "")
-        command = NameRemove(part("container", ""), request.query.get("fqdn", ""), (address,) if address else ())
+        """Remove DNS records. With `remark=true`, the response has a body if there were none."""
+        parameter = request.match_info.get
+        address = parameter("ip", "")
+        command = NameRemove(parameter("container", ""), request.query.get("fqdn", ""), (address,) if address else ())
         return await self._commands.carry_out(command, empty=request.query.get("remark") != "true")
 
 

@@ -28,7 +28,7 @@ GENERATED_SIZE_MAX = 2 * OUTPUT_SIZE_MAX
 """The maximum number of characters generated, printed or not: a string that doubles reaches a gigabyte in 30 steps."""
 DIGITS_MAX = 40
 """The maximum length of a numeric literal; an IPv6 address has 39 decimal digits."""
-ITEMS_A_STEP = 16
+ITEMS_PER_STEP = 16
 """The number of items or characters that a function may compare or count for the cost of one step."""
 WIDTH_MAX = 1_000
 """The maximum field width in `printf`."""
@@ -134,7 +134,7 @@ class _Run:
         self._data = data
         self._nil = nil
         self._size = 0
-        self._made = 0
+        self._generated = 0
         self._steps = 0
         self._out: list[str] = []
         self._constants: dict[str, Any] = {}
@@ -209,12 +209,12 @@ class _Run:
             try:
                 if head in _WRITERS:
                     return _WRITERS[head](self._text, *arguments)
-                self._spend(sum(len(value) // ITEMS_A_STEP for value in arguments if isinstance(value, _LONG)))
+                self._spend(sum(len(value) // ITEMS_PER_STEP for value in arguments if isinstance(value, _LONG)))
                 value = _FUNCTIONS[head](*arguments)
             except (TypeError, ValueError, LookupError) as error:
                 raise TemplateError(f"error calling {head}: {error}") from error
             if head == "json":
-                self._make(len(value))
+                self._charge_generated(len(value))
             return value
         values = self._operands(tokens, dot)
         if len(values) != 1 or piped:
@@ -222,7 +222,7 @@ class _Run:
         return values[0]
 
     def _operands(self, tokens: Sequence[str], dot: Any) -> list[Any]:
-        found = []
+        operands = []
         at = 0
         while at < len(tokens):
             if tokens[at] == "(":
@@ -241,8 +241,8 @@ class _Run:
                 # A path that continues a variable or a parenthesis.
                 value = self._field(value, tokens[at])
                 at += 1
-            found.append(value)
-        return found
+            operands.append(value)
+        return operands
 
     def _operand(self, token: str, dot: Any) -> Any:
         if token[0] == ".":
@@ -270,12 +270,12 @@ class _Run:
         """Format a value as Go's fmt does."""
         if isinstance(value, str):
             self._spend(1)
-            self._make(len(value))
+            self._charge_generated(len(value))
             return value
         pieces = []
         for piece in _pieces(value):
             self._spend(1)
-            self._make(len(piece))
+            self._charge_generated(len(piece))
             pieces.append(piece)
         return "".join(pieces)
 
@@ -284,9 +284,9 @@ class _Run:
         if self._steps > STEPS_MAX:
             raise TemplateError(f"more than {STEPS_MAX} steps")
 
-    def _make(self, size: int) -> None:
-        self._made += size
-        if self._made > GENERATED_SIZE_MAX:
+    def _charge_generated(self, size: int) -> None:
+        self._generated += size
+        if self._generated > GENERATED_SIZE_MAX:
             raise TemplateError(f"more than {GENERATED_SIZE_MAX} characters of intermediate values")
 
     def _write(self, text: str) -> None:
@@ -324,14 +324,14 @@ def _tokens(text: str) -> list[str]:
     tokens, at, depth = [], 0, 0
     text = text.rstrip()
     while at < len(text):
-        found = _TOKEN.match(text, at)
-        if found is None:
+        match = _TOKEN.match(text, at)
+        if match is None:
             raise TemplateError(f"unexpected {text[at:].strip()[:20]!r} in {{{{{text}}}}}")
-        tokens.append(found[0].strip())
+        tokens.append(match[0].strip())
         depth += {"(": 1, ")": -1}.get(tokens[-1], 0)
         if depth > DEPTH_MAX:
             raise TemplateError(f"parentheses nested more than {DEPTH_MAX} deep")
-        at = found.end()
+        at = match.end()
     return tokens
 
 
@@ -401,26 +401,26 @@ def _pieces(value: Any) -> Iterator[str]:
 def _printf(text: Text, pattern: str, *values: Any) -> str:
     rest = list(values)
 
-    def one(found: re.Match[str]) -> str:
+    def charged_verb(match: re.Match[str]) -> str:
         # This is charged too: the template may have generated the format string, and each verb may be padded.
-        return text(fill(found))
+        return text(format_verb(match))
 
-    def fill(found: re.Match[str]) -> str:
-        if found[2] == "%":
+    def format_verb(match: re.Match[str]) -> str:
+        if match[2] == "%":
             return "%"
         if not rest:
-            return f"%!{found[2]}(MISSING)"
+            return f"%!{match[2]}(MISSING)"
         value = rest.pop(0)
-        flags = found[1]
+        flags = match[1]
         if any(int(number) > WIDTH_MAX for number in re.findall("[0-9]{1,9}", flags)):
-            raise ValueError(f"%{flags}{found[2]} is wider than {WIDTH_MAX} characters")
-        if found[2] == "q":
+            raise ValueError(f"%{flags}{match[2]} is wider than {WIDTH_MAX} characters")
+        if match[2] == "q":
             return json.dumps(text(value))
-        if found[2] in "dxf":
-            return str(f"%{flags}{found[2]}" % value)
+        if match[2] in "dxf":
+            return str(f"%{flags}{match[2]}" % value)
         return str(f"%{flags}s" % text(value))
 
-    return re.sub(r"%([-+0-9.]*)([vsdqtxf%])", one, pattern)
+    return re.sub(r"%([-+0-9.]*)([vsdqtxf%])", charged_verb, pattern)
 
 
 def _index(value: Any, *keys: Any) -> Any:

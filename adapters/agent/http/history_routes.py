@@ -27,7 +27,7 @@ class HistoryRoutes(AgentPart):
     def __init__(self, settings: Settings, replica: Replica) -> None:
         self._settings = settings
         self._replica = replica
-        self._aside = BackgroundWork("looking", WAITING_MAX)
+        self._worker = BackgroundWork("looking", WAITING_MAX)
 
     def routes(self) -> Iterable[Route]:
         """Return the routes, both of which require root."""
@@ -35,7 +35,7 @@ class HistoryRoutes(AgentPart):
 
     async def close(self, *, is_over: bool = False) -> None:
         """Cancel queued queries, without waiting for a running one."""
-        self._aside.close()
+        self._worker.close()
 
     async def _at(self, request: web.Request) -> web.Response:
         when, what, argument = (request.query.get(name, "") for name in ("time", "what", "argument"))
@@ -50,16 +50,16 @@ class HistoryRoutes(AgentPart):
         store, settings, now_ms = self._replica.store.copy(), self._settings, now().wall_ms
         history = settings.data / HISTORY_FILE if settings.history_size_max else None
 
-        def look() -> str:
-            found = history_text.why(settings.config, history, now_ms, _streams(store), what)
-            return history_text.why_json(found) if is_json else history_text.why_text(found)
+        def query() -> str:
+            explanation = history_text.why(settings.config, history, now_ms, _streams(store), what)
+            return history_text.why_json(explanation) if is_json else history_text.why_text(explanation)
 
-        return await self.answer(look)
+        return await self.answer(query)
 
-    async def answer(self, look: Callable[[], str]) -> web.Response:
+    async def answer(self, query: Callable[[], str]) -> web.Response:
         """Run a query on the worker thread; respond with its result, or with 400 if it fails or the queue is full."""
         try:
-            return web.Response(text=await self._aside.run(look))
+            return web.Response(text=await self._worker.run(query))
         except (QueryError, Busy) as error:
             return web.Response(status=400, text=f"{error}\n")
 

@@ -73,20 +73,20 @@ def ps_text(status: Status, names: Mapping[str, str] = MappingProxyType({})) -> 
 def at(config: Config, history: Path, now_ms: int, when: str, what: str, argument: str) -> str:
     """Answer `weave at WHEN WHAT [ARGUMENT]`. Raises: QueryError."""
     try:
-        found = past(history, moment(when, now_ms))
-        then = Past(config, found.streams, found.asked_ms, random.Random(0))
+        state = past(history, moment(when, now_ms))
+        past_view = Past(config, state.streams, state.asked_ms, random.Random(0))
         if what == "why":
-            told = learnt(history, history_search_terms(argument, then), until=found.number)
-            return _headline(found, "") + why_text(explain(argument, then, told))
-        status = then.describe()
+            facts = learnt(history, history_search_terms(argument, past_view), until=state.number)
+            return _headline(state, "") + why_text(explain(argument, past_view, facts))
+        status = past_view.describe()
         if what == "status" and argument in PARTS:
-            return _headline(found, UNKNOWN.get(argument, "")) + PARTS[argument](status)
+            return _headline(state, UNKNOWN.get(argument, "")) + PARTS[argument](status)
         if what == "ps":
-            return _headline(found, "the kernel state of these interfaces is not recorded") + ps_text(
+            return _headline(state, "the kernel state of these interfaces is not recorded") + ps_text(
                 status, status.workloads
             )
         if what == "report":
-            return _report(found, status, argument)
+            return _report(state, status, argument)
     except (ValueError, HistoryError, TemplateError) as error:
         raise QueryError(str(error)) from None
     raise UnknownSection(f"unknown query '{what} {argument}'".rstrip())
@@ -99,60 +99,65 @@ def why(config: Config, history: Path | None, now_ms: int, streams: Iterable[Del
             assert history is not None, "either a status or a history is required"
             streams = past(history, now_ms).streams
         now = Past(config, streams, now_ms, random.Random(0))
-        told: tuple[HistoryFact, ...] = ()
-        trouble = ""
+        facts: tuple[HistoryFact, ...] = ()
+        history_error = ""
         try:
             if history is not None:
-                told = learnt(history, history_search_terms(what, now))
+                facts = learnt(history, history_search_terms(what, now))
         except HistoryError as error:
             # The current facts can still be explained.
-            trouble = str(error)
-        return explain(what, now, told, trouble)
+            history_error = str(error)
+        return explain(what, now, facts, history_error)
     except HistoryError as error:
         raise QueryError(str(error)) from None
 
 
-def why_text(found: Explanation) -> str:
+def why_text(explanation: Explanation) -> str:
     """Format an explanation as text: each step, its time by the author's clock, and the fact behind it."""
-    lines = [found.headline]
-    for step in found.steps:
+    lines = [explanation.headline]
+    for step in explanation.steps:
         when = utc_text(step.at_ms) if step.at_ms else ""
         cited = f"  [{step.fact}]" if step.fact else ""
         lines.append(f"  {when:<19}  {'  ' * step.depth}{step.text}{cited}")
     return lines_of(line.rstrip() for line in lines)
 
 
-def why_json(found: Explanation) -> str:
+def why_json(explanation: Explanation) -> str:
     """Format an explanation as JSON."""
     steps = [
         {"text": step.text, "at_ms": step.at_ms or None, "depth": step.depth, "fact": step.fact or None}
-        for step in found.steps
+        for step in explanation.steps
     ]
-    answer = {"subject": found.subject, "kind": found.kind, "headline": found.headline, "steps": steps}
-    return json.dumps(answer, indent=4) + "\n"
+    document = {
+        "subject": explanation.subject,
+        "kind": explanation.kind,
+        "headline": explanation.headline,
+        "steps": steps,
+    }
+    return json.dumps(document, indent=4) + "\n"
 
 
-def _headline(found: Found, unknown: str) -> str:
-    notes = [f"as of {utc_text(found.asked_ms)} UTC on this host; the last change arrived at "]
-    notes[0] += f"{utc_text(found.entry_ms)}"
-    if found.is_stepped:
+def _headline(state: Found, unknown: str) -> str:
+    notes = [f"as of {utc_text(state.asked_ms)} UTC on this host; the last change arrived at "]
+    notes[0] += f"{utc_text(state.entry_ms)}"
+    if state.is_stepped:
         notes.append(
             "the clock was set back: earlier entries have later timestamps, and this is the last state at that time"
         )
-    if found.gap:
-        notes.append(f"{found.gap}: changes in that period are unknown")
+    if state.gap:
+        notes.append(f"{state.gap}: changes in that period are unknown")
     if unknown:
         notes.append(unknown)
     return "".join(f"# {note}\n" for note in notes)
 
 
-def _report(found: Found, status: Status, template: str) -> str:
-    answer: dict[str, Any] = report(status, Counters())
-    answer["AsOf"] = {
-        "AskedMS": found.asked_ms,
-        "LearntMS": found.entry_ms,
-        "Entry": found.number,
-        "ClockWasSetBack": found.is_stepped,
-        "Gap": found.gap,
+def _report(state: Found, status: Status, template: str) -> str:
+    document: dict[str, Any] = report(status, Counters())
+    document["AsOf"] = {
+        "AskedMS": state.asked_ms,
+        "LearntMS": state.entry_ms,
+        "Entry": state.number,
+        "ClockWasSetBack": state.is_stepped,
+        "Gap": state.gap,
     }
-    return render(template, answer, OPTIONAL) if template else json.dumps(answer, indent=4)
+    return render(template, document, OPTIONAL) if template else json.dumps(document, indent=4)

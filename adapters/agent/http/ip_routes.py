@@ -29,8 +29,8 @@ from core.events import (
 )
 from core.types import cidr_of
 
-ADDRESSES_ARE_OFF = "IP address allocation is disabled: no --ipalloc-range\n"
-NOBODY = "_"
+IPAM_DISABLED = "IP address allocation is disabled: no --ipalloc-range\n"
+NO_CONTAINER = "_"
 """The placeholder for "no container": the lease is then identified by the address itself."""
 
 Part = Callable[[str], str]
@@ -47,64 +47,78 @@ class IpRoutes(AgentPart):
 
     def routes(self) -> Iterable[Route]:
         """Return the routes. They ignore `check-alive`, because an exited container's addresses are always released."""
-        reading: list[Row] = [
+        read_routes: list[Row] = [
             ("GET", "/ip", self._show),
-            ("GET", "/ip/{id}", self._commander(lambda part: Lookup(part("id"), self._default_subnet()))),
-            ("GET", "/ip/{id}/{ip}/{plen}", self._commander(lambda part: Lookup(part("id"), _cidr(part)))),
+            (
+                "GET",
+                "/ip/{id}",
+                self._command_handler(lambda parameter: Lookup(parameter("id"), self._default_subnet())),
+            ),
+            (
+                "GET",
+                "/ip/{id}/{ip}/{plen}",
+                self._command_handler(lambda parameter: Lookup(parameter("id"), _cidr(parameter))),
+            ),
             ("GET", "/ipinfo/defaultsubnet", self._show_default_subnet),
             ("GET", "/ipinfo/tracker", self._show_tracker),
             ("GET", "/ipam/idle", self._show_idle),
         ]
-        changing: list[Row] = [
-            ("POST", "/ip/{id}", self._commander(lambda part: Allocate(part("id"), ""))),
-            ("POST", "/ip/{id}/{ip}/{plen}", self._commander(lambda part: Allocate(part("id"), _cidr(part)))),
-            ("PUT", "/ip/{id}/{ip}/{plen}", self._commander(_claim, empty=True)),
-            ("DELETE", "/ip/{id}", self._commander(lambda part: Free(part("id"), ""), empty=True)),
-            ("DELETE", "/ip/{id}/{ip}", self._commander(lambda part: Free(part("id"), part("ip")), empty=True)),
-            ("DELETE", "/ipam/idle/{id}", self._commander(lambda part: FreeIdle(part("id")))),
-            ("POST", "/ipam/docker", self._docker_seen),
-            ("GET", "/kept/{id}", self._look_up_kept),
-            ("POST", "/kept/{id}", self._give_names_back),
+        write_routes: list[Row] = [
+            ("POST", "/ip/{id}", self._command_handler(lambda parameter: Allocate(parameter("id"), ""))),
+            (
+                "POST",
+                "/ip/{id}/{ip}/{plen}",
+                self._command_handler(lambda parameter: Allocate(parameter("id"), _cidr(parameter))),
+            ),
+            ("PUT", "/ip/{id}/{ip}/{plen}", self._command_handler(_claim, empty=True)),
+            ("DELETE", "/ip/{id}", self._command_handler(lambda parameter: Free(parameter("id"), ""), empty=True)),
+            (
+                "DELETE",
+                "/ip/{id}/{ip}",
+                self._command_handler(lambda parameter: Free(parameter("id"), parameter("ip")), empty=True),
+            ),
+            ("DELETE", "/ipam/idle/{id}", self._command_handler(lambda parameter: FreeIdle(parameter("id")))),
+            ("POST", "/ipam/docker", self._set_docker_state),
+            ("GET", "/kept/{id}", self._look_up_saved_settings),
+            ("POST", "/kept/{id}", self._restore_names),
         ]
-        yield from (*routes_for(Audience.READERS, reading), *routes_for(Audience.ROOT, changing))
+        yield from (*routes_for(Audience.READERS, read_routes), *routes_for(Audience.ROOT, write_routes))
 
-    def _commander(self, make: Callable[[Part], Command], *, empty: bool = False) -> Handler:
+    def _command_handler(self, build: Callable[[Part], Command], *, empty: bool = False) -> Handler:
         """Return a handler that builds a command from the path parameters and executes it."""
 
         async def handle(request: web.Request) -> web.Response:
-            command = make(lambda name: request.match_info[name])
-            if self._is_off():
-                return web.Response(status=404, text=ADDRESSES_ARE_OFF)
-            if isinstance(command, Allocate) and command.ident == NOBODY:
-                text = (
-                    f"an address needs an owner: use an identifier other than {NOBODY}, and the same one to free it\n"
-                )
+            command = build(lambda name: request.match_info[name])
+            if self._is_disabled():
+                return web.Response(status=404, text=IPAM_DISABLED)
+            if isinstance(command, Allocate) and command.ident == NO_CONTAINER:
+                text = f"an address needs an owner: use an ID other than {NO_CONTAINER}, and the same ID to free it\n"
                 return web.Response(status=400, text=text)
-            problem = _why_no_host(command.cidr) if isinstance(command, Claim) else ""
+            problem = _invalid_host_reason(command.cidr) if isinstance(command, Claim) else ""
             if problem:
                 return web.Response(status=400, text=f"Unable to claim: {problem}\n")
             return await self._commands.carry_out(command, empty=empty)
 
         return handle
 
-    async def _docker_seen(self, request: web.Request) -> web.Response:
+    async def _set_docker_state(self, request: web.Request) -> web.Response:
         form = await request.post()
         command = SetDockerState(form.get("answering") == "true", tuple(str(form.get("named", "")).split()))
         return await self._commands.carry_out(command, empty=True)
 
-    async def _look_up_kept(self, request: web.Request) -> web.Response:
+    async def _look_up_saved_settings(self, request: web.Request) -> web.Response:
         return await self._commands.carry_out(
             LookupSavedSettings(request.match_info["id"], request.query.get("netns", ""))
         )
 
-    async def _give_names_back(self, request: web.Request) -> web.Response:
+    async def _restore_names(self, request: web.Request) -> web.Response:
         addresses = tuple(str(address) for address in (await request.post()).getall("address", []))
         return await self._commands.carry_out(RestoreNames(request.match_info["id"], addresses), empty=True)
 
     async def _show(self, _request: web.Request) -> web.Response:
         ipam = (await self._status.snapshot()).status.ipam
         if ipam is None:
-            return web.Response(status=404, text=ADDRESSES_ARE_OFF)
+            return web.Response(status=404, text=IPAM_DISABLED)
         owned = [{"containerid": ident, "addrs": [str(cidr) for cidr in cidrs]} for ident, cidrs in ipam.held]
         return web.Response(text=json.dumps({"owned": owned}, separators=(",", ":")), content_type="application/json")
 
@@ -113,27 +127,27 @@ class IpRoutes(AgentPart):
         return web.Response(text=idle_json((await self._status.snapshot()).status), content_type="application/json")
 
     async def _show_default_subnet(self, _request: web.Request) -> web.Response:
-        if self._is_off():
-            return web.Response(status=404, text=ADDRESSES_ARE_OFF)
+        if self._is_disabled():
+            return web.Response(status=404, text=IPAM_DISABLED)
         return web.Response(text=self._default_subnet())
 
     async def _show_tracker(self, _request: web.Request) -> web.Response:
         """Respond with an empty line: weavenet has no equivalent of Weave Net's address tracker."""
-        return web.Response(status=404, text=ADDRESSES_ARE_OFF) if self._is_off() else web.Response(text="\n")
+        return web.Response(status=404, text=IPAM_DISABLED) if self._is_disabled() else web.Response(text="\n")
 
-    def _is_off(self) -> bool:
+    def _is_disabled(self) -> bool:
         return self._settings.config.universe is None
 
     def _default_subnet(self) -> str:
         return ",".join(map(str, self._settings.config.subnets))
 
 
-def _claim(part: Part) -> Claim:
-    ident = part("ip") if part("id") == NOBODY else part("id")
-    return Claim(ident, _cidr(part))
+def _claim(parameter: Part) -> Claim:
+    ident = parameter("ip") if parameter("id") == NO_CONTAINER else parameter("id")
+    return Claim(ident, _cidr(parameter))
 
 
-def _why_no_host(text: str) -> str:
+def _invalid_host_reason(text: str) -> str:
     """Return why an address is not a valid host address; empty if it is. `Claim` rejects malformed ones."""
     try:
         cidr = cidr_of(text)
@@ -143,5 +157,5 @@ def _why_no_host(text: str) -> str:
     return f"{cidr} {why}" if why else ""
 
 
-def _cidr(part: Part) -> str:
-    return f"{part('ip')}/{part('plen')}"
+def _cidr(parameter: Part) -> str:
+    return f"{parameter('ip')}/{parameter('plen')}"

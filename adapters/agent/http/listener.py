@@ -1,9 +1,9 @@
-"""One HTTP listener, with limits on the number of connections and on the time that each may take.
+"""An HTTP listener with limits on the number of connections and on how long each may be idle.
 
-A client that sends nothing, or half a request, is disconnected after a while. When all connections are in use, the one
-that has been silent for longest is closed for the next client. So strangers can neither use up the agent's file
-descriptors nor keep others out. Large answers are sent in pieces, as fast as the client reads. Each answer that waits
-for slow clients is in memory once, and there are few of them.
+A client that sends nothing, or an incomplete request, is disconnected after a timeout. At the connection limit, the
+connection that has been idle longest is closed to admit a new one. Unprivileged clients therefore can neither exhaust
+the agent's file descriptors nor lock out others. Large responses are streamed in chunks with backpressure, and only a
+few may be in progress at a time, which bounds the memory that slow clients can hold.
 """
 
 from __future__ import annotations
@@ -25,30 +25,31 @@ from aiohttp.http import HttpProcessingError
 from adapters.agent.part import Handler, Row, StartError
 
 BODY_SIZE_MAX = 256 * 1024
-"""Bytes of a request, unless its route allows more."""
+"""The maximum size of a request body in bytes, unless its route allows more."""
 LIST_SIZE_MAX = 2 * 1024 * 1024
-"""Bytes of a request that lists peers or policies: 4,096 names of the greatest length."""
+"""The maximum size of a request that lists peers or policies: 4,096 names of maximum length."""
 FIELDS_MAX = 16_384
-"""Parameters of a request. It is above the limits on peers and policies, whose own messages are more specific."""
+"""The maximum number of request parameters. It exceeds the limits on peers and policies, whose errors are more
+specific."""
 URL_ENCODED = "application/x-www-form-urlencoded"
 STRANGERS_MAX = 128
-"""Connections to a listener that every local user can reach."""
+"""The connection limit of a listener that any local user can reach."""
 ROOT_CONNECTIONS_MAX = 4_096
-"""Connections at root's socket: requests wait there for containers, addresses and peers."""
+"""The connection limit of the control socket, where requests wait for containers, addresses and peers."""
 FIRST_REQUEST_TIMEOUT_S = 10.0
-"""For the first request to arrive whole."""
+"""The timeout for receiving the first request in full."""
 IDLE_S = 75.0
-"""Between two requests on one connection; Prometheus asks once a minute at most."""
+"""The keep-alive timeout. Prometheus usually scrapes at least once a minute."""
 LOOK_S = 1.0
-"""Between two checks for silent clients."""
+"""The interval between checks for idle connections."""
 BACKLOG = 64
-"""Connections that the kernel keeps until we take them; as many are taken at once, before any is turned away."""
+"""The listen backlog. This many connections are accepted at once, before any is rejected."""
 LARGE_SIZE = 256 * 1024
-"""Bytes of an answer that goes out in pieces of this size."""
+"""Responses of more bytes than this are streamed in chunks of this size."""
 LARGE_MAX = 8
-"""Large answers that one listener sends at the same time."""
+"""The maximum number of concurrent large responses per listener."""
 LARGE_TIMEOUT_S = 120.0
-"""For all of a large answer: 10 MB take a slow network that long."""
+"""The timeout for sending a large response: 10 MB can take this long on a slow network."""
 SOCKET_MODE = 0o600
 
 BODY_METHODS = ("POST", "PUT", "PATCH")
@@ -56,16 +57,16 @@ BODY_METHODS = ("POST", "PUT", "PATCH")
 
 
 class ControlError(StartError):
-    """A listener cannot be opened; the text says why and what to do."""
+    """A listener cannot be opened; the message gives the reason and the remedy."""
 
 
-class _Quiet(NamedTuple):
-    """A client that has to say something."""
+class _IdleTimer(NamedTuple):
+    """The timer of an idle connection."""
 
     since_s: float
-    """Since when, on the monotonic clock."""
+    """When it became idle, on the monotonic clock."""
     due_s: float
-    """Until when."""
+    """When it times out."""
 
 
 class HttpListener:
@@ -74,7 +75,7 @@ class HttpListener:
     def __init__(
         self, routes: Sequence[Row], *, connections_max: int, clock_s: Callable[[], float] = time.monotonic
     ) -> None:
-        """Serve these routes once it is open."""
+        """Create a listener that serves `routes` once it is opened."""
 
         @web.middleware
         async def serve(request: web.Request, handler: Handler) -> web.StreamResponse:
@@ -83,22 +84,22 @@ class HttpListener:
         app = web.Application(client_max_size=BODY_SIZE_MAX, middlewares=[serve])
         for method, path, handler in routes:
             app.router.add_route(method, path, handler)
-        logging.getLogger("aiohttp.server").addFilter(_is_our_fault)
-        # Handlers end when their client goes away; that is how waiting is cancelled.
+        logging.getLogger("aiohttp.server").addFilter(_is_server_error)
+        # Cancel a handler when its client disconnects, which also cancels its pending request to the replica.
         self._runner = web.AppRunner(
             app, access_log=None, handler_cancellation=True, shutdown_timeout=1.0, keepalive_timeout=IDLE_S
         )
         self._connections_max = connections_max
         self._clock_s = clock_s
-        self._quiet: dict[asyncio.BaseProtocol, _Quiet] = {}
+        self._idle: dict[asyncio.BaseProtocol, _IdleTimer] = {}
         self._busy: dict[asyncio.BaseProtocol, None] = {}
-        self._larges = 0
+        self._large_responses = 0
         self._server: asyncio.Server | None = None
-        self._watch: asyncio.Task[None] | None = None
+        self._idle_task: asyncio.Task[None] | None = None
 
     @property
     def port(self) -> int:
-        """Return the TCP port; differs from the wish only if that was 0."""
+        """The TCP port, which differs from the requested one only if that was 0."""
         assert self._server is not None, "the listener must be open"
         return int(self._server.sockets[0].getsockname()[1])
 
@@ -115,29 +116,29 @@ class HttpListener:
             raise ControlError(f"cannot listen on {address}: {reason}; {hint}") from error
 
     async def open_socket(self, path: Path, option: str) -> None:
-        """Listen on a unix socket that only root can open. Raises: ControlError."""
+        """Listen on a Unix socket that only root can open. Raises: ControlError."""
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             if path.is_socket():
-                # Of an agent that was killed.
+                # A stale socket, left by an agent that was killed.
                 path.unlink()
             # No other user may connect between the creation of the socket and the change of its mode.
-            before = os.umask(0o777 & ~SOCKET_MODE)
+            old_umask = os.umask(0o777 & ~SOCKET_MODE)
             try:
                 listener.bind(str(path))
             finally:
-                os.umask(before)
+                os.umask(old_umask)
             await self._open(sock=listener)
         except OSError as error:
             listener.close()
             raise ControlError(f"cannot create the socket {path}: {error.strerror or error}; see {option}") from error
 
     async def close(self) -> None:
-        """Close all connections, after the answers that are being sent."""
+        """Close all connections, after finishing the responses in progress."""
         if self._server is not None:
             self._server.close()
-        if self._watch is not None:
-            self._watch.cancel()
+        if self._idle_task is not None:
+            self._idle_task.cancel()
         await self._runner.cleanup()
 
     async def _open(self, **where: object) -> None:
@@ -145,30 +146,30 @@ class HttpListener:
         try:
             loop = asyncio.get_running_loop()
             # Any: either a host and a port, or a socket.
-            self._server = await loop.create_server(self._come, backlog=BACKLOG, **where)  # type: ignore[call-overload]
+            self._server = await loop.create_server(self._accept, backlog=BACKLOG, **where)  # type: ignore[call-overload]
         except OSError:
             await self._runner.cleanup()
             raise
 
-    def _come(self) -> asyncio.BaseProtocol:
-        """Take a connection; if there are too many, in place of another."""
-        if len(self._quiet) + len(self._busy) >= self._connections_max:
+    def _accept(self) -> asyncio.BaseProtocol:
+        """Accept a connection. At the limit, evict the longest idle one, or reject the new one if none is idle."""
+        if len(self._idle) + len(self._busy) >= self._connections_max:
             self._forget_closed()
-        if len(self._quiet) + len(self._busy) >= self._connections_max:
-            longest = next(iter(self._quiet), None)
-            if longest is None:
-                return _Full(self._connections_max)
-            self._hang_up(longest)
+        if len(self._idle) + len(self._busy) >= self._connections_max:
+            longest_idle = next(iter(self._idle), None)
+            if longest_idle is None:
+                return _Rejected(self._connections_max)
+            self._abort(longest_idle)
         server = self._runner.server
         assert server is not None, "the listener must be open"
         protocol: asyncio.BaseProtocol = server()
-        self._is_quiet(protocol, FIRST_REQUEST_TIMEOUT_S)
+        self._mark_idle(protocol, FIRST_REQUEST_TIMEOUT_S)
         return protocol
 
     async def _serve(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Answer a request; for as long its client is not silent."""
+        """Handle a request. Its connection does not count as idle meanwhile."""
         protocol = request.protocol
-        self._quiet.pop(protocol, None)
+        self._idle.pop(protocol, None)
         self._busy[protocol] = None
         try:
             response = await handler(request)
@@ -178,15 +179,15 @@ class HttpListener:
             return response
         finally:
             del self._busy[protocol]
-            self._is_quiet(protocol, IDLE_S)
+            self._mark_idle(protocol, IDLE_S)
 
-    async def _send_large(self, request: web.Request, made: web.StreamResponse, body: bytes) -> web.StreamResponse:
-        if self._larges >= LARGE_MAX:
+    async def _send_large(self, request: web.Request, original: web.StreamResponse, body: bytes) -> web.StreamResponse:
+        if self._large_responses >= LARGE_MAX:
             return web.Response(
                 status=503, text=f"too many large responses in progress (limit {LARGE_MAX}); try again later\n"
             )
-        self._larges += 1
-        response = web.StreamResponse(status=made.status, headers=made.headers)
+        self._large_responses += 1
+        response = web.StreamResponse(status=original.status, headers=original.headers)
         response.content_length = len(body)
         try:
             async with asyncio.timeout(LARGE_TIMEOUT_S):
@@ -198,47 +199,49 @@ class HttpListener:
             if request.transport is not None:
                 request.transport.abort()
         finally:
-            self._larges -= 1
+            self._large_responses -= 1
         return response
 
-    async def _look_after(self) -> None:
-        """Close connections that have been silent for too long, until there are no more that could be."""
-        while self._quiet:
+    async def _close_idle(self) -> None:
+        """Close connections whose idle timeout has expired, for as long as there are idle connections."""
+        while self._idle:
             await asyncio.sleep(LOOK_S)
             self._forget_closed()
             now_s = self._clock_s()
-            for protocol in [protocol for protocol, quiet in self._quiet.items() if quiet.due_s <= now_s]:
-                self._hang_up(protocol)
+            for protocol in [protocol for protocol, timer in self._idle.items() if timer.due_s <= now_s]:
+                self._abort(protocol)
 
-    def _is_quiet(self, protocol: asyncio.BaseProtocol, timeout_s: float) -> None:
+    def _mark_idle(self, protocol: asyncio.BaseProtocol, timeout_s: float) -> None:
         now_s = self._clock_s()
-        self._quiet[protocol] = _Quiet(now_s, now_s + timeout_s)
-        if self._watch is None or self._watch.done():
-            self._watch = asyncio.get_running_loop().create_task(self._look_after())
+        self._idle[protocol] = _IdleTimer(now_s, now_s + timeout_s)
+        if self._idle_task is None or self._idle_task.done():
+            self._idle_task = asyncio.get_running_loop().create_task(self._close_idle())
 
     def _forget_closed(self) -> None:
         server = self._runner.server
-        there = {} if server is None else dict.fromkeys(server.connections)
+        open_connections = {} if server is None else dict.fromkeys(server.connections)
         # The newest connection is not in this list yet.
         before_s = self._clock_s() - LOOK_S
-        for protocol in [one for one, quiet in self._quiet.items() if one not in there and quiet.since_s < before_s]:
-            del self._quiet[protocol]
+        for protocol in [
+            one for one, timer in self._idle.items() if one not in open_connections and timer.since_s < before_s
+        ]:
+            del self._idle[protocol]
 
-    def _hang_up(self, protocol: asyncio.BaseProtocol) -> None:
-        del self._quiet[protocol]
+    def _abort(self, protocol: asyncio.BaseProtocol) -> None:
+        del self._idle[protocol]
         transport = getattr(protocol, "transport", None)
         if transport is not None:
             transport.abort()
 
 
-def _is_our_fault(record: logging.LogRecord) -> bool:
-    """Say whether an error belongs into the log. A client that sends no valid HTTP is told so in its answer."""
+def _is_server_error(record: logging.LogRecord) -> bool:
+    """Return whether an error should be logged. Invalid HTTP from a client is reported only in the response."""
     error = record.exc_info[1] if record.exc_info else None
     return not isinstance(error, HttpProcessingError | web.RequestPayloadError)
 
 
-class _Full(asyncio.Protocol):
-    """Closes a connection because all others are being answered."""
+class _Rejected(asyncio.Protocol):
+    """Responds with 503 and closes the connection, because all others are busy."""
 
     def __init__(self, connections_max: int) -> None:
         self._text = f"too many concurrent requests (limit {connections_max}); try again later\n"
@@ -255,10 +258,10 @@ async def parameters(request: web.Request, *, size_max: int = BODY_SIZE_MAX) -> 
 
     Raises: web.HTTPException when the body has more than `size_max` bytes or `FIELDS_MAX` fields.
     """
-    found: dict[str, list[str]] = {}
+    values: dict[str, list[str]] = {}
     body: Iterable[tuple[str, object]] = ()
     if request.method in BODY_METHODS and request.content_type == URL_ENCODED:
-        # aiohttp's own parser stops at 1,000 fields, and not all supported versions can be told otherwise.
+        # aiohttp's own parser stops at 1,000 fields, and that is not configurable in all supported versions.
         text = (await request.clone(client_max_size=size_max).read()).decode(errors="replace").rstrip()
         if text.count("&") >= FIELDS_MAX:
             why = f"the request has more than {FIELDS_MAX} parameters; send them in several requests\n"
@@ -267,7 +270,7 @@ async def parameters(request: web.Request, *, size_max: int = BODY_SIZE_MAX) -> 
     elif request.method in BODY_METHODS:
         body = (await request.post()).items()
     for name, value in (*body, *request.query.items()):
-        # A file is no parameter.
+        # Ignore file uploads.
         if isinstance(value, str):
-            found.setdefault(name, []).append(value)
-    return found
+            values.setdefault(name, []).append(value)
+    return values

@@ -1,4 +1,4 @@
-"""`/metrics`, under Weave Net's names, so that existing dashboards go on working."""
+"""The Prometheus metrics at `/metrics`. They keep Weave Net's names, so that existing dashboards continue to work."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from core.mesh.status import ConnectionStatus
 from core.mesh.transport_selection import TRANSPORTS
 from core.views.status import Status
 
-WHOLE = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)
-"""What a whole number ends in as Python writes it, and not as Go does."""
+TRAILING_ZERO = re.compile(rb"(?<=\d)\.0$", re.MULTILINE)
+"""Matches the `.0` that Python appends to whole numbers and Go does not."""
 
 
 class _StatusCollector(Collector):
     def __init__(self) -> None:
         self.status: Status | None = None
-        """As it is at present."""
+        """The current status."""
         self.counters = Counters()
-        """Read last."""
+        """The most recently read counters."""
 
     def collect(self) -> Iterator[Metric]:
         status = self.status
         if status is None:
-            # Who registers a collector asks it for the names of what it has.
+            # The registry calls `collect` at registration, to discover the metric names.
             return
         mesh, ipam = status.mesh, status.ipam
         connections = GaugeMetricFamily(
@@ -49,17 +49,17 @@ class _StatusCollector(Collector):
             "weave_kernel_troubles", "Number of kernel objects that could not be configured.", len(status.kernel)
         )
         yield GaugeMetricFamily("weave_facts", "Number of live facts stored, from all peers.", status.facts)
-        ours = sum(entry.peer == status.config.peer for entry in status.names)
-        yield GaugeMetricFamily("weave_dns_entries", "Number of DNS entries.", ours)
+        local_entries = sum(entry.peer == status.config.peer for entry in status.names)
+        yield GaugeMetricFamily("weave_dns_entries", "Number of DNS entries.", local_entries)
         withheld = sum(not entry.is_present for entry in status.names)
         yield GaugeMetricFamily(
             "weave_dns_withheld", "Number of DNS entries withheld because their host is unreachable.", withheld
         )
-        silent = sum(not service.answering for service in status.services)
+        unhealthy = sum(not service.answering for service in status.services)
         yield GaugeMetricFamily("weave_services", "Number of services in the network.", len(status.services))
-        yield GaugeMetricFamily("weave_services_silent", "Number of services without a healthy endpoint.", silent)
-        answering = sum(service.answering for service in status.services)
-        yield GaugeMetricFamily("weave_service_endpoints", "Number of healthy service endpoints.", answering)
+        yield GaugeMetricFamily("weave_services_silent", "Number of services without a healthy endpoint.", unhealthy)
+        healthy = sum(service.answering for service in status.services)
+        yield GaugeMetricFamily("weave_service_endpoints", "Number of healthy service endpoints.", healthy)
         yield from self._drops()
         if ipam is None:
             return
@@ -72,12 +72,13 @@ class _StatusCollector(Collector):
             for state, count in (("total", part.size), ("local-free", part.free), ("local-used", part.used)):
                 ranges.add_metric([part.cidr, state], count)
         yield ranges
-        lost = [owner for owner in ipam.owners if not owner.is_reachable]
-        # Of several ranges the worse one: the sum would tell of IPv6 alone, for it is so much larger.
+        unreachable = [owner for owner in ipam.owners if not owner.is_reachable]
+        # Report the worst range. A sum would be dominated by the much larger IPv6 range.
         share = max(
-            100 * sum(owner.parts[index][0] for owner in lost) / part.size for index, part in enumerate(ipam.parts)
+            100 * sum(owner.parts[index][0] for owner in unreachable) / part.size
+            for index, part in enumerate(ipam.parts)
         )
-        yield GaugeMetricFamily("weave_ipam_unreachable_count", "Number of unreachable peers.", len(lost))
+        yield GaugeMetricFamily("weave_ipam_unreachable_count", "Number of unreachable peers.", len(unreachable))
         yield GaugeMetricFamily(
             "weave_ipam_unreachable_percentage", "Percentage of all IP addresses owned by unreachable peers.", share
         )
@@ -101,7 +102,7 @@ class _StatusCollector(Collector):
 
     def _drops(self) -> Iterator[Metric]:
         counters = self.counters
-        for name, about, label, values in (
+        for name, help_text, label, values in (
             ("weave_datapath_drops", "Frames dropped by the eBPF programs.", "reason", counters.programs),
             ("weave_guard_drops", "Unencrypted VXLAN packets dropped by the overlay firewall.", "hook", counters.guard),
             (
@@ -111,7 +112,7 @@ class _StatusCollector(Collector):
                 counters.sleeve,
             ),
         ):
-            family = CounterMetricFamily(name, about, labels=[label])
+            family = CounterMetricFamily(name, help_text, labels=[label])
             for value, count in values.items():
                 family.add_metric([value], count)
             yield family
@@ -135,24 +136,25 @@ class Metrics:
         ProcessCollector(registry=self._registry)
 
     def text(self, status: Status, counters: Counters) -> bytes:
-        """Return everything in Prometheus' text format."""
+        """Return all metrics in the Prometheus text format."""
         self._collector.status, self._collector.counters = status, counters
-        return WHOLE.sub(b"", generate_latest(self._registry))
+        return TRAILING_ZERO.sub(b"", generate_latest(self._registry))
 
 
 def _count(connections: Iterable[ConnectionStatus]) -> dict[tuple[str, str], tuple[int, int]]:
-    """Return how many connections are not encrypted and how many are, by state and transport.
+    """Return the number of unencrypted and of encrypted connections, by state and transport.
 
-    `established` is always there, for alerts on a sum of 0. Other states are left out where there are none: scripts
-    for Weave Net take a line about `failed` for a failure. So a target that leads back to this host does not count.
+    `established` is always present, so that alerts can test for a sum of 0. Other states are omitted when they are
+    empty, because scripts for Weave Net treat any line with `failed` as a failure. For the same reason, a target that
+    resolves to this host itself is not counted.
     """
-    found = {("established", transport): (0, 0) for transport in TRANSPORTS}
+    counts = {("established", transport): (0, 0) for transport in TRANSPORTS}
     for connection in connections:
         if connection.code is Problem.OWN_ADDRESS:
             continue
         attributes = dict(connection.attributes)
         key = connection.state, str(attributes.get("name", "unknown"))
-        plain, encrypted = found.get(key, (0, 0))
+        plain, encrypted = counts.get(key, (0, 0))
         is_encrypted = bool(attributes.get("encrypted"))
-        found[key] = plain + (not is_encrypted), encrypted + is_encrypted
-    return found
+        counts[key] = plain + (not is_encrypted), encrypted + is_encrypted
+    return counts

@@ -1,4 +1,4 @@
-"""The routes that change which hosts this one connects to, and who belongs to the network."""
+"""The HTTP routes that add and remove connection targets, and remove peers from the network."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ RESOLVE_TIMEOUT_S = 5.0
 LOOKUPS_MAX = 4
 """Concurrent DNS lookups. They share asyncio's thread pool, which has at least five threads, with the dialler."""
 CATCH_UP_TIMEOUT_S = 30.0
-"""An agent that has just started goes on alone after half of this time if no peer answers."""
+"""After half of this time, a newly started agent proceeds on its own if no peer has responded."""
 
 
 class PeerRoutes(AgentPart):
-    """The handlers."""
+    """The handlers of `/connect`, `/forget`, `/ring` and `/peer`."""
 
     def __init__(self, requests: Requests) -> None:
         self._requests = requests
         self._commands = Commands(requests)
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
+        """Return the routes, all of which require root."""
         return routes_for(
             Audience.ROOT,
             [
@@ -46,12 +46,15 @@ class PeerRoutes(AgentPart):
         )
 
     async def _connect(self, request: web.Request) -> web.Response:
-        asked = await parameters(request, size_max=LIST_SIZE_MAX)
-        why = await _check_targets(asked.get("peer", []))
-        problems, good = [reason for reason in why.values() if reason], tuple(peer for peer in why if not why[peer])
-        replace = asked.get("replace", [""])[0] == "true"
-        if good or replace:
-            reply = await self._requests.command(Connect(good, replace))
+        form = await parameters(request, size_max=LIST_SIZE_MAX)
+        errors = await _check_targets(form.get("peer", []))
+        problems, valid = (
+            [reason for reason in errors.values() if reason],
+            tuple(peer for peer in errors if not errors[peer]),
+        )
+        replace = form.get("replace", [""])[0] == "true"
+        if valid or replace:
+            reply = await self._requests.command(Connect(valid, replace))
             if isinstance(reply, Refusal):
                 problems.append(reply.why)
         return web.Response(status=400, text="\n".join(problems) + "\n") if problems else web.Response()
@@ -69,16 +72,17 @@ class PeerRoutes(AgentPart):
         return answer(reply) if isinstance(reply, Refusal) else web.Response(status=204)
 
     async def _remove_peers(self, request: web.Request) -> web.Response:
-        """Remove a peer, and those named with `also` in the same step; with `force=true` without waiting for all."""
+        """Remove a peer, together with those named in `also`. With `force=true`, do not wait for all other peers."""
         names = (request.match_info["id"], *request.query.getall("also", []))
         return answer(await self._when_caught_up(RemovePeers(names, request.query.get("force") == "true")))
 
     async def _when_caught_up(self, command: Leave | RemovePeers) -> Ok | Refusal:
-        """Carry out a command that an agent refuses in the first seconds after its start."""
+        """Execute a command that the agent rejects until it has caught up with its peers, waiting for that if
+        needed."""
         reply = await self._requests.command(command)
         if not isinstance(reply, Refusal) or CATCHING_UP.why not in reply.why:
             return reply
-        # After a timeout, the second refusal tells the reason.
+        # After a timeout, the second attempt reports the reason.
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._requests.command(Prime()), CATCH_UP_TIMEOUT_S)
         return await self._requests.command(command)
@@ -98,14 +102,14 @@ async def _check_targets(targets: list[str]) -> dict[str, str]:
 
 
 async def _unresolvable(target: str) -> str:
-    """Say why a target can never be dialled; empty when it can."""
+    """Return why a target cannot be dialled, or an empty string if it can."""
     try:
         host, port = parse_target(target)
         lookup = asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
         async with asyncio.timeout(RESOLVE_TIMEOUT_S):
             await lookup
     except UnicodeError:
-        # Of the resolver, for labels that are empty or too long; it is a ValueError, too.
+        # The IDNA codec raises this subclass of ValueError for labels that are empty or too long.
         return f'cannot find peer "{target}": not a valid host name'
     except ValueError as error:
         return str(error)

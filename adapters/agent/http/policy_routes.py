@@ -19,11 +19,11 @@ from core.policy.registry import POLICIES_MAX
 from crdt.fact import STREAM_SIZE_MAX
 
 FORM_SIZE_MAX = 8 * STREAM_SIZE_MAX
-"""Bytes of a request with policies. A file grows as JSON, and again in a form, where a sign takes three bytes."""
+"""The maximum size of a request with policies. A file grows as JSON, and URL encoding can triple it."""
 
 
 class PolicyRoutes(AgentPart):
-    """The handlers."""
+    """The handlers for network policies and workload labels."""
 
     def __init__(
         self, status: StatusReader, commands: Commands, containers: AttachmentReader, kernel: KernelAccess
@@ -34,18 +34,18 @@ class PolicyRoutes(AgentPart):
         self._kernel = kernel
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
-        reading: list[Row] = [
+        """Return the routes; those that change policies or labels require root."""
+        read_routes: list[Row] = [
             ("GET", "/policies", self._show),
             ("GET", "/policies/why", self._explain),
             ("GET", "/policies/drops", self._show_drops),
         ]
-        changing: list[Row] = [
+        write_routes: list[Row] = [
             ("POST", "/policies", self._apply),
             ("POST", "/policies/remove", self._remove),
             ("POST", "/labels", self._label),
         ]
-        yield from (*routes_for(Audience.READERS, reading), *routes_for(Audience.ROOT, changing))
+        yield from (*routes_for(Audience.READERS, read_routes), *routes_for(Audience.ROOT, write_routes))
 
     async def _show(self, request: web.Request) -> web.Response:
         """Show all policies as a table, or as JSON with `format=json`."""
@@ -77,7 +77,7 @@ class PolicyRoutes(AgentPart):
         return await self._commands.carry_out(command, empty=True)
 
     async def _label(self, request: web.Request) -> web.Response:
-        """Publish what runs in containers, as far as they are on the network."""
+        """Publish the workload name and labels of those of the given containers that are attached."""
         form = await request.post()
         for container in map(str, form.getall("container", [])):
             if self._containers.interfaces_of(container):
@@ -88,7 +88,7 @@ class PolicyRoutes(AgentPart):
 
 
 async def workload_from_form(request: web.Request, container: str) -> SetWorkload:
-    """Return what the form of a request says of a container; without a name if it says nothing."""
+    """Parse a container's workload from a request's form. Its name is empty if the form has none."""
     form = await request.post()
     labels = tuple(str(label) for label in form.getall("label", []))
     name, namespace = (str(form.get(field, "")) for field in ("workload", "namespace"))

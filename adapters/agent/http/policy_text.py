@@ -20,23 +20,27 @@ NO_POLICY = PolicyStatus((), (), 0, 0, "")
 
 def policies_text(status: Status) -> str:
     """Return a table row for each policy, followed by any problems; empty if there is nothing to show."""
-    found = status.policy or NO_POLICY
-    rows = [HEAD, *(_row(policy, found) for policy in found.policies)]
+    policy_status = status.policy or NO_POLICY
+    rows = [HEAD, *(_row(policy, policy_status) for policy in policy_status.policies)]
     widths = [max(len(row[column]) for row in rows) for column in range(len(HEAD))]
     lines: list[str] = []
-    for row, policy in zip(rows, (None, *found.policies), strict=True):
+    for row, policy in zip(rows, (None, *policy_status.policies), strict=True):
         lines.append("  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip())
         if policy is not None and policy.problem:
             lines.append(f"  ! stricter than written: {policy.problem}")
-    if found.unlabelled:
-        shown = with_short_ids(", ".join(found.unlabelled[:UNLABELLED_SHOWN]))
-        more = f" and {len(found.unlabelled) - UNLABELLED_SHOWN} more" if found.unlabelled[UNLABELLED_SHOWN:] else ""
-        lines.append(f"! the labels of these containers are unknown, so they are treated as unlabelled: {shown}{more}")
-    if found.trouble:
-        lines.append(
-            f"! this host is stricter than the policies because the kernel rejected an update: {found.trouble}"
+    if policy_status.unlabelled:
+        shown = with_short_ids(", ".join(policy_status.unlabelled[:UNLABELLED_SHOWN]))
+        more = (
+            f" and {len(policy_status.unlabelled) - UNLABELLED_SHOWN} more"
+            if policy_status.unlabelled[UNLABELLED_SHOWN:]
+            else ""
         )
-    return lines_of(lines) if found.policies or found.trouble else ""
+        lines.append(f"! the labels of these containers are unknown, so they are treated as unlabelled: {shown}{more}")
+    if policy_status.trouble:
+        lines.append(
+            f"! this host is stricter than the policies because the kernel rejected an update: {policy_status.trouble}"
+        )
+    return lines_of(lines) if policy_status.policies or policy_status.trouble else ""
 
 
 def policies_json(status: Status) -> str:
@@ -46,14 +50,14 @@ def policies_json(status: Status) -> str:
 
 def policy_entries(status: Status) -> Iterator[dict[str, Any]]:
     """Yield the report entry of each policy."""
-    found = status.policy or NO_POLICY
-    for policy in found.policies:
+    policy_status = status.policy or NO_POLICY
+    for policy in policy_status.policies:
         yield {
             "Name": policy.name,
             "Kind": policy.kind,
             "Containers": policy.containers,
-            "Hosts": found.hosts,
-            "Enforcing": found.enforcing,
+            "Hosts": policy_status.hosts,
+            "Enforcing": policy_status.enforcing,
             "Problem": policy.problem,
             "Author": policy.author,
             "AtMS": policy.at_ms,

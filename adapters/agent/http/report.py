@@ -1,6 +1,6 @@
-"""Turns a Status into the JSON of `weave report`.
+"""Converts a `Status` to the JSON of `weave report`.
 
-Scripts for Weave Net read these fields; new fields are under `Weavenet`.
+Scripts for Weave Net read these fields, so new fields go under `Weavenet`.
 """
 
 from __future__ import annotations
@@ -31,19 +31,19 @@ def report(
     is_ready: bool = True,
 ) -> dict[str, Any]:
     """Return the report, with Weave Net's field names. `parts` are the status entries of the agent's components."""
-    found: dict[str, Any] = {
+    document: dict[str, Any] = {
         "Ready": is_ready,
         "Version": status.config.version,
         "VersionCheck": {"Enabled": False, "Success": False, "NewVersion": "", "NextCheckAt": "0001-01-01T00:00:00Z"},
         "Router": _router(status),
     }
     if status.ipam is not None:
-        found["IPAM"] = _ipam(status)
+        document["IPAM"] = _ipam(status)
     if status.config.dns:
-        found["DNS"] = _dns(status)
-    found |= {entry.key: entry.section for entry in parts}
-    found["Weavenet"] = {**_ours(status), "Dropped": _dropped(counters)}
-    return found
+        document["DNS"] = _dns(status)
+    document |= {entry.key: entry.section for entry in parts}
+    document["Weavenet"] = {**_weavenet_section(status), "Dropped": _dropped(counters)}
+    return document
 
 
 def _router(status: Status) -> dict[str, Any]:
@@ -104,8 +104,12 @@ def _ipam(status: Status) -> dict[str, Any]:
     ipam = status.ipam
     assert ipam is not None, "IPAM must be enabled"
     is_waiting = not ipam.ring_id
-    claims = [{"Ident": wait.ident, "CIDR": cidr} for wait in ipam.pending if wait.is_claim for cidr in wait.wants]
-    allocates = [f"{wait.ident} {cidr}" for wait in ipam.pending if not wait.is_claim for cidr in wait.wants]
+    claims = [
+        {"Ident": pending.ident, "CIDR": cidr} for pending in ipam.pending if pending.is_claim for cidr in pending.wants
+    ]
+    allocates = [
+        f"{pending.ident} {cidr}" for pending in ipam.pending if not pending.is_claim for cidr in pending.wants
+    ]
     known = len(status.mesh.peers)
     return {
         "Paxos": {"Elector": ipam.is_elector, "KnownNodes": known, "Quorum": ipam.quorum} if is_waiting else None,
@@ -157,11 +161,11 @@ def _number(count: int) -> int | str:
     return count if count <= EXACT_MAX else str(count)
 
 
-def _reason_of(wait: PendingStatus) -> dict[str, Any]:
-    return {"Ident": wait.ident, "Why": wait.why, "Obstacle": wait.obstacle.value}
+def _reason_of(pending: PendingStatus) -> dict[str, Any]:
+    return {"Ident": pending.ident, "Why": pending.why, "Obstacle": pending.obstacle.value}
 
 
-def _ours(status: Status) -> dict[str, Any]:
+def _weavenet_section(status: Status) -> dict[str, Any]:
     mesh, ipam = status.mesh, status.ipam
     return {
         "Incarnation": status.incarnation,
@@ -187,7 +191,9 @@ def _ours(status: Status) -> dict[str, Any]:
             }
             for item in status.attachments
         ],
-        "Trees": [{"Source": source, "Parent": parent, "Children": list(kids)} for source, parent, kids in mesh.trees],
+        "Trees": [
+            {"Source": source, "Parent": parent, "Children": list(children)} for source, parent, children in mesh.trees
+        ],
         "Paths": [
             {"Address": line.address, "Outbound": line.outbound, "State": line.state, "Why": line.why}
             for line in mesh.connections
@@ -215,7 +221,7 @@ def _ours(status: Status) -> dict[str, Any]:
         "Services": [service_entry(service) for service in status.services],
         "Policies": list(policy_entries(status)),
         "Idle": _idle(status),
-        "PendingReasons": [_reason_of(wait) for wait in ipam.pending] if ipam else [],
+        "PendingReasons": [_reason_of(pending) for pending in ipam.pending] if ipam else [],
     }
 
 

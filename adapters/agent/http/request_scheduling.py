@@ -24,13 +24,13 @@ T = TypeVar("T")
 
 REST = 3
 """The pause after a computation, as a multiple of its duration: computations take at most a quarter of the time."""
-SWITCH_S = 0.000_2
+SWITCH_INTERVAL_S = 0.000_2
 """The GIL switch interval during background work. The event loop waits this long for the GIL after each system call.
 With the default of 5 ms, a request, which makes about ten such calls, took 50 ms.
 """
 _lock = threading.Lock()
-_usual_s: list[float] = []
-"""The switch interval before each piece of work that is running."""
+_previous_intervals_s: list[float] = []
+"""The switch interval that was in effect before each running job started."""
 
 
 class Shared(Generic[T]):
@@ -40,22 +40,22 @@ class Shared(Generic[T]):
         """`make` computes the value; it never runs concurrently with itself."""
         self._make = make
         self._clock_s = clock_s
-        self._coming: asyncio.Task[T] | None = None
-        self._turn = asyncio.Lock()
+        self._pending: asyncio.Task[T] | None = None
+        self._computing = asyncio.Lock()
         self._due_s = 0.0
 
     async def get(self) -> T:
         """Return a value whose computation started after this call. Propagates the exceptions of `make`."""
-        if self._coming is None:
-            self._coming = asyncio.create_task(self._read())
+        if self._pending is None:
+            self._pending = asyncio.create_task(self._read())
         # Cancelling this caller must not cancel the computation that others are awaiting.
-        return await asyncio.shield(self._coming)
+        return await asyncio.shield(self._pending)
 
     async def _read(self) -> T:
-        async with self._turn:
+        async with self._computing:
             await asyncio.sleep(max(0.0, self._due_s - self._clock_s()))
             # Later callers get a new computation, which reflects changes made during this one.
-            self._coming = None
+            self._pending = None
             begin_s = self._clock_s()
             try:
                 return await self._make()
@@ -70,15 +70,15 @@ class Snapshot:
     def __init__(self, status: Status) -> None:
         self.status = status
         """The status at the time of the snapshot."""
-        self._made: dict[str, asyncio.Task[Any]] = {}  # the result type depends on the name
+        self._cache: dict[str, asyncio.Task[Any]] = {}  # the result type depends on the name
 
     async def once(self, name: str, make: Callable[[], Awaitable[T]]) -> T:
         """Return the result that is stored under a name; the first caller computes it."""
-        task = self._made.get(name)
+        task = self._cache.get(name)
         if task is None:
-            task = self._made[name] = asyncio.create_task(_awaited(make))
-        found: T = await asyncio.shield(task)
-        return found
+            task = self._cache[name] = asyncio.create_task(_awaited(make))
+        result: T = await asyncio.shield(task)
+        return result
 
     async def text(self, name: str, render: Callable[[Status], str]) -> str:
         """Return the status rendered as text, cached under `name`."""
@@ -115,21 +115,21 @@ class BackgroundWork:
             raise Busy(f"too many pending requests (limit {self._waiting_max}); try again later")
         self._waiting += 1
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._thread, _politely, work)
+            return await asyncio.get_running_loop().run_in_executor(self._thread, _run_with_short_switch_interval, work)
         finally:
             self._waiting -= 1
 
 
-def _politely(work: Callable[[], T]) -> T:
+def _run_with_short_switch_interval(work: Callable[[], T]) -> T:
     with _lock:
-        _usual_s.append(sys.getswitchinterval())
-        sys.setswitchinterval(SWITCH_S)
+        _previous_intervals_s.append(sys.getswitchinterval())
+        sys.setswitchinterval(SWITCH_INTERVAL_S)
     try:
         return work()
     finally:
         with _lock:
             # The first entry is the interval before any of this work began.
-            first_s = _usual_s[0]
-            _usual_s.pop()
-            if not _usual_s:
+            first_s = _previous_intervals_s[0]
+            _previous_intervals_s.pop()
+            if not _previous_intervals_s:
                 sys.setswitchinterval(first_s)

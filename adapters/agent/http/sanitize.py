@@ -15,4 +15,4 @@ def lines_of(lines: Iterable[str]) -> str:
 
 def plain(text: str) -> str:
     """Replace each non-printable character with `?`."""
-    return text if text.isprintable() else "".join(sign if sign.isprintable() else "?" for sign in text)
+    return text if text.isprintable() else "".join(char if char.isprintable() else "?" for char in text)

@@ -22,7 +22,7 @@ from adapters.agent.part import AgentPart, Audience, Route, Row
 from adapters.shared.options.settings import Settings
 
 MONITORS, WATCHERS, READERS, BROWSERS, ROOT = Audience
-FOR_ANY_NAME = ("/metrics", "/readyz")
+HOST_CHECK_EXEMPT = ("/metrics", "/readyz")
 """Exempt from the Host check: remote monitoring and load balancers request these under names unknown to this host."""
 
 
@@ -30,7 +30,7 @@ class HttpServer(AgentPart):
     """All listeners of one agent."""
 
     def __init__(self, settings: Settings, parts: Sequence[AgentPart], loop: Loop) -> None:
-        """Serve the routes of these parts, and `/stop`."""
+        """Serve the routes of the given components, and `/stop`."""
         self._settings = settings
         self._parts = parts
         self._loop = loop
@@ -39,24 +39,24 @@ class HttpServer(AgentPart):
     async def start(self) -> None:
         """Open all listeners. Raises: StartError."""
         settings = self._settings
-        found = [route for part in (*self._parts, self) for route in part.routes()]
+        all_routes = [route for part in (*self._parts, self) for route in part.routes()]
         if settings.http.startswith("/"):
-            await self._open_socket(Path(settings.http), "--http-addr", found)
+            await self._open_socket(Path(settings.http), "--http-addr", all_routes)
         elif settings.http:
-            routes = self._guarded(settings.http, _of(found, BROWSERS, MONITORS, WATCHERS, READERS))
-            refused = [(route.method, route.path, self._refuse) for route in _of(found, ROOT)]
+            routes = self._guarded(settings.http, _for_audiences(all_routes, BROWSERS, MONITORS, WATCHERS, READERS))
+            refused = [(route.method, route.path, self._refuse) for route in _for_audiences(all_routes, ROOT)]
             await self._open_tcp(settings.http, [*routes, *refused], "--http-addr")
         if settings.status:
-            routes = self._guarded(settings.status, _of(found, WATCHERS, MONITORS))
+            routes = self._guarded(settings.status, _for_audiences(all_routes, WATCHERS, MONITORS))
             await self._open_tcp(settings.status, routes, "--status-addr")
         if settings.metrics and settings.metrics != settings.status:
-            routes = self._guarded(settings.metrics, _of(found, MONITORS))
+            routes = self._guarded(settings.metrics, _for_audiences(all_routes, MONITORS))
             await self._open_tcp(settings.metrics, routes, "--metrics-addr")
-        await self._open_socket(settings.socket, "WEAVE_RUNTIME_DIR", found)
+        await self._open_socket(settings.socket, "WEAVE_RUNTIME_DIR", all_routes)
 
     def routes(self) -> Iterable[Route]:
         """Return the route through which `weave stop` stops the agent."""
-        return (Route("POST", "/stop", self._end, ROOT),)
+        return (Route("POST", "/stop", self._stop, ROOT),)
 
     async def close(self, *, is_over: bool = False) -> None:
         """Close all listeners."""
@@ -70,7 +70,7 @@ class HttpServer(AgentPart):
         """Wrap the routes of a TCP listener so that they reject cross-origin requests."""
         host = address.rpartition(":")[0]
         names = (*local_hostnames(socket.gethostname()), self._settings.config.nickname, *self._settings.http_names)
-        unguarded = () if is_loopback(host) else FOR_ANY_NAME
+        unguarded = () if is_loopback(host) else HOST_CHECK_EXEMPT
         return [
             (method, path, handler if path in unguarded else guarded(handler, host, names))
             for method, path, handler, *_ in routes
@@ -91,10 +91,10 @@ class HttpServer(AgentPart):
         hint = f"curl --unix-socket {self._settings.socket} -X {request.method} http://weave{request.path}"
         return web.Response(status=403, text=f"changes require root and the control socket: {hint}\n")
 
-    async def _end(self, _request: web.Request) -> web.Response:
+    async def _stop(self, _request: web.Request) -> web.Response:
         asyncio.get_running_loop().call_soon(partial(self._loop.stop, is_over=True))
         return web.Response(status=204)
 
 
-def _of(routes: Iterable[Route], *audiences: Audience) -> list[Route]:
+def _for_audiences(routes: Iterable[Route], *audiences: Audience) -> list[Route]:
     return [route for route in routes if route.audience in audiences]

@@ -23,13 +23,13 @@ class ServiceRoutes(AgentPart):
 
     def routes(self) -> Iterable[Route]:
         """Return the routes; those that change a service require root."""
-        reading: list[Row] = [("GET", "/services", self._show), ("GET", "/services/{name}", self._show)]
-        changing: list[Row] = [
+        read_routes: list[Row] = [("GET", "/services", self._show), ("GET", "/services/{name}", self._show)]
+        write_routes: list[Row] = [
             ("POST", "/services/{name}", self._set),
             ("POST", "/services/{name}/targets", self._bind),
             ("DELETE", "/services/{name}", self._remove),
         ]
-        yield from (*routes_for(Audience.READERS, reading), *routes_for(Audience.ROOT, changing))
+        yield from (*routes_for(Audience.READERS, read_routes), *routes_for(Audience.ROOT, write_routes))
 
     async def _show(self, request: web.Request) -> web.Response:
         """Show all services or one, as a table, or as JSON with `format=json`."""

@@ -17,21 +17,21 @@ HEAD = ("NAME", "KIND", "PORT", "HOSTS", "ENDPOINTS")
 
 def services_text(status: Status, name: str = "") -> str:
     """Return a table of all services or the named one, with endpoints and problems; empty if there are none."""
-    found = [service for service in status.services if name in ("", service.name)]
+    services = [service for service in status.services if name in ("", service.name)]
     labels = _labels(status)
-    rows = [HEAD, *(_row(service, labels) for service in found)]
+    rows = [HEAD, *(_row(service, labels) for service in services)]
     widths = [max(len(row[column]) for row in rows) for column in range(len(HEAD))]
     lines = []
-    for row, service in zip(rows, (None, *found), strict=True):
+    for row, service in zip(rows, (None, *services), strict=True):
         lines.append("  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)).rstrip())
         if service is not None:
-            lines += [f"  {line}" for line in _below(service, labels)]
-    return lines_of(lines) if found else ""
+            lines += [f"  {line}" for line in _detail_lines(service, labels)]
+    return lines_of(lines) if services else ""
 
 
 def services_json(status: Status, name: str = "") -> str:
     """Return all services or the named one as JSON, in the report's format."""
-    return json.dumps([service_entry(one) for one in status.services if name in ("", one.name)], indent=4) + "\n"
+    return json.dumps([service_entry(item) for item in status.services if name in ("", item.name)], indent=4) + "\n"
 
 
 def service_entry(service: ServiceStatus) -> dict[str, Any]:
@@ -45,8 +45,8 @@ def service_entry(service: ServiceStatus) -> dict[str, Any]:
         "Targets": list(service.targets),
         "Check": service.check,
         "Endpoints": [
-            {"Address": address_text(one.address), "Port": one.port, "Peer": one.peer, "Trouble": one.trouble}
-            for one in service.endpoints
+            {"Address": address_text(item.address), "Port": item.port, "Peer": item.peer, "Trouble": item.trouble}
+            for item in service.endpoints
         ],
         "Trouble": service.trouble,
         "AtMS": service.at_ms,
@@ -59,14 +59,15 @@ def _row(service: ServiceStatus, labels: dict[str, str]) -> tuple[str, ...]:
     return service.name, service.kind, f"{service.port}/{service.protocol}", hosts, targets
 
 
-def _below(service: ServiceStatus, labels: dict[str, str]) -> Iterator[str]:
+def _detail_lines(service: ServiceStatus, labels: dict[str, str]) -> Iterator[str]:
     for endpoint in service.endpoints:
-        yield f"{_place(endpoint)} at {labels.get(endpoint.peer, endpoint.peer)}: {endpoint.trouble or 'healthy'}"
+        host = labels.get(endpoint.peer, endpoint.peer)
+        yield f"{_endpoint_address(endpoint)} at {host}: {endpoint.trouble or 'healthy'}"
     if service.trouble:
         yield f"! {with_short_ids(service.trouble)}"
 
 
-def _place(endpoint: EndpointStatus) -> str:
+def _endpoint_address(endpoint: EndpointStatus) -> str:
     address = address_text(endpoint.address)
     return f"[{address}]:{endpoint.port}" if ":" in address else f"{address}:{endpoint.port}"
 

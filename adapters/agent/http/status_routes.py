@@ -1,4 +1,4 @@
-"""The routes that describe this agent: `/status` and its parts, `/report`, `/metrics`, and lists of containers."""
+"""The read-only HTTP routes that describe this agent: `/status`, `/report`, `/metrics`, and lists of containers."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from adapters.agent.http.metrics import Metrics
 
 TEMPLATES_MAX = 4
-"""Templates that wait to be rendered."""
+"""The maximum number of templates that are queued for rendering."""
 
 
 class StatusRoutes(AgentPart):
-    """The handlers."""
+    """The handlers for status, report and metrics."""
 
     def __init__(self, status: StatusReader, kernel: KernelAccess) -> None:
         self._status = status
@@ -40,33 +40,33 @@ class StatusRoutes(AgentPart):
         self._rendering = BackgroundWork("templates", TEMPLATES_MAX)
 
     def routes(self) -> Iterable[Route]:
-        """Return them."""
+        """Return the routes."""
         yield Route("GET", "/metrics", self._show_metrics, Audience.MONITORS)
         yield from routes_for(
             Audience.WATCHERS,
             [
                 ("GET", "/readyz", self._show_readiness),
-                ("GET", "/status", self._shower(self._status_text)),
-                ("GET", "/status/targets", self._shower(status_text.targets_text)),
-                ("GET", "/status/connections", self._shower(status_text.connections_text)),
-                ("GET", "/status/peers", self._shower(status_text.peers_text)),
-                ("GET", "/status/dns", self._shower(status_text.dns_text)),
-                ("GET", "/status/ipam", self._shower(status_text.ipam_text)),
-                ("GET", "/status/services", self._shower(services_text)),
+                ("GET", "/status", self._text_handler(self._status_text)),
+                ("GET", "/status/targets", self._text_handler(status_text.targets_text)),
+                ("GET", "/status/connections", self._text_handler(status_text.connections_text)),
+                ("GET", "/status/peers", self._text_handler(status_text.peers_text)),
+                ("GET", "/status/dns", self._text_handler(status_text.dns_text)),
+                ("GET", "/status/ipam", self._text_handler(status_text.ipam_text)),
+                ("GET", "/status/services", self._text_handler(services_text)),
                 ("GET", "/report", self._show_report),
             ],
         )
         yield from routes_for(
             Audience.READERS, [("GET", "/ps", self._show_attachments), ("GET", "/workloads", self._show_workloads)]
         )
-        yield Route("GET", "/troubles", self._show_troubles, Audience.READERS)
+        yield Route("GET", "/troubles", self._show_problems, Audience.READERS)
         yield from routes_for(
             Audience.READERS,
             [
                 ("GET", "/version", self._show_version),
-                ("GET", "/peers", self._excerpt(excerpts.peers_json)),
-                ("GET", "/waiting", self._excerpt(excerpts.waiting_json)),
-                ("GET", "/alarms", self._excerpt(excerpts.alarms_json)),
+                ("GET", "/peers", self._json_handler(excerpts.peers_json)),
+                ("GET", "/waiting", self._json_handler(excerpts.waiting_json)),
+                ("GET", "/alarms", self._json_handler(excerpts.alarms_json)),
             ],
         )
         yield Route("GET", "/hosts", self._show_hosts, Audience.ROOT)
@@ -74,24 +74,24 @@ class StatusRoutes(AgentPart):
         yield Route("GET", "/holders", self._show_holders, Audience.ROOT)
 
     async def run(self) -> None:
-        """Say from now on that everything works: scripts ask for the status until it answers with 200."""
+        """Mark the agent as ready. Scripts poll `/status` until it returns 200."""
         self._status.is_ready = True
 
     async def close(self, *, is_over: bool = False) -> None:
-        """Write no more reports."""
+        """Cancel queued reports and templates."""
         self._writing.close()
         self._rendering.close()
 
-    def _shower(self, render_text: Callable[[Status], str]) -> Handler:
+    def _text_handler(self, render_text: Callable[[Status], str]) -> Handler:
         async def show(request: web.Request) -> web.Response:
             snapshot = await self._status.snapshot()
-            # As ever, the text is there before all services are.
+            # As in Weave Net, the text is returned even before the agent is ready, but with status 503.
             status = 200 if self._status.is_ready else 503
             return web.Response(text=await snapshot.text(request.path, render_text), status=status)
 
         return show
 
-    def _excerpt(self, render_json: Callable[[Status], str]) -> Handler:
+    def _json_handler(self, render_json: Callable[[Status], str]) -> Handler:
         async def show(request: web.Request) -> web.Response:
             snapshot = await self._status.snapshot()
             return web.json_response(text=await snapshot.text(request.path, render_json))
@@ -102,7 +102,7 @@ class StatusRoutes(AgentPart):
         return web.Response(text=self._status.version)
 
     async def _show_readiness(self, _request: web.Request) -> web.Response:
-        """Answer the probe of an orchestrator: 200 when containers can be attached."""
+        """The readiness probe: 200 once containers can be attached."""
         is_ready = self._status.is_ready
         return web.Response(text="ok\n") if is_ready else web.Response(status=503, text="not ready yet\n")
 
@@ -115,8 +115,8 @@ class StatusRoutes(AgentPart):
         return partial(report, snapshot.status, counters, self._status.entries(), is_ready=self._status.is_ready)
 
     async def _make_report(self) -> str:
-        make = await self._read_report()
-        return await self._writing.run(lambda: json.dumps(make(), indent=4))
+        build_report = await self._read_report()
+        return await self._writing.run(lambda: json.dumps(build_report(), indent=4))
 
     async def _show_report(self, request: web.Request) -> web.Response:
         formats = request.query.getall("format", [])
@@ -124,9 +124,9 @@ class StatusRoutes(AgentPart):
             return web.Response(text=await self._reports.get(), content_type="application/json")
         if len(formats) > 1:
             return web.Response(status=400, text="error: must supply one format parameter\n")
-        make = await self._read_report()
+        build_report = await self._read_report()
         try:
-            return web.Response(text=await self._rendering.run(lambda: render(formats[0], make(), OPTIONAL)))
+            return web.Response(text=await self._rendering.run(lambda: render(formats[0], build_report(), OPTIONAL)))
         except TemplateError as error:
             return web.Response(status=400, text=f"{error}\n")
         except Busy as error:
@@ -134,7 +134,7 @@ class StatusRoutes(AgentPart):
 
     @cached_property
     def _metrics(self) -> Metrics:
-        # On most hosts nobody asks for metrics, and the library for them takes a megabyte.
+        # Import lazily: most hosts are never scraped, and the library takes a megabyte.
         from adapters.agent.http.metrics import Metrics
 
         return Metrics()
@@ -148,10 +148,10 @@ class StatusRoutes(AgentPart):
         return web.Response(text=ps_text((await self._status.snapshot()).status))
 
     async def _show_workloads(self, _request: web.Request) -> web.Response:
-        """Return what people call the workloads in the containers of all hosts."""
+        """Return the display names of the workloads in the containers of all hosts."""
         return web.json_response(dict((await self._status.snapshot()).status.workloads))
 
-    async def _show_troubles(self, request: web.Request) -> web.Response:
+    async def _show_problems(self, request: web.Request) -> web.Response:
         """Include the codes only on request: the `weave` command of 0.6.0 rejects unknown fields."""
         omitted = "" if request.query.get("code") == "true" else "code"
 

@@ -1,4 +1,4 @@
-"""Writes `weave status` and its parts as text.
+"""Formats the output of `weave status` and its sections.
 
 Scripts for Weave Net parse these lines, so their format must not change.
 """
@@ -26,7 +26,7 @@ LABEL_WIDTH = 15
 
 
 def status_text(status: Status, parts: Iterable[Entry] = ()) -> str:
-    """Return `weave status`, without the blank lines around it. `parts` is what the parts of the agent say."""
+    """Return `weave status` without the surrounding blank lines. `parts` are the entries of the agent's components."""
     blocks = [_block(("Version", f"{status.config.version} (version check update disabled)"))]
     if status.alarms:
         blocks.append(_block(("Service", "alarms"), *(("Alarm", alarm) for alarm in status.alarms)))
@@ -76,9 +76,9 @@ def peers_text(status: Status) -> str:
 
 
 def dns_text(status: Status) -> str:
-    """Return one line per address of a name that is answered; names of hosts that are cut off come after a blank line.
+    """Return one line per DNS record. Records that are withheld because their host is unreachable follow a blank line.
 
-    Columns are name without domain, address, container and peer.
+    The columns are the name without the domain, the address, the container and the peer.
     """
     if not status.config.dns:
         return ""
@@ -88,18 +88,18 @@ def dns_text(status: Status) -> str:
 
 
 def ipam_text(status: Status) -> str:
-    """Return each owner of addresses with its share, of each family; none while there is no ring.
+    """Return each owner with its share of each IP range; nothing if there is no ring yet.
 
-    Then, set off by a blank line, what waits and for what, and what somebody must know or settle.
+    After a blank line follow pending requests, delayed releases, conflicts and warnings.
     """
     if status.ipam is None:
         return ""
     lines: list[str] = []
     first = next(iter(status.ipam.owners), None)
     for index, part in enumerate(status.ipam.parts):
-        # Scripts know the words of a range of one family.
-        whole = "total" if len(status.ipam.parts) == 1 else part.cidr
-        lines += [_owner_line(one, index, part, whole, is_us=one is first) for one in status.ipam.owners]
+        # With a single range, keep Weave Net's wording, which scripts parse.
+        range_label = "total" if len(status.ipam.parts) == 1 else part.cidr
+        lines += [_owner_line(one, index, part, range_label, is_us=one is first) for one in status.ipam.owners]
     notes = [f"{wait.ident} is waiting for {' '.join(wait.wants)}: {wait.why}" for wait in status.ipam.pending]
     notes += [
         f"{entry.ident} is gone: {' '.join(map(str, entry.left))} will be released soon unless it restarts"
@@ -110,13 +110,13 @@ def ipam_text(status: Status) -> str:
     return lines_of([*lines, *([""] if lines and notes else []), *notes])
 
 
-def _owner_line(owner: OwnerStatus, index: int, part: PartStatus, whole: str, *, is_us: bool) -> str:
+def _owner_line(owner: OwnerStatus, index: int, part: PartStatus, range_label: str, *, is_us: bool) -> str:
     count, active = owner.parts[index]
     info = f"({active} active)" if is_us else "" if owner.is_reachable else "- unreachable!"
     name = f"{owner.peer}({owner.nickname})"
     if owner.peer == WEAVE_NET:
         name, info = f"{WEAVE_NET}(not migrated)", ""
-    return f"{name:<37} {amount(count):>8} IPs ({100 * count / part.size:04.1f}% of {whole}) {info}"
+    return f"{name:<37} {amount(count):>8} IPs ({100 * count / part.size:04.1f}% of {range_label}) {info}"
 
 
 def _name(entry: NameStatus, domain: str) -> str:
@@ -140,7 +140,7 @@ def _dns(status: Status) -> Iterator[tuple[str, str]]:
 
 
 def _services(status: Status) -> Iterator[tuple[str, str]]:
-    """Yield the block about services; it appears only if there are some, because scripts know the text without it."""
+    """Yield the block about services. It appears only if there are any, so that Weave Net's output is unchanged."""
     yield "Service", "services"
     yield "Services", str(len(status.services))
     yield "Endpoints", str(sum(service.answering for service in status.services))

@@ -22,12 +22,12 @@ def moment(text: str, now_ms: int) -> int:
 
     A time without a fraction means the last millisecond of that second, so that 10:15:30 includes the whole second.
     """
-    found = _read(text.strip(), now_ms)
-    if found is None or not 0 <= found <= WALL_MAX_MS:
+    wall_ms = _read(text.strip(), now_ms)
+    if wall_ms is None or not 0 <= wall_ms <= WALL_MAX_MS:
         raise ValueError(f"invalid time {text[:60]!r}: {FORMS}")
-    if found > now_ms + 999:
+    if wall_ms > now_ms + 999:
         raise ValueError(f"{text[:60]} is in the future")
-    return min(found, now_ms)
+    return min(wall_ms, now_ms)
 
 
 def _read(text: str, now_ms: int) -> int | None:
@@ -47,9 +47,9 @@ def _read(text: str, now_ms: int) -> int | None:
     if not re.match(r"\d{4}-\d\d-\d\d", text):
         return None
     try:
-        read = datetime.fromisoformat(text)
+        parsed = datetime.fromisoformat(text)
     except ValueError:
         return None
-    if read.tzinfo is None:
-        read = read.replace(tzinfo=UTC)
-    return int(read.timestamp() * 1000) + (0 if read.microsecond else 999)
+    if parsed.tzinfo is None:
+        parsed = parsed.replace(tzinfo=UTC)
+    return int(parsed.timestamp() * 1000) + (0 if parsed.microsecond else 999)

@@ -56,13 +56,13 @@ class _Probe:
 class AddressProber(AgentPart):
     """Tracks outstanding probes. Used on the asyncio thread."""
 
-    def __init__(self, prober: Prober, report: Callable[[AddressesProbed], None], note: WriteLog) -> None:
+    def __init__(self, prober: Prober, report: Callable[[AddressesProbed], None], log: WriteLog) -> None:
         self._prober = prober
         self._report = report
-        self._note = note
+        self._log = log
         self._asyncio = asyncio.get_running_loop()
         self._probes: dict[Address, _Probe] = {}
-        self._trouble = ""
+        self._last_error = ""
         self._asyncio.add_reader(prober.fileno(), self._read)
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
@@ -82,13 +82,13 @@ class AddressProber(AgentPart):
         try:
             self._prober.ask(ipaddress.ip_address(address_text(address)) for address in effect.addresses)
         except OSError as error:
-            trouble = f"cannot probe for duplicate addresses: {error.strerror or error}"
-            if trouble != self._trouble:
-                self._trouble = trouble
-                self._note(LogLevel.DEBUG if error.errno in NO_BRIDGE else LogLevel.WARNING, trouble)
+            message = f"cannot probe for duplicate addresses: {error.strerror or error}"
+            if message != self._last_error:
+                self._last_error = message
+                self._log(LogLevel.DEBUG if error.errno in NO_BRIDGE else LogLevel.WARNING, message)
             self._asyncio.call_soon(self._report, AddressesProbed(effect.probe, ()))
             return
-        self._trouble = ""
+        self._last_error = ""
         probe = _Probe(effect.probe)
         self._probes.update((address, probe) for address in effect.addresses)
         self._asyncio.call_later(WAIT_S, self._report_result, probe)

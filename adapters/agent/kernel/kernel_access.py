@@ -48,7 +48,7 @@ class KernelAccess:
 
     async def traffic(self, peers: Sequence[ShortId]) -> Mapping[ShortId, tuple[int, int]]:
         """Return the bytes sent to and received from peers; empty if the kernel thread is busy for too long."""
-        return await self._in_time(lambda: self._driver.traffic(peers), {})
+        return await self._with_timeout(lambda: self._driver.traffic(peers), {})
 
     async def observe(self, part: Part) -> tuple[KernelObject, ...]:
         """Return the kernel objects of one part. Raises: OSError."""
@@ -59,12 +59,12 @@ class KernelAccess:
         return await self._loop.run_on_kernel_thread(lambda: self._driver.try_join(bridge))
 
     async def _read_counters(self) -> Counters:
-        busy = Counters(trouble=f"timed out after {TIMEOUT_S:g} s waiting for other kernel operations; try again")
-        return await self._in_time(self._driver.counters, busy)
+        timed_out = Counters(trouble=f"timed out after {TIMEOUT_S:g} s waiting for other kernel operations; try again")
+        return await self._with_timeout(self._driver.counters, timed_out)
 
-    async def _in_time(self, read: Callable[[], T], otherwise: T) -> T:
+    async def _with_timeout(self, read: Callable[[], T], default: T) -> T:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 return await self._loop.run_on_kernel_thread(read)
         except TimeoutError:
-            return otherwise
+            return default

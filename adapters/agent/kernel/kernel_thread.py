@@ -91,8 +91,8 @@ class KernelThread:
             try:
                 objects = self._driver.observe() if part.is_everything else self._driver.observe_scope(part)
             except OSError as error:
-                trouble = error.strerror or str(error)
-                self._on_asyncio_thread(lambda: self._observe_later(part, trouble))
+                reason = error.strerror or str(error)
+                self._on_asyncio_thread(lambda: self._observe_later(part, reason))
             else:
                 self._on_asyncio_thread(lambda: self._on_observed(objects, part))
 
@@ -118,11 +118,11 @@ class KernelThread:
         self._retry_s = RETRY_MIN_S
         self._report(KernelDumped(objects, None if part.is_everything else part))
 
-    def _observe_later(self, part: Part, trouble: str) -> None:
+    def _observe_later(self, part: Part, reason: str) -> None:
         """Retry a failed dump later. Until then the replica does not know the kernel's state and changes nothing."""
         if self._is_closed:
             return
-        text = f"cannot read kernel state, so changes to container interfaces are delayed: {trouble}; retrying"
+        text = f"cannot read kernel state, so changes to container interfaces are delayed: {reason}; retrying"
         self._note(LogLevel.WARNING, f"{text} in {self._retry_s:g} s")
         self._retry = self._asyncio.call_later(self._retry_s, self.observe, part)
         self._retry_s = min(2 * self._retry_s, RETRY_MAX_S)

@@ -1,6 +1,6 @@
-"""The agent's part for its configuration: records the start in the saved configuration, and reports what is in effect.
+"""Records each start in the saved configuration, and reports the configuration that is in effect.
 
-Every local user can read the status, so it contains no secret. The fingerprints of the keys are for root only.
+Any local user can read the status, so it contains no secrets. The key fingerprints are available only to root.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ SHOWN_VARIABLES = (
     *("WEAVE_PORT", "WEAVE_MTU", "WEAVE_NO_FASTDP", "WEAVE_HTTP_ADDR", "WEAVE_STATUS_ADDR", "WEAVE_DATA_DIR"),
     "DOCKER_BRIDGE",
 )
-"""Variables that take the place of an option."""
+"""The environment variables that are equivalent to options."""
 PASSWORD_LOST = (
     "this host had a password but was launched without one, so its traffic is not encrypted and anyone can join; "
     "run 'weave stop' and launch again with the password, or without it to confirm the change"
@@ -39,17 +39,17 @@ SYNC_POLL_S = 0.2
 class Configuration(AgentPart):
     """The configuration of the running agent."""
 
-    def __init__(self, start: Start, is_in_sync: Callable[[], bool], note: WriteLog) -> None:
+    def __init__(self, start: Start, is_in_sync: Callable[[], bool], log: WriteLog) -> None:
         """`is_in_sync` returns whether the replica has started to write its own facts to the journal."""
         self._start = start
         self._is_in_sync = is_in_sync
-        self._note = note
+        self._log = log
         self._has_new_peers = False
         is_lost = start.saved is not None and self._after_start(start.saved).encryption is Encryption.LOST
         self._warnings = [*start.alarms, *([PASSWORD_LOST] if is_lost else [])]
 
     def launch_warnings(self) -> str:
-        """Return the lines that the command which has started the agent prints, each after a newline."""
+        """Return the warnings for the launching command to print, each preceded by a newline."""
         return "".join(f"\nWARNING: {warning}" for warning in self._warnings)
 
     def routes(self) -> Iterable[Route]:
@@ -76,10 +76,10 @@ class Configuration(AgentPart):
     async def run(self) -> None:
         """Record the start, which has succeeded by now, and later that the journal has the peers."""
         for warning in self._warnings:
-            self._note(LogLevel.WARNING, warning)
+            self._log(LogLevel.WARNING, warning)
         if self._start.saved is None:
             return
-        # Not on a thread: the command must not learn that the agent is ready before this is on disk.
+        # Write synchronously: the launching command must not see the agent as ready before this is on disk.
         self._has_new_peers = self._update(self._after_start)
         while not self._is_in_sync():
             await asyncio.sleep(SYNC_POLL_S)
@@ -109,7 +109,7 @@ class Configuration(AgentPart):
             saved_config.update(data, change, is_unit=self._start.is_unit)
             record_data_directory(data, os.environ)
         except (OSError, LaunchError) as error:
-            self._note(LogLevel.WARNING, saved_config.unsaved_warning(data, error))
+            self._log(LogLevel.WARNING, saved_config.unsaved_warning(data, error))
             return False
         return True
 

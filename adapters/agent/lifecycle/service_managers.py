@@ -10,11 +10,11 @@ from pathlib import Path
 from adapters.shared.agent_process import MARKER, MARKER_VARIABLE
 
 STARTED = Path("/weave.started")
-"""In the container's own file system: it is there when Docker starts the same container again."""
+"""A marker in the container's writable layer, which still exists when Docker restarts the same container."""
 
 
 def notify_service_manager() -> None:
-    """Tell systemd that the agent works, if it is one that has started us. Source: sd_notify(3). Raises: OSError."""
+    """Notify systemd that the agent is ready, if systemd started it. Source: sd_notify(3). Raises: OSError."""
     address = os.environ.get("NOTIFY_SOCKET", "")
     if address:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
@@ -22,15 +22,15 @@ def notify_service_manager() -> None:
 
 
 def remember(runtime: Path, env: Mapping[str, str]) -> None:
-    """Write down that this process is the agent in a container, if it is."""
+    """Record in the runtime directory that the agent runs in a container, if it does."""
     if env.get(MARKER_VARIABLE):
         (runtime / MARKER).write_text(env[MARKER_VARIABLE])
 
 
 def is_restarted_container(env: Mapping[str, str]) -> bool:
-    """Say whether this process is the agent in a container that has run before; note that it has."""
+    """Return whether the agent runs in a container that has been started before, and create the marker."""
     if not env.get(MARKER_VARIABLE):
         return False
-    was_there = STARTED.exists()
+    existed = STARTED.exists()
     STARTED.touch()
-    return was_there
+    return existed

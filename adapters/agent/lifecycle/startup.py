@@ -41,7 +41,7 @@ from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from core.mesh.passwords import with_passwords
 
 INTERNAL = (READY_FD, READY_FILE, REPLACES, FD_OPTION, KEY_FD_OPTION, KEY_FILE_OPTION)
-"""Options with a value that only our own programs pass; they come before those of `weave launch`."""
+"""The internal options, each with a value, that only weavenet's own programs pass. They precede the user's options."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ class Start:
     is_standalone: bool = False
     """The options do not come from a `weave launch`."""
     is_new_launch: bool = False
-    """Somebody has just launched it, without `--resume`."""
+    """Whether the user has just launched it, without `--resume`."""
     replaces: int | None = None
     """The pid of the agent that it takes over from."""
     alarms: tuple[str, ...] = ()
@@ -154,13 +154,14 @@ def _unit_start(
 
 
 def _apply(launch: Launch | None, words: list[str], env: MutableMapping[str, str]) -> list[str]:
-    """Enter the environment of a launch; return the unit's words combined with those of the launch."""
+    """Apply a launch's environment and working directory; return the unit's arguments merged with the launch's."""
     if launch is not None:
         env.update(launch.variables)
         with contextlib.suppress(OSError):
             os.chdir(launch.folder)
         words = [*launch.found, *words, *launch.words]
-    # Versions up to 0.6.0 took a damaged token for a peer, which sent it to the resolver and showed it to all users.
+    # Versions up to 0.6.0 treated a malformed token as a peer, and so sent it to the resolver and showed it to all
+    # users.
     leaked = [peer for peer in split_peers(words)[1] if resembles_token(peer)]
     return [word for word in words if word not in leaked]
 
@@ -182,7 +183,7 @@ def _key(internal: Mapping[str, str]) -> tuple[bytes | None, bool]:
 
 
 def _completed(start: Start, *, resumes: bool) -> Start:
-    """Return a start whose settings reflect its key, and which peers it dials."""
+    """Complete the settings with the key and with the peers to dial."""
     config, saved = start.settings.config, start.saved
     if start.key is not None:
         protect_process()
@@ -190,6 +191,6 @@ def _completed(start: Start, *, resumes: bool) -> Start:
     if resumes and not config.targets and saved is not None and saved.launch is not None:
         peers = tuple(split_peers(saved.launch.words)[1])
         config = replace(config, targets=peers, may_give_way=config.may_give_way and not peers)
-    # The journal has the peers that 'weave connect' and 'weave forget' have left, unless it predates the last launch.
+    # The journal has the targets as changed by 'weave connect' and 'weave forget', unless it predates the last launch.
     config = replace(config, resume=resumes and not (saved is not None and saved.has_new_peers))
     return replace(start, settings=replace(start.settings, config=config))

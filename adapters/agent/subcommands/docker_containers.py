@@ -1,4 +1,7 @@
-"""Lets Docker's containers do without weavenet, for `weave stop`, `weave reset` and the removal of the package."""
+"""Restores the DNS settings and shims of Docker containers, so that they keep working without weavenet.
+
+`weave stop`, `weave reset` and the removal of the package use this.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from adapters.shared.options.settings import Settings
 from core.defaults import NAME_SERVER
 
 TIMEOUT_S = 5.0
-"""For an answer of Docker. One that hangs must not keep weavenet from ending."""
+"""The timeout for Docker API requests. A hung daemon must not keep weavenet from stopping."""
 SHIM_KEPT = """\
 Containers that were created through the proxy now start without the network. They still need {0} to start.
 After removing the last of them, run: rm -r {0}"""
@@ -27,13 +30,13 @@ Description = Mapping[str, Any]
 
 
 def restore_dns_servers(settings: Settings) -> None:
-    """Give running containers back Docker's DNS servers, and let each resolve its own hostname without ours."""
-    for found in asyncio.run(_containers(settings, only_running=True)):
-        _restore(found, is_for_good=False)
+    """Restore Docker's DNS servers in running containers, and let each resolve its own hostname without weavenet."""
+    for description in asyncio.run(_containers(settings, only_running=True)):
+        _restore(description, is_for_good=False)
 
 
 def release(settings: Settings) -> None:
-    """Let containers run without the network from now on, and say what is left to do. Raises: Failure."""
+    """Let containers run without the overlay from now on, and print what the user must still do. Raises: Failure."""
     shim = settings.data / "shim"
     if shim.is_dir():
         try:
@@ -41,44 +44,46 @@ def release(settings: Settings) -> None:
         except ProxyError as error:
             raise Failure(f"containers would wait for the network forever: {error}; fix that and retry") from error
         print(SHIM_KEPT.format(shlex.quote(str(shim))))
-    for found in asyncio.run(_containers(settings, only_running=False)):
-        _restore(found, is_for_good=True)
-        if trouble := _trouble(found, settings.config.domain):
-            tell(f"WARNING: container {found['Name'][1:]} {trouble}")
+    for description in asyncio.run(_containers(settings, only_running=False)):
+        _restore(description, is_for_good=True)
+        if problem := _remaining_dependency(description, settings.config.domain):
+            tell(f"WARNING: container {description['Name'][1:]} {problem}")
 
 
-def _restore(found: Description, *, is_for_good: bool) -> None:
-    container, config = found["Id"], found["Config"]
-    if not found["State"]["Pid"]:
+def _restore(description: Description, *, is_for_good: bool) -> None:
+    container, config = description["Id"], description["Config"]
+    if not description["State"]["Pid"]:
         return
-    bridge = (found["NetworkSettings"].get("Networks") or {}).get("bridge") or {}
-    own = hosts_text(config["Hostname"], config.get("Domainname") or "", [bridge.get("IPAddress") or "127.0.1.1"])
+    bridge = (description["NetworkSettings"].get("Networks") or {}).get("bridge") or {}
+    own_entries = hosts_text(
+        config["Hostname"], config.get("Domainname") or "", [bridge.get("IPAddress") or "127.0.1.1"]
+    )
 
     def change_hosts(text: str) -> str:
-        return merged(text, own) if is_for_good and BEGIN in text else without_dns(text)
+        return merged(text, own_entries) if is_for_good and BEGIN in text else without_dns(text)
 
     try:
         # Either file may be the user's own, or that of another container.
-        if container in found["ResolvConfPath"]:
-            change_resolv_conf(found, lambda text, _: restored(text) if uses_weave_dns(text) else text)
-        if container in found["HostsPath"] and (config.get("Entrypoint") or [""])[0] == SHIM:
-            change_file(found["HostsPath"], container, "hosts", change_hosts)
+        if container in description["ResolvConfPath"]:
+            change_resolv_conf(description, lambda text, _: restored(text) if uses_weave_dns(text) else text)
+        if container in description["HostsPath"] and (config.get("Entrypoint") or [""])[0] == SHIM:
+            change_file(description["HostsPath"], container, "hosts", change_hosts)
     except HostsError as error:
-        tell(f"WARNING: DNS may not work in container {found['Name'][1:]} until it is restarted: {error}")
+        tell(f"WARNING: DNS may not work in container {description['Name'][1:]} until it is restarted: {error}")
 
 
-def _trouble(found: Description, domain: str) -> str:
-    """Return what a container's own settings still need of weavenet, and what to do; empty for nothing."""
-    if "weave" in (found["NetworkSettings"].get("Networks") or ()):
+def _remaining_dependency(description: Description, domain: str) -> str:
+    """Return how a container's configuration still depends on weavenet and what to do; empty if it does not."""
+    if "weave" in (description["NetworkSettings"].get("Networks") or ()):
         return "is on the Docker network weave and cannot start without weavenet: recreate it on another network"
-    servers = found["HostConfig"].get("Dns") or []
-    if len(servers) == 1 and (servers == [NAME_SERVER] or domain in (found["HostConfig"].get("DnsSearch") or ())):
+    servers = description["HostConfig"].get("Dns") or []
+    if len(servers) == 1 and (servers == [NAME_SERVER] or domain in (description["HostConfig"].get("DnsSearch") or ())):
         return f"is configured to use weavenet's DNS server {servers[0]} and cannot resolve names: recreate it"
     return ""
 
 
 async def _containers(settings: Settings, *, only_running: bool) -> list[Description]:
-    """Return the containers of the daemon that the agent has watched; none if it does not answer."""
+    """Return the containers of the Docker daemon that the agent watched; none if it does not respond."""
     if settings.proxy is None:
         return []
     try:
@@ -86,12 +91,12 @@ async def _containers(settings: Settings, *, only_running: bool) -> list[Descrip
         docker = Docker(settings.proxy.docker, context, timeout_s=TIMEOUT_S, only_if_running=True)
         containers = await (docker.running() if only_running else docker.existing())
     except (DockerError, ProxyError):
-        # Containers stop with their daemon, which writes their files anew when it starts them.
+        # Containers stop with their daemon, which rewrites their files when it starts them.
         return []
-    return list(filter(None, await asyncio.gather(*(_described(docker, container) for container in containers))))
+    return list(filter(None, await asyncio.gather(*(_inspect(docker, container) for container in containers))))
 
 
-async def _described(docker: Docker, container: str) -> Description | None:
+async def _inspect(docker: Docker, container: str) -> Description | None:
     try:
         return await docker.container(container)
     except DockerError as error:

@@ -16,27 +16,29 @@ SAME_CHECK_MAX = 10
 """The maximum number of findings printed per check: one firewall may block two hundred peers."""
 
 
-def doctor(words: list[str]) -> int:
+def doctor(args: list[str]) -> int:
     """Print the problems, or with `--json` all findings; return 1 if a check failed."""
     from adapters.agent.doctor.host_checks import effective_settings
 
-    found = list(main.diagnose_host(effective_settings(last_settings())))
+    findings = list(main.diagnose_host(effective_settings(last_settings())))
     print(
-        json.dumps([asdict(finding) for finding in found], indent=4) if words else sanitize_for_terminal(summary(found))
+        json.dumps([asdict(finding) for finding in findings], indent=4)
+        if args
+        else sanitize_for_terminal(summary(findings))
     )
-    return int(any(finding.verdict == WRONG for finding in found))
+    return int(any(finding.verdict == WRONG for finding in findings))
 
 
 def summary(findings: Sequence[Finding]) -> str:
     """Return the failures, then the warnings, then the number of checks that passed."""
     text = ""
     for verdict in (WRONG, LOOK):
-        for what in dict.fromkeys(finding.what for finding in findings):
-            same = [finding for finding in findings if (finding.verdict, finding.what) == (verdict, what)]
+        for check in dict.fromkeys(finding.what for finding in findings):
+            same = [finding for finding in findings if (finding.verdict, finding.what) == (verdict, check)]
             text += "".join(map(finding_text, same[:SAME_CHECK_MAX]))
             if len(same) > SAME_CHECK_MAX:
                 text += finding_text(
-                    Finding(verdict, what, f"{len(same) - SAME_CHECK_MAX} more; use --json to list all")
+                    Finding(verdict, check, f"{len(same) - SAME_CHECK_MAX} more; use --json to list all")
                 )
     count = sum(finding.verdict == OK for finding in findings)
     return f"{text}{count} {'check is' if count == 1 else 'checks are'} ok"

@@ -9,25 +9,25 @@ from adapters.shared.command_line import Failure
 from adapters.shared.launch_options import last_settings
 
 
-def at(words: list[str]) -> int:
+def at(args: list[str]) -> int:
     """Run `at TIME WHAT ARGUMENT`. Raises: Failure."""
-    when, what, argument = words
-    found = last_settings()
+    when, what, argument = args
+    settings = last_settings()
     try:
-        answer = history_text.at(found.config, found.data / HISTORY_FILE, now().wall_ms, when, what, argument)
+        result = history_text.at(settings.config, settings.data / HISTORY_FILE, now().wall_ms, when, what, argument)
     except history_text.QueryError as error:
         raise Failure(str(error)) from None
-    print(answer, end="")
+    print(result, end="")
     return 0
 
 
-def why(words: list[str]) -> int:
+def why(args: list[str]) -> int:
     """Run `why WHAT [json]`. Raises: Failure."""
-    what, *form = words
-    found = last_settings()
+    what, *form = args
+    settings = last_settings()
     try:
-        answer = history_text.why(found.config, found.data / HISTORY_FILE, now().wall_ms, None, what)
+        result = history_text.why(settings.config, settings.data / HISTORY_FILE, now().wall_ms, None, what)
     except history_text.QueryError as error:
         raise Failure(str(error)) from None
-    print(history_text.why_json(answer) if form else history_text.why_text(answer), end="")
+    print(history_text.why_json(result) if form else history_text.why_text(result), end="")
     return 0

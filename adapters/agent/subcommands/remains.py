@@ -1,4 +1,4 @@
-"""The commands `weave stop` and `weave reset`, after the agent has ended: remove what outlives it."""
+"""The cleanup of `weave stop`, `weave reset` and package removal, which runs after the agent has exited."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from adapters.shared.options.settings import Settings, runtime_directory
 
 
 def stop(_words: list[str]) -> int:
-    """End the processes that would wait for another agent."""
+    """Stop the helper processes, which would otherwise wait for the next agent."""
     runtime = runtime_directory(os.environ)
-    # The sleeve of an earlier agent goes on until that of the next one is ready, which an agent may not live to see.
+    # A previous agent's sleeve runs until its successor is ready, and the agent may have exited before that.
     main.stop_leftovers(runtime)
     stop_processes(runtime)
     try:
@@ -28,8 +28,8 @@ def stop(_words: list[str]) -> int:
 
 
 def reset(_words: list[str]) -> int:
-    """Remove all that there is of weave on this host. Raises: Failure."""
-    # Port and bridge may be others than usual.
+    """Remove all of weavenet's state from this host. Raises: Failure."""
+    # The port and the bridge may not be the defaults.
     settings = last_settings()
     remove_all(settings)
     (settings.data / STATIC_ADDRESSES_FILE).unlink(missing_ok=True)
@@ -39,7 +39,7 @@ def reset(_words: list[str]) -> int:
 
 
 def uninstall(_words: list[str]) -> int:
-    """Let containers do without weavenet, because its package is being removed. Raises: Failure."""
+    """Make containers independent of weavenet, because its package is being removed. Raises: Failure."""
     settings = last_settings()
     main.stop_leftovers(settings.runtime)
     stop_processes(settings.runtime)
@@ -48,7 +48,7 @@ def uninstall(_words: list[str]) -> int:
 
 
 def remove_all(settings: Settings) -> None:
-    """Remove all that agents with these settings have left. Raises: Failure."""
+    """Remove all processes, kernel objects and state that agents with these settings have left. Raises: Failure."""
     stop_processes(settings.runtime)
     main.stop_leftovers(settings.runtime)
     try:

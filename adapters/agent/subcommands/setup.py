@@ -21,36 +21,36 @@ def setup(_words: list[str]) -> int:
     return 0
 
 
-def setup_cni(words: list[str]) -> int:
+def setup_cni(args: list[str]) -> int:
     """Install the CNI plugin and its network configuration and print their paths, or remove both. Raises: Failure."""
     plugins, networks = cni.plugin_directory(os.environ), Path(cni.NETWORKS)
     try:
-        if words:
+        if args:
             cni.remove_network(networks)
             cni.remove_plugin(plugins)
             return 0
-        made = (
+        paths = (
             cni.install_plugin(plugins),
             cni.write_network(networks, plugins, os.environ.get("WEAVE_RUNTIME_DIR", "")),
         )
     except cni.InstallError as error:
         raise Failure(str(error)) from error
-    show("".join(f"{path}\n" for path in made))
+    show("".join(f"{path}\n" for path in paths))
     return 0
 
 
-def setup_podman(words: list[str]) -> int:
+def setup_podman(args: list[str]) -> int:
     """Install the netavark plugin and Podman's network `weave` and print their paths, or remove both.
 
     Raises: Failure.
     """
-    places = Path(netavark.PLUGINS), Path(netavark.NETWORKS)
+    directories = Path(netavark.PLUGINS), Path(netavark.NETWORKS)
     try:
-        if words:
-            netavark.remove(*places)
+        if args:
+            netavark.remove(*directories)
             return 0
-        made = netavark.install(*places, os.environ.get("WEAVE_RUNTIME_DIR", ""))
+        paths = netavark.install(*directories, os.environ.get("WEAVE_RUNTIME_DIR", ""))
     except cni.InstallError as error:
         raise Failure(str(error)) from error
-    show("".join(f"{path}\n" for path in made))
+    show("".join(f"{path}\n" for path in paths))
     return 0

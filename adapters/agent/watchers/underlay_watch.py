@@ -34,15 +34,15 @@ class UnderlayWatch(AgentPart):
 
     async def run(self) -> None:
         """Report each change."""
-        selection, before = self._replica.mesh.transport_selection, None
+        selection, previous = self._replica.mesh.transport_selection, None
         while True:
             links = selection.link_policies
             neighbours = [link.remote.host for link in links.values()]
             addresses, mtu = await asyncio.to_thread(self._read, neighbours, self._replica.config.bridge)
-            seen = UnderlayChanged(tuple(sorted(addresses[:ADDRESSES_MAX])), max(0, mtu - MTU_OVERHEAD))
-            if seen != before:
-                self._report(seen)
-            before = seen
+            event = UnderlayChanged(tuple(sorted(addresses[:ADDRESSES_MAX])), max(0, mtu - MTU_OVERHEAD))
+            if event != previous:
+                self._report(event)
+            previous = event
             for _ in range(STEPS_MAX):
                 await asyncio.sleep(STEP_S)
                 if selection.link_policies is not links:
@@ -52,20 +52,22 @@ class UnderlayWatch(AgentPart):
 class PeriodicJob(AgentPart):
     """Runs a periodic job that returns a problem or an empty string. A problem is logged and raised as an alarm."""
 
-    def __init__(self, job: Callable[[], str], pause_s: float, note: WriteLog) -> None:
+    def __init__(self, job: Callable[[], str], pause_s: float, log: WriteLog) -> None:
         self._job = job
         self._pause_s = pause_s
-        self._note = note
-        self._trouble = ""
+        self._log = log
+        self._problem = ""
 
     def alarm(self) -> str:
         """Return the job's latest result."""
-        return self._trouble
+        return self._problem
 
     async def run(self) -> None:
         """Run the job now, and then at each interval."""
         while True:
-            before, self._trouble = self._trouble, await asyncio.to_thread(self._job)
-            if self._trouble != before:
-                self._note(LogLevel.WARNING if self._trouble else LogLevel.INFO, self._trouble or f"resolved: {before}")
+            previous, self._problem = self._problem, await asyncio.to_thread(self._job)
+            if self._problem != previous:
+                self._log(
+                    LogLevel.WARNING if self._problem else LogLevel.INFO, self._problem or f"resolved: {previous}"
+                )
             await asyncio.sleep(self._pause_s)
