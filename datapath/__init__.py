@@ -1,1 +1,1 @@
-"""Kernel drivers: modules that observe and change the kernel. They carry out operations and decide no policy."""
+"""The datapath: modules that read and change kernel state. They execute the operations that `core/` decides on."""

@@ -69,7 +69,7 @@ class Loop:
         """Tell the replica that the agent has started. From now on, these parts carry out their effects."""
         for part in parts:
             effects = part.effects()
-            assert not self._carry_out.keys() & effects.keys(), "each effect belongs to one part"
+            assert not self._carry_out.keys() & effects.keys(), "each effect must have exactly one handler"
             self._carry_out |= effects
         self.report(Started())
 
@@ -113,7 +113,7 @@ class Loop:
     def _finish(self, work: asyncio.Task[None] | None = None) -> None:
         error = None if work is None or work.cancelled() else work.exception()
         if error is not None:
-            self.fail(error, "the work before the stop failed")
+            self.fail(error, "a shutdown task failed")
         elif not self._end.done():
             self._end.set_result(None)
 

@@ -1,12 +1,12 @@
-"""The numbers by which the eBPF programs know the addresses of neighbours.
+"""Maps the underlay addresses of neighbours to the 32-bit numbers that the eBPF programs use.
 
-An IPv4 address is its own number. An IPv6 address gets one in 224.0.0.0/4, where no host can have an address, because
-kernels drop what claims to come from a group (RFC 1122 §3.2.1.3). Two maps translate such numbers: `ipv6_numbers` and
-`ipv6_addresses`. `Programs` asks for the number of each address that it writes into another map, and calls `forget`
-when no next hop uses the address any longer.
+An IPv4 address is its own number. An IPv6 address gets a number in 224.0.0.0/4, which cannot collide with a host's
+address because kernels drop packets with a multicast source (RFC 1122 §3.2.1.3). The maps `ipv6_numbers` and
+`ipv6_addresses` translate in both directions. `Programs` requests the number of each address that it writes into
+another map, and calls `forget` when no next hop uses the address any more.
 
-The number of an IPv6 address is a hash of it, so an address that is forgotten gets the same number again. If two
-addresses have the same hash, the later one gets the next free number.
+The number of an IPv6 address is its hash, so it is stable even after the address has been forgotten. Collisions are
+resolved by linear probing.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from datapath.bpf import syscall
 NUMBER = struct.Struct("<I")
 IPV6_SIZE, ENDS_SIZE = 16, 32
 """Bytes of an IPv6 address, and of `struct ends` in the C source: it begins with the neighbour's address."""
-GROUPS, HASH_MASK = 0xE000_0000, 0x0FFF_FFFF
+MULTICAST_BASE, HASH_MASK = 0xE000_0000, 0x0FFF_FFFF
 """The first number for IPv6, and the bits in which these numbers differ. 224.0.0.0 itself is not used for any."""
 
 
@@ -44,9 +44,9 @@ class UnderlayAddresses:
         if address not in self._numbers:
             packed = socket.inet_pton(socket.AF_INET6, address)
             hashed = int.from_bytes(blake2b(packed, digest_size=4).digest(), "big") & HASH_MASK
-            while not hashed or GROUPS | hashed in self._ipv6:
+            while not hashed or MULTICAST_BASE | hashed in self._ipv6:
                 hashed = hashed + 1 & HASH_MASK
-            number = GROUPS | hashed
+            number = MULTICAST_BASE | hashed
             syscall.map_update(self._maps["ipv6_addresses"], NUMBER.pack(number), packed.ljust(ENDS_SIZE, b"\0"))
             syscall.map_update(self._maps["ipv6_numbers"], packed, NUMBER.pack(number))
             self._ipv6[number], self._numbers[address] = address, number

@@ -1,11 +1,11 @@
-"""Messages between the agent and the sleeve's worker, and between one worker and the next.
+"""The control protocol between the agent and the sleeve worker, and between an old and a new worker during handover.
 
-`encode` turns a message into one packet of a Unix socket, and `decode` checks the type of every field. A packet is 32
-bytes of secret, or zeros if there is none, then MessagePack of `[type, field, …]`. The secret is not part of the
-MessagePack, so that it can be overwritten in the packet afterwards.
+Each message is one packet on a Unix socket: a 32-byte secret (zeros if there is none), followed by `[type, field, …]`
+in MessagePack. The secret is kept outside the MessagePack so that it can be wiped in place. `decode` checks the type of
+every field.
 
-`Place`, `SetTunnel` and `Way` keep their names and fields: if these change, a worker cannot take over from one of an
-earlier version (`handover.FORMAT`).
+Class names are sent on the wire. If the names or fields of `Place`, `SetTunnel` or `Way` change, a worker cannot take
+over from one of an earlier version (`handover.FORMAT`).
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from core.health.problems import Problem
 from datapath.sleeve.keys import SECRET_SIZE
 
 PACKET_MAX = 8_192
-"""Largest packet in bytes; a tunnel needs some 200, counters less than 2,000."""
+"""The maximum packet size in bytes. A tunnel needs about 200, and the counters less than 2,000."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetTunnel:
-    """Create or change a tunnel. It replaces one to the same peer with another session. The secret is in the packet."""
+    """Create or update a tunnel, replacing any to the same peer with another session. The packet carries the secret."""
 
     peer: str
     """The fields up to `mtu`, and `stream_port`, are as in `core.kernel.objects.Tunnel`."""
@@ -49,7 +49,7 @@ class SetTunnel:
 
 @dataclass(frozen=True, slots=True)
 class TakeStream:
-    """Take over the connection of a host that asks for a TCP stream. Its descriptor comes with the message."""
+    """Adopt an inbound connection that requests a TCP stream. Its file descriptor is passed with the message."""
 
     tag: str
     """Identifies tunnel and direction: `keys.tag` in hex."""
@@ -57,7 +57,7 @@ class TakeStream:
 
 @dataclass(frozen=True, slots=True)
 class Spare:
-    """The worker asks for an unbound UDP socket. The agent sends the message back, with the descriptor."""
+    """A worker's request for an unbound UDP socket. The agent echoes the message and passes the file descriptor."""
 
     is_ipv6: bool
 
@@ -111,33 +111,33 @@ class Epochs:
 
 @dataclass(frozen=True, slots=True)
 class Counters:
-    """How much the worker has dropped and refused since it started, by reason."""
+    """The worker's drop and error counts since it started, by reason."""
 
     values: dict[str, int]
 
 
 @dataclass(frozen=True, slots=True)
 class Failed:
-    """The worker could not start, and ends."""
+    """The worker failed to start and is exiting."""
 
     why: str
     """What failed, with the kernel's error."""
 
 
 BEAT_MS = 1_000
-"""Time between two heartbeats…"""
+"""The heartbeat interval."""
 REST_MS = 5_000
-"""…and while there is no tunnel, so that no frame could be lost."""
+"""The heartbeat interval while there are no tunnels, when a hung worker cannot lose frames."""
 
 
 @dataclass(frozen=True, slots=True)
 class Beat:
-    """Heartbeat: the worker sends it by itself, and sends back those of an agent of an earlier release."""
+    """A heartbeat. The worker sends it periodically, and also echoes those from an agent of an earlier release."""
 
 
 @dataclass(frozen=True, slots=True)
 class Succeed:
-    """A new worker asks the previous one to hand everything over."""
+    """A new worker's request for a handover from the previous one."""
 
     format: str
     """Identifies the messages that it understands: `handover.FORMAT`."""
@@ -145,8 +145,8 @@ class Succeed:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The device and the UDP port that a worker serves. In a handover, the descriptors of its TAP, its listener and its
-    unconnected UDP sockets come with the message."""
+    """The TAP device and UDP address of a worker. In a handover, the file descriptors of its TAP device, its listener
+    and its unconnected UDP sockets are passed with the message."""
 
     tap: str
     host: str
@@ -155,26 +155,26 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """The path to a neighbour; follows its `SetTunnel` in a handover. The descriptors of its UDP socket and of its TCP
-    stream come with the message."""
+    """The state of the path to a neighbour, which follows its `SetTunnel` in a handover. The file descriptors of its
+    UDP socket and TCP stream are passed with the message."""
 
     host: str
-    """The address from which it was heard last."""
+    """The address from which the neighbour was last heard."""
     port: int
     is_up: bool
     """Whether datagrams get through in both directions."""
     has_aes: bool
-    """Whether AES is fast on the neighbour's machine."""
+    """Whether the neighbour has AES instructions."""
     capacity: int
-    """Bytes of UDP payload that get through."""
+    """The largest UDP payload that fits the path, in bytes."""
     seen: str
-    """The counters received: `Replay.seen`."""
+    """The replay window: `Replay.seen`."""
     has_socket: bool
     has_stream: bool
     received: int
-    """How many bytes of the stream's next record have been received. They follow in packets of their own."""
+    """How many bytes of the stream's next record have been received. They follow in separate packets."""
     queued: int
-    """How many bytes wait to be sent on the stream. They follow in packets of their own."""
+    """How many bytes are queued on the stream. They follow in separate packets."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,34 +188,34 @@ _TYPES: dict[str, type[Message]] = {kind.__name__: kind for kind in get_args(Mes
 
 
 class ControlError(Exception):
-    """A packet is not a valid message; the text says why."""
+    """A packet is not a valid message; the message says why."""
 
 
 def encode(message: Message, secret: bytes = bytes(SECRET_SIZE)) -> bytearray:
     """Return a packet."""
-    assert len(secret) == SECRET_SIZE, "a secret of another size"
+    assert len(secret) == SECRET_SIZE, "wrong secret size"
     values = [getattr(message, field.name) for field in fields(message)]
     packet = bytearray(secret)
     packet += msgpack.packb([type(message).__name__, *values])
-    assert len(packet) <= PACKET_MAX, "a message without limit"
+    assert len(packet) <= PACKET_MAX, "the message exceeds the packet size"
     return packet
 
 
 def decode(packet: memoryview) -> Message:
     """Return the message of a packet. The caller must read its secret and overwrite it. Raises: ControlError."""
     try:
-        plain = msgpack.unpackb(packet[SECRET_SIZE:])
+        decoded = msgpack.unpackb(packet[SECRET_SIZE:])
     except (ValueError, msgpack.exceptions.UnpackException) as error:
-        raise ControlError(f"no MessagePack: {error}") from error
-    if not isinstance(plain, list) or not plain or not isinstance(plain[0], str) or plain[0] not in _TYPES:
-        raise ControlError("of no type known here")
-    kind, values = _TYPES[plain[0]], plain[1:]
-    wanted = fields(kind)
-    if len(values) != len(wanted):
-        raise ControlError(f"{plain[0]} with {len(values)} fields, not {len(wanted)}")
-    for field, value in zip(wanted, values, strict=True):
+        raise ControlError(f"invalid MessagePack: {error}") from error
+    if not isinstance(decoded, list) or not decoded or not isinstance(decoded[0], str) or decoded[0] not in _TYPES:
+        raise ControlError("unknown message type")
+    kind, values = _TYPES[decoded[0]], decoded[1:]
+    expected = fields(kind)
+    if len(values) != len(expected):
+        raise ControlError(f"{decoded[0]} has {len(values)} fields, expected {len(expected)}")
+    for field, value in zip(expected, values, strict=True):
         if not _is_a(str(field.type), value):
-            raise ControlError(f"{plain[0]}.{field.name} is no {field.type}")
+            raise ControlError(f"{decoded[0]}.{field.name} must be of type {field.type}")
     return kind(*values)
 
 

@@ -1,20 +1,20 @@
-"""Handover: the worker of a new agent takes over from the previous one, so that no frame is lost.
+"""Hands the sleeve over from the previous agent's worker to the new one without losing frames.
 
-A worker whose agent has ended without ending it as well goes on carrying frames. It listens on a Unix socket in the
-agent's runtime directory, which only root can enter. The next agent starts a worker of its own version:
+A worker keeps forwarding after its agent has exited. It listens on a Unix socket in the agent's runtime directory,
+which only root can enter. The next agent starts a worker of its own version:
 
-1. The new worker imports all modules first, to be fast afterwards. Then it connects to the socket (`take_over`).
-2. The old worker accepts it (`accept_successor`), sends its TAP, its sockets and streams, and each tunnel with its
-   secret (`hand_over`), and ends.
-3. The new worker goes on with these tunnels (`restore`). In between, frames wait in the kernel's queues for some
-   milliseconds.
+    1. The new worker imports all its modules first, to keep the pause short, and then connects (`take_over`).
+    2. The old worker accepts (`accept_successor`), passes its TAP device, sockets and streams, and each tunnel with
+       its secret (`hand_over`), and exits.
+    3. The new worker resumes the tunnels (`restore`). Meanwhile, frames are queued in the kernel for a few
+       milliseconds.
 
-Secrets are only in memory and on that socket, never on disk. No counter is used twice, because the new worker uses the
-next incarnation of each tunnel. If the old worker does not answer, or its version has other messages, the new one kills
-it, and the agent creates all tunnels again.
+Secrets exist only in memory and on that socket, never on disk. No counter is reused, because the new worker starts the
+next incarnation of each tunnel. If the old worker does not respond or uses a different message format, the new one
+kills it, and the agent recreates all tunnels.
 
-The agent starts and ends workers like its other processes (`adapters/agent/children/handover.py`). It takes no part in
-the handover, because the old worker carries frames until the moment when the new one can.
+The agent starts and stops workers like its other helper processes (`adapters/agent/children/handover.py`). It takes no
+part in the handover, so that the old worker can forward until the moment that the new one is ready.
 """
 
 from __future__ import annotations
@@ -50,12 +50,12 @@ from datapath.sleeve.stall_detection import wait_while_blocked
 
 NAME = "sleeve.sock"
 ANSWER_S = 4.0
-"""How long a worker may take to answer, or to take the next message. One that waits for a processor must not be taken
-for one that hangs: on busy hosts, all workers have stood still for 0.6 s at a time."""
+"""The timeout for a worker to respond or to accept the next message. It must tolerate CPU starvation: on busy hosts,
+all workers have stalled for 0.6 s at a time."""
 END_S = 2.0
-"""How long a worker may take to end."""
+"""How long a worker may take to exit."""
 FDS_MAX = 8
-"""Limit on the descriptors that come with a message. The most are a TAP, a listener, and sockets for IPv4 and IPv6."""
+"""The maximum number of file descriptors per message. The largest set is the TAP, the listener and two UDP sockets."""
 CHUNK_SIZE = PACKET_MAX
 """Bytes of a stream's data in one packet."""
 STREAM_LEFT_MAX = 1 << 19
@@ -65,13 +65,13 @@ _SO_PEERCRED = 17
 
 
 def _fingerprint() -> str:
-    said = [(kind.__name__, [(each.name, each.type) for each in fields(kind)]) for kind in (Place, SetTunnel, Way)]
-    return "1/" + blake2b(repr(said).encode(), digest_size=6).hexdigest()
+    schema = [(kind.__name__, [(each.name, each.type) for each in fields(kind)]) for kind in (Place, SetTunnel, Way)]
+    return "1/" + blake2b(repr(schema).encode(), digest_size=6).hexdigest()
 
 
 FORMAT = _fingerprint()
-"""Identifies the messages between workers. It changes by itself with their names and fields; count up the number at its
-beginning if only their meaning changes."""
+"""Identifies the handover format. It changes automatically with the names and fields of the messages. Increment the
+leading number if only their meaning changes."""
 
 
 @dataclass(slots=True)
@@ -83,7 +83,7 @@ class TunnelState:
     secret: bytearray
     """The link secret of the session."""
     way: Way
-    """The neighbour's address, and what gets through to it."""
+    """The neighbour's address and the state of the path."""
     datagrams: socket.socket | None = None
     """UDP socket that is connected to the neighbour."""
     stream: socket.socket | None = None
@@ -109,75 +109,78 @@ class WorkerState:
     def close(self) -> None:
         """Close all descriptors."""
         os.close(self.tap)
-        ways = (held for each in self.tunnels for held in (each.datagrams, each.stream))
-        for held in (self.listener, *self.unconnected, *ways):
-            if held is not None:
-                held.close()
+        ways = (fds for each in self.tunnels for fds in (each.datagrams, each.stream))
+        for fds in (self.listener, *self.unconnected, *ways):
+            if fds is not None:
+                fds.close()
 
 
 def open_listener(directory: str) -> socket.socket:
     """Return the socket to which the next worker connects. Raises: OSError."""
     path = Path(directory, NAME)
     path.unlink(missing_ok=True)
-    made = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK)
-    before = os.umask(0o177)
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK)
+    old_umask = os.umask(0o177)
     try:
-        made.bind(str(path))
+        sock.bind(str(path))
     finally:
-        os.umask(before)
-    made.listen(1)
-    return made
+        os.umask(old_umask)
+    sock.listen(1)
+    return sock
 
 
 def take_over(directory: str) -> WorkerState | None:
-    """Return the state of the previous worker, which ends. None when there is none, or when it hangs or its version has
-    other messages; then it has been killed."""
+    """Return the state of the previous worker, which then exits.
+
+    Return None if there is none. If it hangs or uses a different message format, kill it and return None.
+    """
     with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
         connection.settimeout(ANSWER_S)
         try:
             connection.connect(f"{directory}/{NAME}")
         except OSError:
             return None
-        watch = None
+        pidfd = None
         with contextlib.suppress(OSError):
-            watch = os.pidfd_open(_peer(connection)[0])
+            pidfd = os.pidfd_open(_peer(connection)[0])
         try:
             connection.send(encode(Succeed(FORMAT)))
             wait_while_blocked(connection, _peer(connection)[0])
             return _receive_state(connection)
         except (OSError, ControlError):
-            if watch is not None:
+            if pidfd is not None:
                 with contextlib.suppress(ProcessLookupError):
-                    signal.pidfd_send_signal(watch, signal.SIGKILL)
-                # The TAP is free when it has ended.
-                select.select([watch], [], [], END_S)
+                    signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+                # The TAP device is released when the process has exited.
+                select.select([pidfd], [], [], END_S)
             return None
         finally:
-            if watch is not None:
-                os.close(watch)
+            if pidfd is not None:
+                os.close(pidfd)
 
 
 def accept_successor(listener: socket.socket) -> socket.socket | None:
-    """Return the connection of a worker that may take over; None when anybody else has connected."""
+    """Accept the connection of a worker that may take over; return None for any other client."""
     try:
         connection, _ = listener.accept()
     except OSError:
         return None
     connection.settimeout(ANSWER_S)
     with contextlib.suppress(OSError, ControlError):
-        is_ours = _peer(connection)[1] in (0, os.geteuid())
-        if is_ours and decode(memoryview(connection.recv(PACKET_MAX))) == Succeed(FORMAT):
+        is_authorised = _peer(connection)[1] in (0, os.geteuid())
+        if is_authorised and decode(memoryview(connection.recv(PACKET_MAX))) == Succeed(FORMAT):
             return connection
     connection.close()
     return None
 
 
 def hand_over(connection: socket.socket, state: WorkerState) -> None:
-    """Send the state to the next worker. Raises: OSError when that one has ended; then the old worker goes on."""
+    """Send the state to the next worker. Raises: OSError if that worker has exited, in which case this one
+    continues."""
     _send(connection, state.place, state.tap, state.listener.fileno(), *(each.fileno() for each in state.unconnected))
     for each in state.tunnels:
         _send(connection, each.wanted, secret=each.secret)
-        _send(connection, each.way, *(held.fileno() for held in (each.datagrams, each.stream) if held is not None))
+        _send(connection, each.way, *(fds.fileno() for fds in (each.datagrams, each.stream) if fds is not None))
         for data in each.stream_buffers:
             for at in range(0, len(data), CHUNK_SIZE):
                 connection.send(data[at : at + CHUNK_SIZE])
@@ -210,7 +213,7 @@ def state_of(neighbour: Neighbour, secret: bytearray, *, is_up: bool) -> TunnelS
 
 
 def restore(neighbour: Neighbour, way: Way, now_ms: int, worker: WorkerActions) -> None:
-    """Repeat to a tunnel that was taken over what its neighbour has said last, so that neither end notices a break."""
+    """Replay the neighbour's last probes to an inherited tunnel, so that neither end notices an interruption."""
     neighbour.receiving.replay.resume(way.seen)
     flags = probe.HEARS | probe.HAS_AES * way.has_aes
     for _ in range(HEARD_FIRST):
@@ -218,46 +221,42 @@ def restore(neighbour: Neighbour, way: Way, now_ms: int, worker: WorkerActions) 
             neighbour.handle_message(probe.MESSAGE.pack(probe.PROBE, flags), now_ms, worker)
         if way.has_stream:
             neighbour.handle_message(probe.MESSAGE.pack(probe.STREAM_PROBE, flags), now_ms, worker, by_stream=True)
-    # This tick reads the MTU from the kernel. Only then does the tunnel accept the size that has got through before.
+    # This tick reads the MTU from the kernel. Only then does the tunnel accept the previously confirmed size.
     neighbour.tick(now_ms, worker)
     if way.is_up:
         neighbour.handle_message(probe.MESSAGE.pack(probe.SIZE_ACK, way.capacity), now_ms, worker)
 
 
 def _receive_state(connection: socket.socket) -> WorkerState:
-    place, _, held = _receive(connection)
-    if not isinstance(place, Place) or len(held) < 3:
+    place, _, fds = _receive(connection)
+    if not isinstance(place, Place) or len(fds) < 3:
         raise ControlError("a worker begins with its place")
-    tap, listener, *unconnected = held
+    tap, listener, *unconnected = fds
     tunnels = []
     while True:
         wanted, secret, _ = _receive(connection)
         if isinstance(wanted, Done):
             break
-        way, _, held = _receive(connection)
-        if (
-            not isinstance(wanted, SetTunnel)
-            or not isinstance(way, Way)
-            or len(held) != way.has_socket + way.has_stream
-        ):
+        way, _, fds = _receive(connection)
+        if not isinstance(wanted, SetTunnel) or not isinstance(way, Way) or len(fds) != way.has_socket + way.has_stream:
             raise ControlError("a tunnel has a way")
-        ends = [_socket(fd) for fd in held]
-        made = TunnelState(replace(wanted, incarnation=wanted.incarnation + 1), secret, way)
-        made.datagrams = ends.pop(0) if way.has_socket else None
-        made.stream = ends.pop(0) if way.has_stream else None
-        made.stream_buffers = _read(connection, way.received), _read(connection, way.queued)
-        tunnels.append(made)
-    taken = _socket(listener)
-    # Listen again: SO_PEERCRED tells a connecting worker the process that has called listen() last.
-    taken.listen(1)
-    return WorkerState(place, tap, taken, tuple(map(_socket, unconnected)), tuple(tunnels))
+        sockets = [_socket(fd) for fd in fds]
+        tunnel = TunnelState(replace(wanted, incarnation=wanted.incarnation + 1), secret, way)
+        tunnel.datagrams = sockets.pop(0) if way.has_socket else None
+        tunnel.stream = sockets.pop(0) if way.has_stream else None
+        tunnel.stream_buffers = _read(connection, way.received), _read(connection, way.queued)
+        tunnels.append(tunnel)
+    listening = _socket(listener)
+    # Listen again, because SO_PEERCRED reports the process that last called listen() to a connecting worker.
+    listening.listen(1)
+    return WorkerState(place, tap, listening, tuple(map(_socket, unconnected)), tuple(tunnels))
 
 
-def _send(connection: socket.socket, message: Message, *held: int, secret: bytearray | None = None) -> None:
+def _send(connection: socket.socket, message: Message, *fds: int, secret: bytearray | None = None) -> None:
     packet = encode(message, bytes(SECRET_SIZE) if secret is None else bytes(secret))
     try:
-        if held:
-            socket.send_fds(connection, [packet], list(held))
+        if fds:
+            socket.send_fds(connection, [packet], list(fds))
         else:
             connection.send(packet)
     finally:
@@ -265,17 +264,17 @@ def _send(connection: socket.socket, message: Message, *held: int, secret: bytea
 
 
 def _receive(connection: socket.socket) -> tuple[Message, bytearray, list[int]]:
-    data, held, _, _ = socket.recv_fds(connection, PACKET_MAX, FDS_MAX, socket.MSG_CMSG_CLOEXEC)
+    data, fds, _, _ = socket.recv_fds(connection, PACKET_MAX, FDS_MAX, socket.MSG_CMSG_CLOEXEC)
     if not data:
         raise ControlError("it has ended")
-    return decode(memoryview(data)), bytearray(data[:SECRET_SIZE]), held
+    return decode(memoryview(data)), bytearray(data[:SECRET_SIZE]), fds
 
 
 def _socket(fd: int) -> socket.socket:
-    made = socket.socket(fileno=fd)
+    sock = socket.socket(fileno=fd)
     # The descriptor is non-blocking already, but Python does not know that, and would make a duplicate blocking.
-    made.setblocking(False)
-    return made
+    sock.setblocking(False)
+    return sock
 
 
 def _read(connection: socket.socket, size: int) -> bytes:
@@ -283,14 +282,14 @@ def _read(connection: socket.socket, size: int) -> bytes:
         raise ControlError(f"{size} bytes of a stream")
     data = bytearray()
     while len(data) < size:
-        more = connection.recv(CHUNK_SIZE)
-        if not more:
+        chunk = connection.recv(CHUNK_SIZE)
+        if not chunk:
             raise ControlError("it has ended")
-        data += more
+        data += chunk
     return bytes(data)
 
 
 def _peer(connection: socket.socket) -> tuple[int, int]:
-    """Return the process id and user of the other end."""
+    """Return the process ID and user of the other end."""
     pid, user, _ = _CREDENTIALS.unpack(connection.getsockopt(socket.SOL_SOCKET, _SO_PEERCRED, _CREDENTIALS.size))
     return pid, user

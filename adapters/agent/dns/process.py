@@ -1,11 +1,10 @@
-"""The agent's side of the name server: starts its process, and sends it sockets, upstream servers and names.
+"""The agent's side of the DNS server: starts its process, and sends it sockets, upstream servers and records.
 
 The process, called the worker (`adapters/dns_server/worker.py`), keeps answering queries while the agent restarts. The
-next agent takes it over or replaces it (`adapters/agent/children/`); a new worker gets all names before it replaces the
-former one. When a worker dies, another one starts. That one knows no names, so `DnsServerStarted` asks the replica for
-them.
+next agent adopts or replaces it (`adapters/agent/children/`), and a new worker receives all records before it replaces
+the old one. A worker that dies is restarted without any records, so `DnsServerStarted` requests them from the replica.
 
-The agent never waits for the worker. Messages that the worker has not read yet are queued, up to `UNSENT_MAX`.
+The agent never blocks on the worker. Messages that the worker has not read yet are queued, up to `UNSENT_MAX`.
 """
 
 from __future__ import annotations
@@ -36,31 +35,32 @@ from core.events import DnsServerStarted
 from core.log_level import LogLevel, WriteLog
 
 ORPHAN_TIMEOUT_S = 86_400.0
-"""How long a worker keeps answering without an agent. Resolvers, too, may use expired answers for a day and longer if
-they cannot renew them (RFC 8767 §5), and upstream names are right in any case."""
+"""How long a worker keeps answering without an agent. Resolvers may also serve stale data for a day or more (RFC 8767
+§5), and forwarded queries are unaffected."""
 UNSENT_MAX = 100_000
-"""Messages that may wait for the worker. If more wait, it hangs, and is killed."""
+"""The maximum number of queued messages. Beyond that, the worker is considered hung and is killed."""
 READ_SIZE = 65_536
 UPSTREAMS_CHECK_S, LISTENERS_CHECK_S = 1.0, 3.0
-"""How often `resolv.conf` is looked at, and whether other programs have taken a port or removed our rules."""
+"""How often `resolv.conf` is reread, and how often to check whether another program took a port or removed our
+rules."""
 FREE_TRIES, FREE_WAIT_S = 10, 0.2
-"""How often the listen address is tried at the start, and the pause between two attempts. The name server of a version
-0.1.0 that has just been stopped may still use the address."""
+"""The number of attempts to bind the listen address at startup, and the delay between them. The DNS server of a version
+0.1.0 that has just been stopped may still hold the address."""
 START_HOLD_S = 15.0
 """How long after the DNS server went down, or the agent began, the start of a container waits for it. Docker gives a
 plugin 30 s for a request."""
 NAMES_PER_MESSAGE = 64
-"""Small enough that the name server answers queries between two messages."""
+"""Small enough that the DNS server answers queries between two messages."""
 
 
 class DnsServerError(StartError):
-    """The name server cannot listen on the address of `--dns-listen-address`; the text says why."""
+    """The DNS server cannot listen on `--dns-listen-address`; the message gives the reason."""
 
 
 def check_address(options: ServerOptions, runtime: Path, host: HostAddresses) -> None:
-    """Check that the name server can listen on the address that the user gave. Blocks for up to two seconds.
+    """Check that the DNS server can listen on the address that the user gave. Blocks for up to two seconds.
 
-    Without such an address nothing is checked: the name server finds its addresses later, when they exist. The name
+    Without such an address nothing is checked: the DNS server finds its addresses later, when they exist. The name
     server of an earlier agent in `runtime` may use the address, because the new one inherits its sockets.
 
     Raises: DnsServerError.
@@ -69,27 +69,27 @@ def check_address(options: ServerOptions, runtime: Path, host: HostAddresses) ->
         return
     for count in range(FREE_TRIES):
         try:
-            for made in open_sockets((options.host, options.port)):
-                made.close()
+            for sock in open_sockets((options.host, options.port)):
+                sock.close()
         except OSError as error:
             where = host_port_text((options.host, options.port))
-            if _is_used_by_earlier_name_server(options, runtime, host):
+            if _is_held_by_previous_server(options, runtime, host):
                 return
             if count + 1 == FREE_TRIES:
-                what = os.strerror(error.errno or 0)
-                raise DnsServerError(f"Unable to start dns server: listen {where}: {what}") from error
+                reason = os.strerror(error.errno or 0)
+                raise DnsServerError(f"Unable to start dns server: listen {where}: {reason}") from error
             time.sleep(FREE_WAIT_S)
         else:
             return
 
 
-def _is_used_by_earlier_name_server(options: ServerOptions, runtime: Path, host: HostAddresses) -> bool:
-    # For 0.0.0.0, the name server has a socket for each address of the host.
+def _is_held_by_previous_server(options: ServerOptions, runtime: Path, host: HostAddresses) -> bool:
+    # For 0.0.0.0, the DNS server has a socket for each address of the host.
     addresses = [socket_names((address, options.port))[0] for address in host_addresses(options, host)]
-    found = find_processes(runtime, (NAMES,))
-    for process in found:
+    processes = find_processes(runtime, (NAMES,))
+    for process in processes:
         process.close()
-    return any(address in process.sockets for process in found for address in addresses)
+    return any(address in process.sockets for process in processes for address in addresses)
 
 
 class DnsServerProcess(AgentPart):
@@ -129,32 +129,32 @@ class DnsServerProcess(AgentPart):
         self._is_serving = False
         self._is_ready = asyncio.Event()
         self._hold_until_s = self._asyncio.time() + START_HOLD_S
-        self._trouble = STARTING
+        self._problem = STARTING
         """What is wrong with the worker."""
 
     @property
     def status(self) -> DnsServerStatus:
-        """Where names are answered, and what is wrong."""
+        """The addresses on which the server listens, its upstream servers, and any problems."""
         return DnsServerStatus(
             tuple(map(host_port_text, self._listeners.addresses)),
             tuple(map(host_port_text, self._upstreams)),
-            "; ".join(filter(None, (self._trouble, self._listeners.trouble))),
-            has_failed=self._trouble not in ("", STARTING),
+            "; ".join(filter(None, (self._problem, self._listeners.trouble))),
+            has_failed=self._problem not in ("", STARTING),
         )
 
     @property
     def pid(self) -> int | None:
-        """Process id of the worker; None if there is no worker."""
+        """Process ID of the worker; None if there is no worker."""
         return self._process.pid
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
-        """Carry out what changes names."""
+        """Handle `ServeNames`."""
         return {ServeNames: self.serve}
 
     async def start(self) -> None:
         """Open the sockets; then take over the worker of an earlier agent, or start one. Raises: DnsServerError."""
         try:
-            # This must precede the first look at the kernel, which would create another namespace.
+            # This must precede the first kernel dump, which would create another namespace.
             self._listeners.inherit(await asyncio.to_thread(self._process.find_existing))
             await self._update_listeners()
         except OSError as error:
@@ -172,7 +172,7 @@ class DnsServerProcess(AgentPart):
                 await self._is_ready.wait()
 
     async def run(self) -> None:
-        """Follow the host's addresses and its upstream servers. Raises: OSError."""
+        """Track changes to the host's addresses and upstream servers. Raises: OSError."""
         with self._listeners.host.subscribe() as notifications:
             self._asyncio.add_reader(notifications, self._read_notification, notifications)
             try:
@@ -193,13 +193,13 @@ class DnsServerProcess(AgentPart):
         self._listeners.close()
 
     def _read_notification(self, notifications: socket.socket) -> None:
-        # An error says that the kernel has dropped some. All addresses are read in any case.
+        # An error means that the kernel dropped notifications. All addresses are reread in any case.
         with contextlib.suppress(OSError):
             notifications.recv(READ_SIZE)
         self._is_update_due.set()
 
     async def _update_listeners(self) -> None:
-        """Have the sockets match the addresses, and let former workers go once ours gets the queries."""
+        """Update the sockets to match the addresses, and retire previous workers once ours is receiving the queries."""
         listeners, is_serving = self._listeners, self._is_serving
         sockets, trouble = listeners.sockets, listeners.trouble
         try:
@@ -219,7 +219,7 @@ class DnsServerProcess(AgentPart):
             self._update_upstreams()
 
     async def _follow_upstreams(self) -> None:
-        """Return when the listeners are to be looked at again."""
+        """Poll `resolv.conf` until the listeners are due to be checked again."""
         for _ in range(round(LISTENERS_CHECK_S / UPSTREAMS_CHECK_S)):
             try:
                 async with asyncio.timeout(UPSTREAMS_CHECK_S):
@@ -253,7 +253,7 @@ class DnsServerProcess(AgentPart):
         try:
             return self._process.connect({})
         except OSError as error:
-            self._trouble = f"cannot start the process: {error.strerror}"
+            self._problem = f"cannot start the process: {error.strerror}"
             raise
 
     async def _follow(self, connection: socket.socket) -> str:
@@ -271,7 +271,7 @@ class DnsServerProcess(AgentPart):
         if self._is_ready.is_set():
             self._is_ready.clear()
             self._hold_until_s = self._asyncio.time() + START_HOLD_S
-        self._is_serving, self._trouble = False, f"{self._end_reason}; restarting it"
+        self._is_serving, self._problem = False, f"{self._end_reason}; restarting it"
         return self._end_reason
 
     def _disconnect(self) -> None:
@@ -301,7 +301,7 @@ class DnsServerProcess(AgentPart):
         self._messages.feed(data)
         for _, is_serving, left_out in self._messages:
             self._is_serving = is_serving
-            self._trouble = f"{left_out} DNS names exceed the server's capacity and are not served" if left_out else ""
+            self._problem = f"{left_out} DNS names exceed the server's capacity and are not served" if left_out else ""
             self._is_update_due.set()
 
     def _write(self) -> None:

@@ -29,16 +29,15 @@ HANDSHAKE_TIMEOUT_S = 10.0
 """For two round trips. Weave Net has the same limit."""
 OWN_TRAILING_NEWLINE = "this host's password ends with a newline, which is part of the password"
 BURST = 5
-"""Guesses that one address may make in a row or simultaneously. Several hosts may share the address."""
+"""The number of guesses that one address may make in a burst. Several hosts may share the address."""
 INTERVAL_S = 10.0
 """One more attempt is allowed after this time. That makes 8,640 guesses a day, too few to find a good password."""
 NETWORK_INTERVAL_S = 1.0
-"""The same for an IPv6 network. It may also make ten times as many attempts at once, so it counts as ten IPv4
-addresses."""
+"""The interval for an IPv6 network. Its burst is also ten times as large, so it counts as ten IPv4 addresses."""
 NETWORK_PREFIX = 64
 """Prefix length of the smallest network that a customer gets (RFC 6177)."""
 ADDRESSES_MAX = 4096
-"""Addresses that are remembered."""
+"""The maximum number of addresses that the rate limiter tracks."""
 
 
 class Authenticator:
@@ -52,15 +51,15 @@ class Authenticator:
         self._incoming = AttemptLimiter()
         self._outgoing = AttemptLimiter()
         self._interrupted: dict[str, int] = {}
-        """By target: the attempt at which the last call has ended for another reason than the password."""
+        """By target, the attempt at which the last dial failed for a reason other than the password."""
 
     async def call(self, target: str, connect: Callable[[int], Awaitable[Refused | None]]) -> Refused | None:
         """Dial a target with each password in turn; return the refusal if none is accepted.
 
         `connect` makes a connection, and passes its argument on to `authenticate` as `attempt`.
         """
-        first, possible = None, attempts(self._keys, peer_has_two=True)
-        for number in range(self._interrupted.pop(target, 0), len(possible)):
+        first, candidates = None, attempts(self._keys, peer_has_two=True)
+        for number in range(self._interrupted.pop(target, 0), len(candidates)):
             refused = await connect(number)
             if refused is None:
                 return None
@@ -84,23 +83,23 @@ class Authenticator:
         is_dialler: bool,
         attempt: int = 0,
     ) -> HandshakeSucceeded | Refused | StreamRequested:
-        """Carry out the handshake; return its outcome.
+        """Run the handshake; return its outcome.
 
         The caller must flush and close the connection, whatever the outcome is.
         """
         handshake = Handshake(is_dialler=is_dialler, key=self._keys[0], old=self._keys[1:], attempt=attempt)
-        admission = self._outgoing if is_dialler else self._incoming
+        limiter = self._outgoing if is_dialler else self._incoming
         is_reserved = False
         try:
             async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 # A dialler reserves first, so that it does not spend the acceptor's limit on a handshake it cannot end.
-                if is_dialler and any(self._keys) and not (is_reserved := await admission.reserve(address)):
+                if is_dialler and any(self._keys) and not (is_reserved := await limiter.reserve(address)):
                     return Refused(TOO_MANY, Problem.THROTTLED)
                 writer.write(handshake.begin())
                 while handshake.outcome is None:
                     data = await reader.readexactly(handshake.wants)
                     if handshake.wants_share and not is_reserved:
-                        is_reserved = await admission.reserve(address)
+                        is_reserved = await limiter.reserve(address)
                     if handshake.wants_share and _has_closed(writer):
                         return handshake.ended("EOF")
                     is_throttled = handshake.wants_share and not is_reserved
@@ -116,7 +115,7 @@ class Authenticator:
         finally:
             if is_reserved:
                 # A failed guess stays charged, also when this task is cancelled.
-                admission.settle(address, is_refunded=not handshake.is_guess)
+                limiter.settle(address, is_refunded=not handshake.is_guess)
 
 
 def _has_closed(writer: asyncio.StreamWriter) -> bool:
@@ -129,15 +128,15 @@ def _has_closed(writer: asyncio.StreamWriter) -> bool:
 
 
 class AttemptLimiter:
-    """Limits how often an address may try a wrong password: remembers until when its failed attempts count.
+    """Rate-limits wrong passwords per address, by tracking when the penalty for its failed attempts ends.
 
-    Each attempt is charged before it is made, and refunded if it succeeds or no password was tried. So simultaneous
-    attempts are limited, too: further ones wait for the outcome of those in progress. An address without credit is
-    disconnected before anything is computed for it.
+    Each attempt is charged in advance, and refunded if it succeeds or no password was tried. Concurrent attempts are
+    therefore limited too: further ones wait for the outcome of those in progress. An address without credit is
+    disconnected before any computation is done for it.
 
-    The table of addresses is bounded. When it is full, the addresses whose penalty ends soonest are removed, so an
-    attacker needs thousands of addresses to gain anything. With IPv6 everybody has that many, so there the network of
-    the address is charged as well. Source: the generic cell rate algorithm (ITU-T I.371).
+    The table of addresses is bounded. When it is full, the addresses whose penalty ends soonest are evicted, so an
+    attacker needs thousands of addresses to gain anything. Any IPv6 user has that many, so the address's /64 is charged
+    as well. Source: the generic cell rate algorithm (ITU-T I.371).
     """
 
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
@@ -184,7 +183,7 @@ class AttemptLimiter:
             return False
         self._penalty_ends |= due
         if len(self._penalty_ends) > ADDRESSES_MAX:
-            self._forget(now)
+            self._evict(now)
         return True
 
     def refund(self, address: str) -> None:
@@ -194,7 +193,7 @@ class AttemptLimiter:
             if due > self._now():
                 self._penalty_ends[charged] = due
 
-    def _forget(self, now: float) -> None:
+    def _evict(self, now: float) -> None:
         """Remove the eighth of the addresses whose penalty ends soonest, and all whose penalty has ended.
 
         O(addresses), but it is not needed again for a while.

@@ -23,9 +23,9 @@ MTU black hole cannot stall the connection over which hosts learn of each other.
 
 async def call(host: str, port: int) -> socket.socket:
     """Return a connection to the first address of `host` that answers. Raises: OSError."""
-    found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    ipv4 = [address for family, *_, address in found if family == socket.AF_INET]
-    ipv6 = [address for family, *_, address in found if family == socket.AF_INET6]
+    results = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    ipv4 = [address for family, *_, address in results if family == socket.AF_INET]
+    ipv6 = [address for family, *_, address in results if family == socket.AF_INET6]
     if not ipv6:
         return await _connect(socket.AF_INET, ipv4)
     if not ipv4:
@@ -34,16 +34,16 @@ async def call(host: str, port: int) -> socket.socket:
     second = asyncio.create_task(_connect(socket.AF_INET6, ipv6, after=first))
     connection: socket.socket | None = None
     try:
-        for answer in asyncio.as_completed((first, second)):
+        for attempt in asyncio.as_completed((first, second)):
             with contextlib.suppress(OSError):
-                connection = await answer
+                connection = await attempt
                 return connection
-        raise OSError(f"{_reason(first)} by IPv4, {_reason(second)} by IPv6")
+        raise OSError(f"{_reason(first)} over IPv4, {_reason(second)} over IPv6")
     finally:
-        for each in (first, second):
+        for task in (first, second):
             # A task that cannot be cancelled is done: both may have connected at the same moment. Then one is closed.
-            if not each.cancel() and not each.exception() and each.result() is not connection:
-                each.result().close()
+            if not task.cancel() and not task.exception() and task.result() is not connection:
+                task.result().close()
 
 
 async def _connect(

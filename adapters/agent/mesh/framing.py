@@ -1,7 +1,7 @@
-"""Puts control messages on a TCP byte stream and reads them from it: four bytes of length, then the frame.
+"""Length-prefixed framing and encryption for control messages on a TCP connection: a 4-byte length, then the frame.
 
-Each frame passes a `Channel`, which encrypts it if there is a password. The buffer never grows beyond one frame of the
-maximum size: if a peer announces a larger one, `FrameReader` raises `PeerFault` before reading it.
+Each frame passes through a `Channel`, which encrypts it if there is a password. The buffer never grows beyond one frame
+of the maximum size: if a peer announces a larger one, `FrameReader` raises `PeerFault` before reading it.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from core.protocol.wire import FRAME_SIZE_MAX, decode
 
 LENGTH_SIZE = 4
 OVERHEAD = crypto_aead_chacha20poly1305_ietf_ABYTES + 1
-"""Bytes by which an encrypted frame is longer: authentication tag and marker."""
+"""The encryption overhead per frame in bytes: the authentication tag and the marker."""
 LAST, NOT_LAST = b"\1", b"\0"
 """Markers: whether the next frame uses the next key."""
 FRAMES_MAX = 1 << 26
-"""Frames under one key. The cipher would allow 2^32 frames of 256 GiB."""
+"""The maximum number of frames per key. The cipher would allow 2^32 frames of 256 GiB."""
 BYTES_MAX = 1 << 30
-"""Bytes under one key: a few seconds on a fast connection, a day on an ordinary one."""
+"""The maximum number of bytes per key: a few seconds on a fast connection, a day on an ordinary one."""
 AGE_MAX_S = 3600.0
 """How long a key is used. Heartbeats ensure that there is a frame that can carry the marker."""
 NONCE_SIZE = 12
@@ -41,7 +41,7 @@ class Channel(Protocol):
     """Encrypts and decrypts the frames of one connection."""
 
     overhead: int
-    """Bytes by which a sealed frame is longer than the frame itself."""
+    """The encryption overhead per frame in bytes."""
 
     def seal(self, frame: bytes) -> bytes:
         """Encrypt a frame."""
@@ -112,10 +112,12 @@ class EncryptedChannel:
     def __init__(self, control: bytes, *, is_dialler: bool, now: Callable[[], float] = time.monotonic) -> None:
         """Derive the first keys from `control`, 32 bytes of the handshake. `now` returns seconds of a monotonic
         clock."""
-        ours, theirs = (FROM_DIALLER, FROM_ACCEPTOR) if is_dialler else (FROM_ACCEPTOR, FROM_DIALLER)
+        send_direction, receive_direction = (
+            (FROM_DIALLER, FROM_ACCEPTOR) if is_dialler else (FROM_ACCEPTOR, FROM_DIALLER)
+        )
         self._now = now
-        self._out = _Direction(control, ours, now())
-        self._in = _Direction(control, theirs, now())
+        self._out = _Direction(control, send_direction, now())
+        self._in = _Direction(control, receive_direction, now())
 
     @property
     def epochs(self) -> tuple[int, int]:
@@ -136,19 +138,19 @@ class EncryptedChannel:
 
     def open(self, sealed: bytes) -> bytes:
         """Decrypt a frame. Raises: PeerFault when it is not from the peer, or out of order."""
-        into = self._in
+        inbound = self._in
         if len(sealed) < OVERHEAD:
             raise PeerFault(f"encrypted frame is too short: {len(sealed)} bytes (minimum {OVERHEAD})")
         try:
-            plain = crypto_aead_chacha20poly1305_ietf_decrypt(sealed, None, into.nonce(), into.key)
+            plaintext = crypto_aead_chacha20poly1305_ietf_decrypt(sealed, None, inbound.nonce(), inbound.key)
         except CryptoError:
             raise PeerFault("frame failed authentication: it is forged, corrupted or out of order") from None
-        marker, frame = plain[:1], plain[1:]
+        marker, frame = plaintext[:1], plaintext[1:]
         if marker not in (LAST, NOT_LAST):
             raise PeerFault(f"unknown marker {marker[0]} in an encrypted frame")
-        into.used(len(frame))
+        inbound.used(len(frame))
         if marker == LAST:
-            into.advance(self._now())
+            inbound.advance(self._now())
         return frame
 
 

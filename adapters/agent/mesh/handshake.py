@@ -107,10 +107,10 @@ class Refused:
     """The handshake has failed."""
 
     reason: str
-    """For people."""
+    """A message for the user."""
     code: Problem = field(default=Problem.UNKNOWN, compare=False)
     peer_has_two: bool = field(default=False, compare=False)
-    """The acceptor has another password than the one that it has used."""
+    """Whether the acceptor has a second password, besides the one that it used."""
 
     @property
     def is_password_mismatch(self) -> bool:
@@ -132,8 +132,8 @@ class Handshake:
     def __init__(
         self, *, is_dialler: bool, key: bytes | None, old: Keys = (), attempt: int = 0, entropy: Entropy = os.urandom
     ) -> None:
-        """`key` is the key derived from the password, None without a password; `old` may hold a second one. `attempt`
-        counts the calls of a dialler. Tests replace `entropy`."""
+        """`key` is derived from the password, or None without one; `old` may hold a second key. `attempt` is the index
+        of the dialler's attempt. Tests replace `entropy`."""
         self._is_dialler = is_dialler
         self._keys = (key, *old)
         self._entropy = entropy
@@ -193,7 +193,7 @@ class Handshake:
         return _refusing_preamble(HAS_PASSWORD | THROTTLED)
 
     def _use(self, key: bytes | None, flags: int) -> None:
-        """Settle on one of our keys, and make the preamble."""
+        """Select one of our keys, and build the preamble."""
         self._by_old_password = key != self._keys[0]
         flags |= 0 if key is None else HAS_PASSWORD
         self._preamble = MAGIC + bytes((VERSION_MIN, VERSION_MAX, flags)) + self._entropy(RANDOM_SIZE)
@@ -224,15 +224,15 @@ class Handshake:
 
     def _on_preamble(self, data: bytes) -> bytes:
         data = self._their_versions + data
-        least, greatest, flags = data[:3]
+        lowest, highest, flags = data[:3]
         has_password, self._peer_has_two = bool(flags & HAS_PASSWORD), bool(flags & HAS_TWO)
         if not self._is_dialler:
             key = acceptor_key(self._keys, has_password=has_password, wants_new=bool(flags & WANTS_NEW))
             self._use(key, HAS_TWO * (len(self._keys) > 1 and all(self._keys)))
         reply = b"" if self._is_dialler else self._preamble
-        if max(least, VERSION_MIN) > min(greatest, VERSION_MAX):
-            ours = f"{VERSION_MIN}..{VERSION_MAX}"
-            reason = f"incompatible handshake versions: the peer supports {least}..{greatest}, this host {ours}"
+        if max(lowest, VERSION_MIN) > min(highest, VERSION_MAX):
+            supported = f"{VERSION_MIN}..{VERSION_MAX}"
+            reason = f"incompatible handshake versions: the peer supports {lowest}..{highest}, this host {supported}"
             self._refuse(Problem.VERSION_MISMATCH, reason)
         elif self._is_dialler and flags & THROTTLED:
             self._refuse(Problem.THROTTLED, PEER_THROTTLES)
@@ -241,7 +241,7 @@ class Handshake:
         elif data[-RANDOM_SIZE:] == self._preamble[-RANDOM_SIZE:]:
             self._refuse(Problem.NOT_A_PEER, "handshake failed: the peer reflected our own message")
         else:
-            self._version = min(greatest, VERSION_MAX)
+            self._version = min(highest, VERSION_MAX)
             first, second = (self._preamble, MAGIC + data) if self._is_dialler else (MAGIC + data, self._preamble)
             self._transcript = first + second
             if has_password:

@@ -1,11 +1,11 @@
-"""Keeps the secret of each session, so that the data path can derive its encryption keys.
+"""Stores the secret of each session, from which the datapath derives its encryption keys.
 
-`Transport` adds the secret of each new connection, and this host's address on it, to which the neighbour sends. The
-kernel driver looks both up by the name of the session. Secrets exist only in memory: events, facts, logs and recordings
-contain only the names. Any thread may call.
+`Transport` adds the secret of each new connection, together with the connection's local address, to which the neighbour
+sends. The kernel driver looks up both by session name. Secrets exist only in memory: events, facts, logs and recordings
+contain only the names. All methods are thread-safe.
 
-A secret is kept as long as a connection uses it, and `GRACE_S` longer. Frames may still be under way, and tunnels
-outlive the connection until their replacement is ready.
+A secret is kept while a connection uses it and for `GRACE_S` afterwards, because frames may still be in flight, and
+tunnels outlive the connection until their replacement is ready.
 """
 
 from __future__ import annotations

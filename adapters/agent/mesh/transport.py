@@ -63,7 +63,7 @@ KEEPALIVE = ((socket.TCP_KEEPIDLE, 15), (socket.TCP_KEEPINTVL, 5), (socket.TCP_K
 
 
 class TransportError(StartError):
-    """The agent cannot listen for connections; the text says why and what to do."""
+    """The agent cannot listen for connections; the message says why and what to do."""
 
 
 @dataclass(slots=True)
@@ -145,7 +145,7 @@ class Transport(AgentPart):
         except OSError as error:
             hint = "check --host"
             if error.errno == errno.EADDRINUSE:
-                hint = f"see what uses it with 'ss -ltnp sport = :{self._port}', or choose another with --port"
+                hint = f"find the process with 'ss -ltnp sport = :{self._port}', or choose another port with --port"
             where = HostPort(self._host or "*", self._port)
             raise TransportError(f"cannot listen on TCP {where}: {_error_text(error)}; {hint}") from error
 
@@ -179,7 +179,7 @@ class Transport(AgentPart):
         connection.writer.write(packed(connection.channel.seal(self._encoded[1])))
         unsent = connection.writer.transport.get_write_buffer_size()
         if unsent > UNSENT_SIZE_MAX:
-            reason = f"peer reads too slowly: {unsent} bytes wait for it, {UNSENT_SIZE_MAX} are the limit"
+            reason = f"peer reads too slowly: {unsent} bytes are queued (limit {UNSENT_SIZE_MAX})"
             self._disconnect(link, reason, Problem.CONNECTION_STALLED)
 
     def hangup(self, link: LinkId) -> None:
@@ -191,7 +191,7 @@ class Transport(AgentPart):
             self._spawn(_close(connection.reader, connection.writer), self._closing)
 
     def _hang_up(self, effect: Hangup) -> None:
-        self._note(LogLevel.INFO, f"link {effect.link}: hanging up: {effect.reason}")
+        self._note(LogLevel.INFO, f"link {effect.link}: closing the connection: {effect.reason}")
         self.hangup(effect.link)
 
     async def _dial(self, target: str) -> None:

@@ -37,10 +37,10 @@ Ask = Callable[[Callable[[RequestId], Event]], Awaitable[Ok | Refusal]]
 class Connector:
     """Connects containers for the plugins of one agent."""
 
-    def __init__(self, state: AttachmentReader, ask: Ask, tell: Callable[[Event], None]) -> None:
+    def __init__(self, state: AttachmentReader, ask: Ask, report: Callable[[Event], None]) -> None:
         self._state = state
         self._ask = ask
-        self._tell = tell
+        self._report = report
         self.turns = KeyedLocks()
         """Per-interface locks that serialise requests. Callers of `connect` and `detach` must hold the lock."""
 
@@ -49,7 +49,7 @@ class Connector:
         attachment: AttachmentId,
         netns: str,
         network: str,
-        asked: RequestedInterface,
+        requested: RequestedInterface,
         find_workload: Callable[[], Awaitable[SetWorkload | None]] | None = None,
     ) -> Result:
         """Attach a container; `network` is the runtime's name for the network.
@@ -59,21 +59,23 @@ class Connector:
         """
         await self.detach(attachment)
         container, ifname = attachment
-        needs_none = asked.gateway or (asked.routes is not None and all(gateway for _, gateway in asked.routes))
-        gateways = {} if needs_none else await self.gateways(asked.addresses)
+        has_own_gateways = requested.gateway or (
+            requested.routes is not None and all(gateway for _, gateway in requested.routes)
+        )
+        gateways = {} if has_own_gateways else await self.gateways(requested.addresses)
         # The kernel accepts one route per destination, so a second network leaves the default route to the first.
         others = self._state.routed_by_others(attachment)
-        routes = tuple(route for route in _routes(asked, gateways) if route[0] not in others)
+        routes = tuple(route for route in _routes(requested, gateways) if route[0] not in others)
         texts = tuple(f"{to} {gateway}" for to, gateway in routes)
         event = AttachRequested(
             RequestId(0),
             *attachment,
             netns,
-            asked.addresses,
+            requested.addresses,
             multicast_route=False,
-            names=asked.names,
-            mac=asked.mac,
-            settings=InterfaceRecord(network, texts, asked.mtu, asked.limits),
+            names=requested.names,
+            mac=requested.mac,
+            settings=InterfaceRecord(network, texts, requested.mtu, requested.limits),
             # Looked up last: earlier label changes are included, and later ones find the request.
             workload=None if find_workload is None else await find_workload(),
         )
@@ -81,10 +83,10 @@ class Connector:
         record = self._state.attachment(attachment)
         if record is None:
             raise CniError(TRY_AGAIN, f"{container} has exited")
-        mtu = min(asked.mtu or self._state.config.mtu, self._state.config.mtu)
+        mtu = min(requested.mtu or self._state.config.mtu, self._state.config.mtu)
         interfaces = (Interface(host_ifname(*attachment), mtu=mtu), Interface(ifname, record.mac, mtu, netns))
-        with_gateway = tuple((cidr, asked.gateway or gateways.get(":" in cidr, "")) for cidr in addresses)
-        return Result(interfaces, with_gateway, routes, asked.dns)
+        with_gateway = tuple((cidr, requested.gateway or gateways.get(":" in cidr, "")) for cidr in addresses)
+        return Result(interfaces, with_gateway, routes, requested.dns)
 
     async def _attach(self, event: AttachRequested) -> tuple[str, ...]:
         """Attach an interface; return its addresses. Raises: CniError."""
@@ -105,22 +107,29 @@ class Connector:
         subnets = tuple(_subnet(text) for text in addresses) or tuple(map(str, self._state.config.subnets))
         universe = self._state.config.universe
         async with self.turns.at(*EXPOSED):
-            found = self._state.exposed()
+            exposed = self._state.exposed()
             missing = tuple(
                 f"net:{subnet}"
                 for subnet in subnets
-                if not any(cidr_of(cidr).address in subnet_of(subnet) for cidr in found)
+                if not any(cidr_of(cidr).address in subnet_of(subnet) for cidr in exposed)
                 and universe is not None
                 and universe.clip(subnet_of(subnet)) is not None
             )
             if missing:
                 await self._attach(AttachRequested(RequestId(0), *EXPOSED, HOST_NETNS, missing, multicast_route=False))
-                found = self._state.exposed()
+                exposed = self._state.exposed()
         gateways = dict[bool, str]()
-        nearest = sorted(found, key=lambda cidr: not any(cidr_of(cidr).address in subnet_of(one) for one in subnets))
+        nearest = sorted(
+            exposed,
+            key=lambda cidr: not any(cidr_of(cidr).address in subnet_of(subnet_text) for subnet_text in subnets),
+        )
         for cidr in nearest:
             gateways.setdefault(":" in cidr, cidr.partition("/")[0])
-        return {is_ipv6: gateways[is_ipv6] for is_ipv6 in gateways if any((":" in one) == is_ipv6 for one in subnets)}
+        return {
+            is_ipv6: gateways[is_ipv6]
+            for is_ipv6 in gateways
+            if any((":" in subnet_text) == is_ipv6 for subnet_text in subnets)
+        }
 
     async def expose(self, address: str = "") -> None:
         """Assign the host an overlay address: `address` if given, and one in each default subnet where it has none.
@@ -148,7 +157,7 @@ class Connector:
         """Like `remove`, for a caller that holds the lock, such as after a failed `connect`. Raises: CniError."""
         await self.detach(attachment, is_chosen=is_chosen)
         if not self._state.interfaces_of(attachment[0]):
-            self._tell(ContainerGone(attachment[0]))
+            self._report(ContainerGone(attachment[0]))
 
     async def detach(self, attachment: AttachmentId, *, is_chosen: bool = False) -> None:
         """Remove an interface if it exists. Raises: CniError."""
@@ -158,8 +167,8 @@ class Connector:
                 raise CniError(TRY_AGAIN, f"{attachment[1]} of {attachment[0]} has not been removed yet: {why}")
             record = self._state.attachment(attachment)
             addresses = () if record is None else record.addresses
-            asked = DetachRequested(RequestId(0), *attachment, addresses, is_ended=not is_chosen)
-            reply = await self._ask(lambda number: replace(asked, request=number))  # noqa: B023
+            event = DetachRequested(RequestId(0), *attachment, addresses, is_ended=not is_chosen)
+            reply = await self._ask(lambda number: replace(event, request=number))  # noqa: B023
             if isinstance(reply, Refusal):
                 # Another request is changing the interface.
                 why = reply.why
@@ -171,10 +180,10 @@ def _subnet(text: str) -> str:
     return text.removeprefix("net:") if text.startswith("net:") else str(cidr_of(text).subnet)
 
 
-def _routes(asked: RequestedInterface, gateways: Mapping[bool, str]) -> tuple[tuple[str, str], ...]:
+def _routes(requested: RequestedInterface, gateways: Mapping[bool, str]) -> tuple[tuple[str, str], ...]:
     """Return destination and gateway of all routes that a container gets."""
-    if asked.routes is None:
-        through = {":" in asked.gateway: asked.gateway} if asked.gateway else gateways
-        return tuple((DEFAULT_ROUTES[is_ipv6], gateway) for is_ipv6, gateway in through.items())
-    complete = ((to, gateway or asked.gateway or gateways.get(":" in to, "")) for to, gateway in asked.routes)
+    if requested.routes is None:
+        by_family = {":" in requested.gateway: requested.gateway} if requested.gateway else gateways
+        return tuple((DEFAULT_ROUTES[is_ipv6], gateway) for is_ipv6, gateway in by_family.items())
+    complete = ((to, gateway or requested.gateway or gateways.get(":" in to, "")) for to, gateway in requested.routes)
     return tuple((to, gateway) for to, gateway in complete if gateway)

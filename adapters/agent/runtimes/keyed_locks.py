@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 
 @dataclass(slots=True)
-class _Turn:
+class _CountedLock:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     count: int = 0
     """The number of requests that hold or await the lock."""
@@ -19,17 +19,17 @@ class KeyedLocks:
     """One lock for each key that is in use."""
 
     def __init__(self) -> None:
-        self._turns: dict[tuple[str, ...], _Turn] = {}
+        self._turns: dict[tuple[str, ...], _CountedLock] = {}
 
     @asynccontextmanager
-    async def at(self, *thing: str) -> AsyncIterator[None]:
+    async def at(self, *key: str) -> AsyncIterator[None]:
         """Hold the lock for a key within this context."""
-        turn = self._turns.setdefault(thing, _Turn())
-        turn.count += 1
+        entry = self._turns.setdefault(key, _CountedLock())
+        entry.count += 1
         try:
-            async with turn.lock:
+            async with entry.lock:
                 yield
         finally:
-            turn.count -= 1
-            if not turn.count:
-                del self._turns[thing]
+            entry.count -= 1
+            if not entry.count:
+                del self._turns[key]

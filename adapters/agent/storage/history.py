@@ -79,11 +79,11 @@ class History:
         for _ in range(2):
             # If the file is damaged, the first attempt deletes it and the second one creates a new one.
             self.trouble = ""
-            self._with_disk_errors_noted(self._open)
+            self._catching_disk_errors(self._open)
         if heads != self._heads and self._heads:
             self._gap = "the agent was stopped before it could write the history, or its journal was replaced"
         if heads != self._heads or not self._segment_first:
-            self._with_disk_errors_noted(lambda: self._begin_segment(at_ms))
+            self._catching_disk_errors(lambda: self._begin_segment(at_ms))
 
     def append(self, commits: Sequence[tuple[int, Persist]]) -> None:
         """Write commits, each with its time on the wall clock. The journal must contain no newer ones.
@@ -96,19 +96,19 @@ class History:
         if self._database is None or self.trouble or self._segment_first == 0:
             self.trouble = ""
             if self._database is None:
-                self._with_disk_errors_noted(self._open)
-            self._with_disk_errors_noted(lambda: self._begin_segment(at_ms))
+                self._catching_disk_errors(self._open)
+            self._catching_disk_errors(lambda: self._begin_segment(at_ms))
             return
-        news = self._new_deltas(commits)
-        if not news:
+        entries = self._new_deltas(commits)
+        if not entries:
             return
         is_long = self._size - self._segment_base_size >= max(self._size_max // SEGMENTS, self._segment_base_size)
         is_old = not 0 <= at_ms - self._segment_began_ms < AGE_MAX_MS // SEGMENTS
         if is_long or is_old:
             self._gap = ""
-            self._with_disk_errors_noted(lambda: self._begin_segment(at_ms))
+            self._catching_disk_errors(lambda: self._begin_segment(at_ms))
         else:
-            self._with_disk_errors_noted(lambda: self._append(news))
+            self._catching_disk_errors(lambda: self._append(entries))
 
     def close(self) -> None:
         """Close the file."""
@@ -118,48 +118,48 @@ class History:
 
     def _new_deltas(self, commits: Sequence[tuple[int, Persist]]) -> list[News]:
         """Return the commits without the deltas that the journal contained already."""
-        held: dict[Origin, int] = {}
-        found: list[News] = []
+        latest_seq: dict[Origin, int] = {}
+        fresh: list[News] = []
         for at_ms, persist in commits:
             deltas = []
             for delta in persist.deltas:
-                if delta.head.seq > held.get(delta.origin, self._heads.get(delta.origin, (0, 0))[0]):
+                if delta.head.seq > latest_seq.get(delta.origin, self._heads.get(delta.origin, (0, 0))[0]):
                     deltas.append(delta)
-                    held[delta.origin] = delta.head.seq
-            held.update(dict.fromkeys(persist.dropped, 0))
+                    latest_seq[delta.origin] = delta.head.seq
+            latest_seq.update(dict.fromkeys(persist.dropped, 0))
             if deltas or persist.dropped:
-                found.append((at_ms, deltas, persist.dropped))
-        return found
+                fresh.append((at_ms, deltas, persist.dropped))
+        return fresh
 
-    def _append(self, news: list[News]) -> None:
+    def _append(self, entries: list[News]) -> None:
         database = self._database
         assert database is not None, "the database must be open"
         number, size, rows = self._number, 0, []
-        touched: Heads = {}
-        gone: dict[Origin, None] = {}
-        for at_ms, deltas, dropped in news:
+        updated: Heads = {}
+        deleted: dict[Origin, None] = {}
+        for at_ms, deltas, dropped in entries:
             number += 1
             body = encode_entry(deltas, dropped)
             size += len(body) + ENTRY_OVERHEAD
             rows.append((number, at_ms, body))
             for delta in deltas:
-                touched[delta.origin] = (delta.head.seq, delta.head.fingerprint)
+                updated[delta.origin] = (delta.head.seq, delta.head.fingerprint)
             for origin in dropped:
-                touched.pop(origin, None)
-                gone[origin] = None
+                updated.pop(origin, None)
+                deleted[origin] = None
         database.execute("BEGIN IMMEDIATE")
         database.executemany("INSERT INTO entries VALUES (?, ?, ?)", rows)
         database.execute(
             "UPDATE segments SET size = size + ?, least_ms = min(least_ms, ?) WHERE first = ?",
-            (size, min(at_ms for at_ms, _, _ in news), self._segment_first),
+            (size, min(at_ms for at_ms, _, _ in entries), self._segment_first),
         )
-        database.executemany("DELETE FROM heads WHERE peer = ? AND incarnation = ?", list(gone))
-        self._write_heads(touched)
+        database.executemany("DELETE FROM heads WHERE peer = ? AND incarnation = ?", list(deleted))
+        self._write_heads(updated)
         database.execute("COMMIT")
         self._number, self._size = number, self._size + size
-        for origin in gone:
+        for origin in deleted:
             self._heads.pop(origin, None)
-        self._heads.update(touched)
+        self._heads.update(updated)
 
     def _begin_segment(self, at_ms: int) -> None:
         """Start a segment with a snapshot of the journal, and delete segments beyond the maximum size or age."""
@@ -184,16 +184,16 @@ class History:
         database.execute("INSERT INTO segments VALUES (?, ?, ?, ?, ?, ?)", (first, at_ms, at_ms, size, size, self._gap))
         database.execute("DELETE FROM heads")
         self._write_heads(heads)
-        self._forget(at_ms)
+        self._expire_segments(at_ms)
         database.execute("COMMIT")
         self._heads, self._number, self._segment_first, self._gap = heads, number, first, ""
         self._segment_began_ms, self._segment_base_size, self._size = at_ms, size, size
 
-    def _forget(self, at_ms: int) -> None:
+    def _expire_segments(self, at_ms: int) -> None:
         database = self._database
         assert database is not None, "the database must be open"
-        found = database.execute("SELECT first, at_ms, size FROM segments ORDER BY first").fetchall()
-        segments = [typed(row, int, int, int) for row in found]
+        rows = database.execute("SELECT first, at_ms, size FROM segments ORDER BY first").fetchall()
+        segments = [typed(row, int, int, int) for row in rows]
         total = sum(size for _, _, size in segments)
         kept = 0
         # A segment is still needed if the next one begins after the oldest time that is kept.
@@ -213,7 +213,7 @@ class History:
             ],
         )
 
-    def _with_disk_errors_noted(self, work: Callable[[], None]) -> None:
+    def _catching_disk_errors(self, work: Callable[[], None]) -> None:
         """Call `work`. On a disk error, roll back its transaction and set `trouble`."""
         if self.trouble:
             return
@@ -257,9 +257,12 @@ class History:
             raise
 
     def _load(self, database: sqlite3.Connection) -> None:
-        found = database.execute("SELECT peer, incarnation, seq, fingerprint FROM heads").fetchall()
-        rows = [typed(row, str, int, int, bytes) for row in found]
-        self._heads = {Origin(peer, life): (seq, int.from_bytes(mark, "big")) for peer, life, seq, mark in rows}
+        stored = database.execute("SELECT peer, incarnation, seq, fingerprint FROM heads").fetchall()
+        rows = [typed(row, str, int, int, bytes) for row in stored]
+        self._heads = {
+            Origin(peer, incarnation): (seq, int.from_bytes(fingerprint, "big"))
+            for peer, incarnation, seq, fingerprint in rows
+        }
         self._number = database.execute("SELECT coalesce(max(number), 0) FROM entries").fetchone()[0]
         last = database.execute("SELECT first, at_ms, base, size FROM segments ORDER BY first DESC LIMIT 1").fetchone()
         if last is not None:

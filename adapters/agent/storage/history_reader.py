@@ -80,17 +80,17 @@ def past(path: Path, at_ms: int) -> Past:
         segments = _segments(database)
         if not segments:
             raise HistoryError("the history is empty")
-        fitting = [index for index, segment in enumerate(segments) if segment[2] <= at_ms]
-        if not fitting:
+        candidates = [index for index, segment in enumerate(segments) if segment[2] <= at_ms]
+        if not candidates:
             raise HistoryError(f"the history of this host begins at {utc_text(segments[0][1])} UTC")
-        index = fitting[-1]
+        index = candidates[-1]
         end = segments[index + 1][0] if index + 1 < len(segments) else 1 << 62
         rows = database.execute(
             "SELECT number, at_ms, body FROM entries WHERE number >= ? AND number < ? ORDER BY number",
             (segments[index][0], end),
         ).fetchall()
         rows = [typed(row, int, int, bytes) for row in rows]
-        last = max((place for place, row in enumerate(rows) if row[1] <= at_ms), default=-1)
+        last = max((position for position, row in enumerate(rows) if row[1] <= at_ms), default=-1)
         if last < 0:
             raise HistoryError("the history is damaged: entries for that time are missing")
         gap = ""
@@ -126,23 +126,23 @@ def learnt(path: Path, key_parts: Sequence[str], *, until: int | None = None) ->
 
     Entries after the number `until` are ignored. O(size of the file). Raises: HistoryError.
     """
-    found: dict[tuple[Origin, int], HistoryFact] = {}
+    matches: dict[tuple[Origin, int], HistoryFact] = {}
     with _open(path) as database:
         first = {row[0] for row in database.execute("SELECT first FROM segments")}
-        begun = min(first, default=0)
+        oldest = min(first, default=0)
         condition = " OR ".join("instr(body, ?)" for _ in key_parts)
         rows = database.execute(
             f"SELECT number, at_ms, body FROM entries WHERE number <= ? AND ({condition}) ORDER BY number",
-            (1 << 62 if until is None else until, *(needle.encode() for needle in key_parts)),
+            (1 << 62 if until is None else until, *(part.encode() for part in key_parts)),
         )
-        begun_ms = database.execute("SELECT at_ms FROM segments WHERE first = ?", (begun,)).fetchone()
+        oldest_ms = database.execute("SELECT at_ms FROM segments WHERE first = ?", (oldest,)).fetchone()
         for number, at_ms, body in rows:
-            is_older = begun_ms is not None and at_ms == begun_ms[0]
+            is_older = oldest_ms is not None and at_ms == oldest_ms[0]
             for origin, fact in _facts_about(number, body, key_parts):
-                found.setdefault((origin, fact.seq), HistoryFact(number, at_ms, is_older, origin, fact))
-            if len(found) > LEARNT_MAX:
+                matches.setdefault((origin, fact.seq), HistoryFact(number, at_ms, is_older, origin, fact))
+            if len(matches) > LEARNT_MAX:
                 raise HistoryError(f"more than {LEARNT_MAX} facts match; narrow the query")
-    return tuple(found.values())
+    return tuple(matches.values())
 
 
 def _segments(database: sqlite3.Connection) -> list[tuple[int, int, int, str]]:
@@ -158,7 +158,7 @@ def _facts_about(number: int, body: bytes, key_parts: Sequence[str]) -> Iterator
         for peer, incarnation, _since, _seq, _floor, _mark, facts in deltas:
             for fact in facts:
                 key = fact[1]
-                if any(needle in key for needle in key_parts):
+                if any(part in key for part in key_parts):
                     yield Origin(peer, incarnation), Fact(*fact)
     except (ValueError, TypeError, LookupError, msgpack.UnpackException) as error:
         raise HistoryError(f"the history is damaged at entry {number}: {error}") from None
@@ -170,27 +170,27 @@ def _apply_entries(bodies: Sequence[bytes]) -> tuple[Delta, ...]:
     for body in bodies:
         deltas, dropped = _deltas(0, body)
         for delta in deltas:
-            held = streams.get(delta.origin)
-            if held is not None and delta.head.seq <= held.head.seq:
+            replayed = streams.get(delta.origin)
+            if replayed is not None and delta.head.seq <= replayed.head.seq:
                 continue
-            if held is None or delta.since == 0:
-                held = streams[delta.origin] = _Stream(delta.head)
-            held.head = delta.head
+            if replayed is None or delta.since == 0:
+                replayed = streams[delta.origin] = _Stream(delta.head)
+            replayed.head = delta.head
             for fact in delta.facts:
                 # Move the key to the end, because facts are ordered by sequence number.
-                held.facts.pop(fact.key, None)
-                held.facts[fact.key] = fact
+                replayed.facts.pop(fact.key, None)
+                replayed.facts[fact.key] = fact
         for origin in dropped:
             streams.pop(origin, None)
-    store, whole = Store(), []
+    store, complete = Store(), []
     for origin, stream in sorted(streams.items()):
         floor = stream.head.floor
         facts = tuple(fact for fact in stream.facts.values() if fact.body is not None or fact.seq > floor)
         delta = Delta(origin, 0, stream.head, tuple(sorted(facts, key=_seq)))
         if not isinstance(store.join(delta), Joined):
             raise HistoryError(f"the history is damaged: checksum mismatch in the facts of {origin.peer}")
-        whole.append(delta)
-    return tuple(whole)
+        complete.append(delta)
+    return tuple(complete)
 
 
 def _deltas(number: int, body: bytes) -> tuple[list[Delta], list[Origin]]:
@@ -201,8 +201,10 @@ def _deltas(number: int, body: bytes) -> tuple[list[Delta], list[Origin]]:
         raise HistoryError(f"the history is damaged at entry {number}: {error}") from None
 
 
-def _delta(peer: str, incarnation: int, since: int, seq: int, floor: int, mark: bytes, facts: list[Any]) -> Delta:
-    head = StreamHead(seq, floor, int.from_bytes(mark, "big"))
+def _delta(
+    peer: str, incarnation: int, since: int, seq: int, floor: int, fingerprint: bytes, facts: list[Any]
+) -> Delta:
+    head = StreamHead(seq, floor, int.from_bytes(fingerprint, "big"))
     return Delta(Origin(peer, incarnation), since, head, tuple(Fact(*values) for values in facts))
 
 

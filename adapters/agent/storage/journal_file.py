@@ -1,17 +1,17 @@
-"""The file of the journal: an SQLite database with one row for each fact and each stream.
+"""The journal's storage: a SQLite database with one row per fact and one per fact stream.
 
-`adapters/agent/storage/journal.py` opens it, commits to it and closes it; threads, the queue and the lock are there.
-With one row for each fact, the cost of a commit depends on the size of the change, not on the size of the store.
+`journal.py` opens it, commits to it and closes it, and has the thread, the queue and the lock. With one row per fact,
+the cost of a commit depends on the size of the change, not on the size of the store.
 
-Invariant: after the same deltas, the file holds the same facts of a stream as `Store.join` would. So a delta that does
-not connect to the facts in the file is refused, together with everything in the same commit.
+Invariant: after the same deltas, the file holds the same facts of a stream as `Store.join` would. A delta that would
+leave a gap is therefore rejected, together with the rest of its commit.
 
-When the file is opened, every stream is verified against its head, and the head against a checksum. A damaged stream of
-another host is deleted, because gossip will bring it again. If a stream of this host is damaged, this host begins a new
+When the file is opened, every stream is verified against its head, and the head against a checksum. A corrupt stream of
+another host is deleted, because gossip will restore it. If this host's own stream is corrupt, the host starts a new
 incarnation.
 
-If the disk is full or read-only, the agent still starts, from a copy of the file in memory (`UnwritableJournalFile`),
-and each commit fails until the file itself can be opened.
+If the disk is full or read-only, the agent still starts from an in-memory copy (`UnwritableJournalFile`), and each
+commit fails until the file can be opened for writing.
 """
 
 from __future__ import annotations
@@ -36,17 +36,18 @@ from crdt.fact import Delta, Fact, Origin, StreamHead
 from crdt.store import Joined, Store
 
 APPLICATION_ID = 0x57454156
-"""`WEAV`: by this number `file` and weavenet recognise a journal among other databases."""
+"""`WEAV` in ASCII: the SQLite `application_id` that identifies a journal."""
 SCHEMA_VERSION = 1
 FINGERPRINT_SIZE = 16
 INCARNATION_MAX = 1 << 40
-"""In seconds. No clock and no count reaches this, so a higher number is damaged, and must not be continued."""
+"""In seconds. Neither a clock nor a counter reaches this, so a higher number is corrupt and must not be continued."""
 BUSY_S = 2.0
 """How long to wait if an administrator has a transaction open on the file."""
 WAL_KEPT_SIZE = 4 * 1024 * 1024
-"""Bytes that the write-ahead log may keep after a burst. SQLite's automatic checkpoints begin at the same size."""
+"""The size to which the write-ahead log is truncated after a burst. SQLite's automatic checkpoints start at this
+size."""
 SET_ASIDE_MAX = 16
-"""Damaged files that are kept for an examination. When there are more, the newest replaces the last one."""
+"""The number of corrupt files that are kept for analysis. Beyond that, the newest replaces the last one."""
 
 _SCHEMA = (
     "CREATE TABLE self (peer TEXT NOT NULL, incarnation INTEGER NOT NULL, checksum BLOB NOT NULL)",
@@ -57,7 +58,7 @@ _SCHEMA = (
     "body BLOB, PRIMARY KEY (stream, key)) WITHOUT ROWID",
     "CREATE INDEX deletions ON facts (stream, seq) WHERE body IS NULL",
 )
-_MACHINE_ERRORS = frozenset(
+_ENVIRONMENT_ERRORS = frozenset(
     (
         sqlite3.SQLITE_AUTH,
         sqlite3.SQLITE_BUSY,
@@ -70,13 +71,13 @@ _MACHINE_ERRORS = frozenset(
         sqlite3.SQLITE_READONLY,
     )
 )
-"""Errors that come from the machine, and do not mean that the file is damaged."""
+"""Errors that are caused by the environment, and do not mean that the file is corrupt."""
 UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 """Errors of a disk that can be read, but not written."""
 
 
 class JournalError(StartError):
-    """The journal cannot be used; the text says what to do."""
+    """The journal cannot be used; the message gives the remedy."""
 
 
 class _Damaged(Exception):
@@ -84,7 +85,7 @@ class _Damaged(Exception):
 
 
 class _Refused(Exception):
-    """A commit does not connect to the facts in the file; the disk works."""
+    """A commit would leave a gap in a stream. This is not a disk error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,14 +118,14 @@ class JournalFile:
 
         Raises: JournalError when the disk reports an error, unless it only refuses to write and the file is intact.
         """
-        born = max(wall_ms // 1000, 1)
+        new_incarnation = max(wall_ms // 1000, 1)
         try:
-            return _open_or_replace(path, peer, born)
+            return _open_or_replace(path, peer, new_incarnation)
         except (sqlite3.Error, OSError) as error:
-            copy = _open_copy(path, peer, born) if _is_unwritable(error) else None
+            copy = _open_copy(path, peer, new_incarnation) if _is_unwritable(error) else None
             if copy is None:
-                raise JournalError(_open_trouble(path, error)) from None
-            note = f"{_open_trouble(path, error)}; until then containers stay connected, but changes are refused"
+                raise JournalError(_open_error_text(path, error)) from None
+            note = f"{_open_error_text(path, error)}; until then containers stay connected, but changes are refused"
             return replace(copy, file=UnwritableJournalFile(path, copy), notes=(*copy.notes, note))
 
     def commit(self, persists: Sequence[Persist]) -> list[str | None]:
@@ -177,12 +178,12 @@ class JournalFile:
         row = database.execute(
             "SELECT id, seq FROM streams WHERE peer = ? AND incarnation = ?", (origin.peer, origin.incarnation)
         ).fetchone()
-        stream, held = (None, 0) if row is None else row
-        if head.seq <= held:
+        stream, stored_seq = (None, 0) if row is None else row
+        if head.seq <= stored_seq:
             return
-        if delta.since > held:
+        if delta.since > stored_seq:
             raise _Refused(
-                f"journal {self._path}: facts {held + 1} to {delta.since} of {origin.peer} are missing, "
+                f"journal {self._path}: facts {stored_seq + 1} to {delta.since} of {origin.peer} are missing, "
                 "because an earlier commit failed"
             )
         values = (
@@ -207,7 +208,7 @@ class JournalFile:
             [
                 (stream, fact.key, fact.seq, fact.kind, fact.body)
                 for fact in delta.facts
-                if delta.since == 0 or fact.seq > held
+                if delta.since == 0 or fact.seq > stored_seq
             ],
         )
         database.execute("DELETE FROM facts WHERE stream = ? AND body IS NULL AND seq <= ?", (stream, head.floor))
@@ -219,10 +220,10 @@ class JournalFile:
         if row is not None:
             self._delete(row[0])
 
-    def recover(self, peer: PeerName, born: int, notes: tuple[str, ...]) -> OpenedJournal:
+    def recover(self, peer: PeerName, new_incarnation: int, notes: tuple[str, ...]) -> OpenedJournal:
         """Verify all streams, delete damaged ones, and write peer name and incarnation. Synced on return.
 
-        `born` is the number of the incarnation if a new one begins and the file contains no higher number.
+        `new_incarnation` is the number of the incarnation if a new one begins and the file contains no higher number.
 
         Raises: _Damaged when the file belongs to another peer, or its peer name is damaged.
         """
@@ -236,27 +237,27 @@ class JournalFile:
             raise _Damaged(f"it belongs to peer {row[0]}, but this host is {peer}")
         # The newest incarnation of this host is the present one. After a rollback of the journal, the replica continues
         # under a higher number.
-        present: int = max(row[1] if row else 0, _highest_incarnation(database, peer))
-        said, streams, store = list(notes), [], Store()
+        current: int = max(row[1] if row else 0, _highest_incarnation(database, peer))
+        messages, streams, store = list(notes), [], Store()
         is_new, has_own, has_lost = row is None, False, False
-        for stream, delta, is_sound in self._stored():
-            if is_sound and isinstance(store.join(delta), Joined):
+        for stream, delta, is_intact in self._stored():
+            if is_intact and isinstance(store.join(delta), Joined):
                 streams.append(delta)
-                has_own = has_own or delta.origin == Origin(peer, present)
+                has_own = has_own or delta.origin == Origin(peer, current)
                 continue
             self._delete(stream)
             has_lost = True
             text = f"journal {self._path}: discarded the facts of {delta.origin.peer}: checksum mismatch"
-            said.append(text)
+            messages.append(text)
         if has_lost and not has_own:
             # The lost stream may be ours, even if its row shows another name, because that may be damaged, too.
             is_new = True
-            said.append("this host starts a new incarnation and recovers its state from its peers")
-        incarnation = max(born, present + 1) if is_new else present
+            messages.append("this host starts a new incarnation and recovers its state from its peers")
+        incarnation = max(new_incarnation, current + 1) if is_new else current
         database.execute("DELETE FROM self")
         database.execute("INSERT INTO self VALUES (?, ?, ?)", (peer, incarnation, _checksum(peer, incarnation)))
         database.execute("COMMIT")
-        return OpenedJournal(self, Recovered(Origin(peer, incarnation), tuple(streams)), tuple(said))
+        return OpenedJournal(self, Recovered(Origin(peer, incarnation), tuple(streams)), tuple(messages))
 
     def _stored(self) -> Iterator[tuple[int, Delta, bool]]:
         """Yield for each stream: its row number, the stream as one delta, and whether its checksum is right."""
@@ -271,11 +272,11 @@ class JournalFile:
             rows = self._database.execute(
                 "SELECT seq, key, kind, body FROM facts WHERE stream = ? ORDER BY seq", (stream,)
             ).fetchall()
-            is_sound = all(is_typed(fact, int, str, str, (bytes, NoneType)) for fact in rows)
+            is_intact = all(is_typed(fact, int, str, str, (bytes, NoneType)) for fact in rows)
             fingerprint = int.from_bytes(packed, "big")
             head = StreamHead(seq, floor, fingerprint)
-            delta = Delta(Origin(peer, incarnation), 0, head, tuple(Fact(*fact) for fact in rows if is_sound))
-            yield stream, delta, is_sound and checksum == _checksum(peer, incarnation, seq, floor, fingerprint)
+            delta = Delta(Origin(peer, incarnation), 0, head, tuple(Fact(*fact) for fact in rows if is_intact))
+            yield stream, delta, is_intact and checksum == _checksum(peer, incarnation, seq, floor, fingerprint)
 
     def _delete(self, stream: int) -> None:
         self._database.execute("DELETE FROM facts WHERE stream = ?", (stream,))
@@ -297,7 +298,7 @@ class UnwritableJournalFile:
             try:
                 opened = _open_or_replace(self._path, PeerName(self._origin.peer), self._origin.incarnation)
             except (sqlite3.Error, OSError, JournalError) as error:
-                return [_open_trouble(self._path, error)] * len(persists)
+                return [_open_error_text(self._path, error)] * len(persists)
             self._file.close()
             self._file, self._is_copy = opened.file, False
         return self._file.commit(persists)
@@ -312,7 +313,7 @@ class UnwritableJournalFile:
 
 
 def trouble_text(path: Path, error: sqlite3.Error) -> str:
-    """Return what failed and what to do about it, for people."""
+    """Return a message that says what failed and what to do about it."""
     code = _primary_code(error)
     if code == sqlite3.SQLITE_FULL:
         return _full_text(path)
@@ -324,8 +325,8 @@ def trouble_text(path: Path, error: sqlite3.Error) -> str:
     return f"journal {path}: {error} ({name}); check the disk and the permissions of {path.parent}"
 
 
-def _open_trouble(path: Path, error: Exception) -> str:
-    """Return why the file cannot be opened and what to do about it, for people."""
+def _open_error_text(path: Path, error: Exception) -> str:
+    """Return a message that says why the file cannot be opened and what to do about it."""
     if isinstance(error, sqlite3.Error):
         # When SQLite cannot grow its shared-memory file, it reports an I/O error and not the full disk.
         is_full = getattr(error, "sqlite_errorname", "") == "SQLITE_IOERR_SHMSIZE"
@@ -347,17 +348,17 @@ def _is_unwritable(error: sqlite3.Error | OSError) -> bool:
     return _primary_code(error) in codes
 
 
-def _open_or_replace(path: Path, peer: PeerName, born: int) -> OpenedJournal:
+def _open_or_replace(path: Path, peer: PeerName, new_incarnation: int) -> OpenedJournal:
     """Open the file; replace it if it is damaged. Raises: sqlite3.Error, OSError, JournalError."""
     try:
-        return _open_or_create(path, peer, born, ())
+        return _open_or_create(path, peer, new_incarnation, ())
     except _Damaged as damage:
-        born = max(born, _incarnation_seen(path, peer) + 1)
+        new_incarnation = max(new_incarnation, _incarnation_seen(path, peer) + 1)
         note = _set_aside(path, str(damage))
-        return _open_or_create(path, peer, born, (note,))
+        return _open_or_create(path, peer, new_incarnation, (note,))
 
 
-def _open_copy(path: Path, peer: PeerName, born: int) -> OpenedJournal | None:
+def _open_copy(path: Path, peer: PeerName, new_incarnation: int) -> OpenedJournal | None:
     """Read the file into memory without writing to the disk. Return None unless it holds the stream of this host.
 
     Raises: JournalError when a newer version wrote the file.
@@ -371,7 +372,7 @@ def _open_copy(path: Path, peer: PeerName, born: int) -> OpenedJournal | None:
             source.execute("PRAGMA locking_mode = EXCLUSIVE")
             source.backup(copy._database)
         _check_schema(path, copy._database)
-        opened = copy.recover(peer, born, ())
+        opened = copy.recover(peer, new_incarnation, ())
     except (sqlite3.Error, UnicodeError, _Damaged):
         copy.close()
         return None
@@ -387,7 +388,7 @@ def _create(path: Path) -> None:
     path.chmod(0o600)
 
 
-def _open_or_create(path: Path, peer: PeerName, born: int, notes: tuple[str, ...]) -> OpenedJournal:
+def _open_or_create(path: Path, peer: PeerName, new_incarnation: int, notes: tuple[str, ...]) -> OpenedJournal:
     """Open the file, or create it.
 
     Raises: _Damaged; sqlite3.Error when the disk reports an error; JournalError when a newer version wrote the file.
@@ -398,11 +399,11 @@ def _open_or_create(path: Path, peer: PeerName, born: int, notes: tuple[str, ...
         ignore_strict(path, APPLICATION_ID)
         file = JournalFile(path)
         _check_schema(path, file._database)
-        return file.recover(peer, born, notes)
+        return file.recover(peer, new_incarnation, notes)
     except (sqlite3.Error, UnicodeError) as error:
         if file is not None:
             file.close()
-        if isinstance(error, sqlite3.Error) and _primary_code(error) in _MACHINE_ERRORS:
+        if isinstance(error, sqlite3.Error) and _primary_code(error) in _ENVIRONMENT_ERRORS:
             raise
         # SQLite's message may quote damaged bytes that are not valid text.
         raise _Damaged("unreadable" if isinstance(error, UnicodeError) else str(error)) from None
@@ -474,14 +475,14 @@ def _incarnation_seen(path: Path, peer: PeerName) -> int:
 
 
 def _set_aside(path: Path, why: str) -> str:
-    """Rename a damaged file, so that a new one can be created; return a message for people."""
+    """Rename a corrupt file, so that a new one can be created; return a message for the log."""
     names = [path.with_name(f"{path.name}.corrupt-{number}") for number in range(1, SET_ASIDE_MAX + 1)]
     new = next((name for name in names if not name.exists()), names[-1])
     os.replace(path, new)
     for suffix in ("-wal", "-shm"):
-        beside = path.with_name(path.name + suffix)
-        if beside.exists():
-            os.replace(beside, new.with_name(new.name + suffix))
+        companion = path.with_name(path.name + suffix)
+        if companion.exists():
+            os.replace(companion, new.with_name(new.name + suffix))
     return (
         f"journal {path} cannot be used: {why}; it was moved to {new.name} and a new one created: this host starts a "
         "new incarnation and recovers its state from its peers"

@@ -66,10 +66,10 @@ class Recorder:
         self._create = create or _create
         self._size = 0
         self._size_max = size_max
-        self._note = note
+        self._log = note
         self._writer: _Writer | None = None
         self._is_recording = False
-        self._is_end_noted = False
+        self._is_end_logged = False
 
     def begin(self, config: Config, recovered: Recovered, entropy: int) -> None:
         """Create the file and write the replica's initial state. Blocks on disk I/O."""
@@ -83,9 +83,9 @@ class Recorder:
                 self._path.unlink(missing_ok=True)
                 raise
         except OSError as error:
-            self._note(LogLevel.WARNING, f"cannot record to {self._path}: {error.strerror}")
+            self._log(LogLevel.WARNING, f"cannot record to {self._path}: {error.strerror}")
             return
-        self._note(LogLevel.INFO, f"recording to {self._path}, at most {self._size_max} bytes")
+        self._log(LogLevel.INFO, f"recording to {self._path}, at most {self._size_max} bytes")
         self._writer, self._is_recording = _Writer(fd), True
 
     def record_event(self, at: Instant, event: Event) -> None:
@@ -111,9 +111,9 @@ class Recorder:
         if self._writer is None:
             return
         self._is_recording = False
-        trouble = self._writer.close()
-        if trouble and not self._is_end_noted:
-            self._note_end(trouble)
+        write_error = self._writer.close()
+        if write_error and not self._is_end_logged:
+            self._log_end(write_error)
 
     def _end(self, last: Ended | Failed) -> None:
         if self._writer is not None and self._is_recording:
@@ -134,21 +134,21 @@ class Recorder:
             _write(fd, data)
 
     def _add(self, record: Record) -> None:
-        assert self._writer is not None, "begun"
+        assert self._writer is not None, "the recording must have begun"
         data = encode(record)
-        obstacle = self._why_not_writable(self._writer, len(data))
-        if obstacle:
-            self.end(obstacle)
-            self._note_end(obstacle)
+        reason = self._why_not_writable(self._writer, len(data))
+        if reason:
+            self.end(reason)
+            self._log_end(reason)
         else:
             self._size += len(data)
             self._writer.put(data)
 
     def _why_not_writable(self, writer: _Writer, size: int) -> str:
         """Return why a record of `size` bytes cannot be written; empty if it can."""
-        waiting_size, trouble = writer.state()
-        if trouble:
-            return trouble
+        waiting_size, write_error = writer.state()
+        if write_error:
+            return write_error
         if self._size + size + END_SIZE > self._size_max:
             return f"the limit of {self._size_max} bytes was reached"
         if size > HEADER_SIZE + RECORD_SIZE_MAX:
@@ -157,9 +157,9 @@ class Recorder:
             return f"the disk is too slow or not responding: {waiting_size} bytes are waiting to be written"
         return ""
 
-    def _note_end(self, why: str) -> None:
-        self._is_end_noted = True
-        self._note(
+    def _log_end(self, why: str) -> None:
+        self._is_end_logged = True
+        self._log(
             LogLevel.WARNING, f"recording to {self._path} has stopped: {why}; the part recorded so far can be replayed"
         )
 
@@ -190,11 +190,11 @@ class Recording(AgentPart):
     def __init__(self, recorder: Recorder, config: Config, recovered: Recovered, entropy: int) -> None:
         """`config`, `recovered` and `entropy` are the inputs from which the replica was created."""
         self._recorder = recorder
-        self._made_of = config, recovered, entropy
+        self._initial_state = config, recovered, entropy
 
     async def start(self) -> None:
         """Start recording. `main` starts this last, so that a failed startup does not replace the last recording."""
-        self._recorder.begin(*self._made_of)
+        self._recorder.begin(*self._initial_state)
 
     async def close(self, *, is_over: bool = False) -> None:
         """End the recording and flush it."""
@@ -209,7 +209,7 @@ class _Writer:
         self._fd = fd
         self._lock = threading.Lock()
         self._waiting_size = 0
-        self._trouble = ""
+        self._write_error = ""
         self._queue: SimpleQueue[bytes | None] = SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="recorder", daemon=True)
         self._thread.start()
@@ -217,7 +217,7 @@ class _Writer:
     def state(self) -> tuple[int, str]:
         """Return the number of queued bytes, and the write error; empty if there was none."""
         with self._lock:
-            return self._waiting_size, self._trouble
+            return self._waiting_size, self._write_error
 
     def put(self, data: bytes | None) -> None:
         """Queue data to be written; None closes the file."""
@@ -232,16 +232,16 @@ class _Writer:
         return self.state()[1]
 
     def _run(self) -> None:
-        trouble = ""
+        write_error = ""
         while (data := self._queue.get()) is not None:
-            if not trouble:
+            if not write_error:
                 try:
                     _write(self._fd, data)
                 except OSError as error:
-                    trouble = error.strerror or str(error)
+                    write_error = error.strerror or str(error)
             with self._lock:
                 self._waiting_size -= len(data)
-                self._trouble = trouble
+                self._write_error = write_error
         with contextlib.suppress(OSError):
             # An error of an earlier write is reported already.
             os.close(self._fd)
@@ -265,6 +265,6 @@ def _create(path: Path) -> int:
 
 def _write(fd: int, data: bytes) -> None:
     """Write all data. Raises: OSError."""
-    left = memoryview(data)
-    while left:
-        left = left[os.write(fd, left) :]
+    remaining = memoryview(data)
+    while remaining:
+        remaining = remaining[os.write(fd, remaining) :]

@@ -52,5 +52,5 @@ class SleeveWatch(AgentPart):
             self._report(event)
         if self._sleeve.deaths > deaths:
             why = self._sleeve.trouble or "no reason given"
-            self._note(LogLevel.WARNING, f"the sleeve's process died, another one starts: {why}")
+            self._note(LogLevel.WARNING, f"the sleeve process died and is being restarted: {why}")
             self._report(KernelChanged(HOST_SCOPE))

@@ -108,10 +108,10 @@ class EventStream:
         self._picture: Picture = {}
         self._revision: object = None
         self._seq = 0
-        self._whole = (-1, b"")
+        self._snapshot = (-1, b"")
         self._text = (-1, b"")
         self._news: deque[dict[str, object]] = deque(maxlen=NEWS_KEPT)
-        self._drawn_s = 0.0
+        self._computed_s = 0.0
         self._due_s = 0.0
         self._has_just_changed = True
         self._tasks: list[asyncio.Task[None]] = []
@@ -127,10 +127,10 @@ class EventStream:
             return None
         if not self._clients:
             self.refresh()
-            self._tasks = [asyncio.create_task(self._watch()), asyncio.create_task(self._measure())]
+            self._tasks = [asyncio.create_task(self._watch()), asyncio.create_task(self._poll_rates())]
             for task in self._tasks:
-                task.add_done_callback(_ended)
-        client = Client(self._whole_picture)
+                task.add_done_callback(_report_failure)
+        client = Client(self._snapshot_event)
         self._clients[client] = None
         return client
 
@@ -163,11 +163,11 @@ class EventStream:
         begin_s, revision = self._clock_s(), self._source.revision()
         # A change of facts is often followed by a change of other state, such as an interface coming up, so the map is
         # recomputed once more after each change.
-        is_quiet = revision == self._revision and not self._has_just_changed and begin_s - self._drawn_s < REDRAW_S
+        is_quiet = revision == self._revision and not self._has_just_changed and begin_s - self._computed_s < REDRAW_S
         if is_quiet or begin_s < self._due_s:
             return
         before_s = self._spent_s()
-        picture, self._revision, self._drawn_s = self._source.picture(), revision, begin_s
+        picture, self._revision, self._computed_s = self._source.picture(), revision, begin_s
         changes = differences(self._picture, picture)
         self._has_just_changed = bool(changes)
         if changes:
@@ -179,33 +179,33 @@ class EventStream:
                 self._news.extend(lines)
             self._picture = picture
             self._seq += 1
-            self._tell("change", {"seq": self._seq, "at_ms": at_ms, "changes": changes, "news": lines})
+            self._broadcast("change", {"seq": self._seq, "at_ms": at_ms, "changes": changes, "news": lines})
         self._due_s = self._clock_s() + (self._spent_s() - before_s) / SHARE_MAX
 
-    async def _measure(self) -> None:
-        told: Mapping[str, tuple[int, int]] = {}
+    async def _poll_rates(self) -> None:
+        last_sent: Mapping[str, tuple[int, int]] = {}
         while True:
             rates = await self._source.rates(now().mono_ms)
-            if rates != told:
-                told = rates
-                self._tell("rates", rates)
+            if rates != last_sent:
+                last_sent = rates
+                self._broadcast("rates", rates)
             await asyncio.sleep(RATES_S)
 
-    def _whole_picture(self) -> bytes:
+    def _snapshot_event(self) -> bytes:
         """Return the event with a full snapshot. It is encoded once per version and shared by all clients."""
-        if self._whole[0] != self._seq:
-            about = {"seq": self._seq, "at_ms": now().wall_ms, "picture": self._picture, "news": tuple(self._news)}
-            self._whole = (self._seq, event("picture", about))
-        return self._whole[1]
+        if self._snapshot[0] != self._seq:
+            payload = {"seq": self._seq, "at_ms": now().wall_ms, "picture": self._picture, "news": tuple(self._news)}
+            self._snapshot = (self._seq, event("picture", payload))
+        return self._snapshot[1]
 
-    def _tell(self, name: str, about: object) -> None:
+    def _broadcast(self, name: str, payload: object) -> None:
         if any(not client.is_behind for client in self._clients):
-            data = event(name, about)
+            data = event(name, payload)
             for client in self._clients:
                 client.tell(data)
 
 
-def _ended(task: asyncio.Task[None]) -> None:
+def _report_failure(task: asyncio.Task[None]) -> None:
     """Pass a task's exception to the event loop's handler. Otherwise the web UI would silently stop updating."""
     error = None if task.cancelled() else task.exception()
     if error is not None:
@@ -214,14 +214,14 @@ def _ended(task: asyncio.Task[None]) -> None:
         )
 
 
-def event(name: str, about: object) -> bytes:
+def event(name: str, payload: object) -> bytes:
     """Encode a server-sent event. JSON text contains no line breaks, which would end the event."""
-    return f"event: {name}\ndata: {json.dumps(about, separators=(',', ':'))}\n\n".encode()
+    return f"event: {name}\ndata: {json.dumps(payload, separators=(',', ':'))}\n\n".encode()
 
 
-async def within(waiting: Awaitable[bytes], timeout_s: float) -> bytes | None:
+async def within(awaitable: Awaitable[bytes], timeout_s: float) -> bytes | None:
     """Wait for a result; return None after `timeout_s`."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
-            return await waiting
+            return await awaitable
     return None

@@ -43,10 +43,10 @@ class LiveSource:
 
     async def rates(self, now_ms: int) -> dict[str, tuple[int, int]]:
         """Return the bytes per second, out and in, of each link of this host since the last call; at first nothing."""
-        mesh, before = self._replica.mesh, self._reading
-        numbers, hops = mesh.short_ids.of_peers(), mesh.next_hops
-        traffic = await self._kernel.traffic([numbers[peer] for peer in hops if peer in numbers])
+        mesh, previous = self._replica.mesh, self._reading
+        short_ids, hops = mesh.short_ids.of_peers(), mesh.next_hops
+        traffic = await self._kernel.traffic([short_ids[peer] for peer in hops if peer in short_ids])
         self._reading = Reading(now_ms, traffic)
-        span_ms = now_ms - before.at_ms
+        span_ms = now_ms - previous.at_ms
         me = PeerName(self._replica.facts.me.peer)
-        return rates(before.traffic, traffic, span_ms, me=me, numbers=numbers, hops=hops)
+        return rates(previous.traffic, traffic, span_ms, me=me, numbers=short_ids, hops=hops)

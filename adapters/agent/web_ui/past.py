@@ -46,40 +46,45 @@ class TopologyHistory:
         at_ms = _milliseconds(at)
         since_ms = _milliseconds(since) if since else at_ms
         try:
-            found = past(self._file(), at_ms)
-            picture = self._draw(found)
+            state = past(self._file(), at_ms)
+            picture = self._draw(state)
             lines: tuple[News, ...] = ()
-            if since_ms < found.entry_ms:
+            if since_ms < state.entry_ms:
                 with contextlib.suppress(HistoryError):
                     # If the history begins after `since`, no changes are shown.
                     lines = news(self._draw(past(self._file(), since_ms)), picture)
         except HistoryError as error:
             raise QueryError(str(error)) from None
-        about = {
-            "at_ms": found.asked_ms,
-            "learnt_ms": found.entry_ms,
-            "entry": found.number,
-            "is_stepped": found.is_stepped,
-            "gap": found.gap,
+        document = {
+            "at_ms": state.asked_ms,
+            "learnt_ms": state.entry_ms,
+            "entry": state.number,
+            "is_stepped": state.is_stepped,
+            "gap": state.gap,
             "since_ms": since_ms,
-            "news": [{"at_ms": found.entry_ms, **asdict(line)} for line in lines],
+            "news": [{"at_ms": state.entry_ms, **asdict(line)} for line in lines],
             "picture": picture,
         }
-        return json.dumps(about, separators=(",", ":"))
+        return json.dumps(document, separators=(",", ":"))
 
     def columns(self, now_ms: int) -> str:
         """Return the history's time range and the number of changes per column, as JSON. Raises: QueryError."""
         try:
-            found = timeline(self._file(), now_ms, COLUMNS)
+            histogram = timeline(self._file(), now_ms, COLUMNS)
         except HistoryError as error:
             raise QueryError(str(error)) from None
-        gaps = [{"at_ms": at_ms, "why": why} for at_ms, why in found.gaps]
-        about = {"begin_ms": found.begin_ms, "end_ms": found.end_ms, "columns": found.counts, "gaps": gaps}
-        return json.dumps(about, separators=(",", ":"))
+        gaps = [{"at_ms": at_ms, "why": why} for at_ms, why in histogram.gaps]
+        document = {
+            "begin_ms": histogram.begin_ms,
+            "end_ms": histogram.end_ms,
+            "columns": histogram.counts,
+            "gaps": gaps,
+        }
+        return json.dumps(document, separators=(",", ":"))
 
-    def _draw(self, found: HistoryPast) -> Picture:
-        then = Past(self.config, found.streams, found.asked_ms, random.Random(0))
-        return draw(then.describe(), then.context.facts)
+    def _draw(self, state: HistoryPast) -> Picture:
+        past_view = Past(self.config, state.streams, state.asked_ms, random.Random(0))
+        return draw(past_view.describe(), past_view.context.facts)
 
     def _file(self) -> Path:
         if self.path is None:

@@ -31,9 +31,9 @@ BUFFER_SIZE = 256 * 1024
 
 Look = Callable[[Callable[[], str]], Awaitable[web.Response]]
 """Runs a function on a thread and returns its result as a response."""
-FOLDER = Path(__file__).parent / "static"
+STATIC_DIRECTORY = Path(__file__).parent / "static"
 INDEX = "index.html"
-KINDS = {
+MEDIA_TYPES = {
     ".html": "text/html",
     ".css": "text/css",
     ".mjs": "text/javascript",
@@ -45,10 +45,10 @@ KINDS = {
 class WebUiRoutes(AgentPart):
     """The handlers of all web UI routes."""
 
-    def __init__(self, event_stream: EventStream, history: TopologyHistory, look: Look) -> None:
+    def __init__(self, event_stream: EventStream, history: TopologyHistory, run_query: Look) -> None:
         self._event_stream = event_stream
         self._history = history
-        self._look = look
+        self._run_query = run_query
         self._files = files()
         self._open_lookups = 0
         self._streams: dict[asyncio.Task[object], None] = {}
@@ -79,12 +79,12 @@ class WebUiRoutes(AgentPart):
         self._event_stream.close()
 
     async def _index(self, request: web.Request) -> web.Response:
-        return self._answer_file(request, INDEX)
+        return self._file_response(request, INDEX)
 
     async def _file(self, request: web.Request) -> web.Response:
-        return self._answer_file(request, request.match_info["path"])
+        return self._file_response(request, request.match_info["path"])
 
-    def _answer_file(self, request: web.Request, path: str) -> web.Response:
+    def _file_response(self, request: web.Request, path: str) -> web.Response:
         file = self._files.get(path)
         if file is None:
             return web.Response(status=404, text="file not found\n")
@@ -130,20 +130,20 @@ class WebUiRoutes(AgentPart):
 
     async def _then(self, request: web.Request) -> web.Response:
         at, since = request.query.get("at_ms", ""), request.query.get("since_ms", "")
-        return await self._answer_from_history(lambda: self._history.then(at, since))
+        return await self._history_response(lambda: self._history.then(at, since))
 
     async def _past(self, _request: web.Request) -> web.Response:
         now_ms = now().wall_ms
-        return await self._answer_from_history(lambda: self._history.columns(now_ms))
+        return await self._history_response(lambda: self._history.columns(now_ms))
 
-    async def _answer_from_history(self, look: Callable[[], str]) -> web.Response:
+    async def _history_response(self, query: Callable[[], str]) -> web.Response:
         if self._open_lookups >= LOOKUPS_MAX:
             return web.Response(
                 status=503, text=f"too many pending history queries (limit {LOOKUPS_MAX}); try again later\n"
             )
         self._open_lookups += 1
         try:
-            response = await self._look(look)
+            response = await self._run_query(query)
         finally:
             self._open_lookups -= 1
         if response.status == 200:
@@ -163,12 +163,12 @@ class File:
     """The value of its `ETag` header: a hash of the content."""
 
 
-def files(folder: Path = FOLDER) -> Mapping[str, File]:
+def files(directory: Path = STATIC_DIRECTORY) -> Mapping[str, File]:
     """Load all static files, keyed by relative path. Requests are served only from this map, never from disk."""
-    found = {}
-    for path in sorted(folder.rglob("*")):
-        if path.suffix in KINDS:
+    by_path = {}
+    for path in sorted(directory.rglob("*")):
+        if path.suffix in MEDIA_TYPES:
             body = path.read_bytes()
             tag = hashlib.sha256(body).hexdigest()[:16]
-            found[path.relative_to(folder).as_posix()] = File(KINDS[path.suffix], body, f'"{tag}"')
-    return found
+            by_path[path.relative_to(directory).as_posix()] = File(MEDIA_TYPES[path.suffix], body, f'"{tag}"')
+    return by_path

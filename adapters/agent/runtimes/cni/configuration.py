@@ -17,7 +17,7 @@ from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, UNSUPPORTED, 
 from core.attach.interface_settings import NUMBER_MAX
 from core.types import Subnet, address_of, cidr_of, subnet_of
 
-OWN_ADDRESSES = ("", "weave-ipam")
+OWN_IPAM_TYPES = ("", "weave-ipam")
 """The values of `ipam.type` that select the agent's IPAM."""
 BURST_MS, BURST_MIN, BURST_UNKNOWN = 50, 8 * 64 * 1024, 1 << 31
 """The default burst is `BURST_MS` of traffic at the configured rate. Every burst is at least 64 KiB, because a packet
@@ -66,14 +66,14 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInter
         raise CniError(BAD_CONFIGURATION, f"bridge is {config['bridge']!r}, but the agent uses {bridge}")
     ipam, runtime = part(config, "ipam"), part(config, "runtimeConfig")
     kind = str(ipam.get("type") or "")
-    if kind not in OWN_ADDRESSES:
+    if kind not in OWN_IPAM_TYPES:
         raise CniError(
             UNSUPPORTED, f"ipam.type {kind!r} is not supported: omit it, because weave allocates the addresses"
         )
     try:
         subnet = str(subnet_of(str(ipam["subnet"]))) if ipam.get("subnet") else ""
-        inside = (subnet_of(subnet),) if subnet else subnets
-        addresses = tuple(_whole(text, inside) for text in _addresses(call, runtime, ipam))
+        candidates = (subnet_of(subnet),) if subnet else subnets
+        addresses = tuple(_with_prefix(text, candidates) for text in _addresses(call, runtime, ipam))
         gateway = str(ipam.get("gateway") or "")
         routes = None if ipam.get("routes") is None else tuple(_routes(ipam["routes"]))
         if gateway:
@@ -91,7 +91,7 @@ def wanted(call: Call, bridge: str, subnets: Sequence[Subnet]) -> RequestedInter
         mac=str(mac).lower(),
         mtu=mtu,
         limits=_limits(part(runtime, "bandwidth")),
-        dns=_name_servers(part(runtime, "dns")) or part(config, "dns"),
+        dns=_dns_settings(part(runtime, "dns")) or part(config, "dns"),
     )
 
 
@@ -105,21 +105,21 @@ def has_static_addresses(call: Call) -> bool:
 
 def part(config: Json, name: str) -> Json:
     """Return an object in the configuration; an empty one if it is missing. Raises: CniError."""
-    found = config.get(name)
-    if found is not None and not isinstance(found, dict):
+    value = config.get(name)
+    if value is not None and not isinstance(value, dict):
         raise CniError(BAD_CONFIGURATION, f"{name} must be a JSON object")
-    return found or {}
+    return value or {}
 
 
 def _arguments(config: Json) -> Json:
     return part(part(config, "args"), "cni")
 
 
-def _limits(asked: Json) -> tuple[int, ...]:
+def _limits(bandwidth: Json) -> tuple[int, ...]:
     """Return the limits of the capability `bandwidth`. Raises: CniError."""
-    found = list[int]()
+    limits = list[int]()
     for direction in ("ingress", "egress"):
-        rate, burst = (asked.get(f"{direction}{what}") or 0 for what in ("Rate", "Burst"))
+        rate, burst = (bandwidth.get(f"{direction}{what}") or 0 for what in ("Rate", "Burst"))
         if not all(
             isinstance(number, int) and not isinstance(number, bool) and number >= 0 for number in (rate, burst)
         ):
@@ -131,22 +131,22 @@ def _limits(asked: Json) -> tuple[int, ...]:
         if not 0 < burst < BURST_UNKNOWN:
             # Kubernetes has no burst setting, so its runtimes pass the largest possible value.
             burst = rate * BURST_MS // 1000
-        found += (rate, max(burst, BURST_MIN)) if rate else (0, 0)
-    return tuple(found) if any(found) else ()
+        limits += (rate, max(burst, BURST_MIN)) if rate else (0, 0)
+    return tuple(limits) if any(limits) else ()
 
 
-def _name_servers(asked: Json) -> Json:
-    return {key: asked[name] for name, key in DNS.items() if asked.get(name)}
+def _dns_settings(capability: Json) -> Json:
+    return {key: capability[name] for name, key in DNS.items() if capability.get(name)}
 
 
 def _addresses(call: Call, runtime: Json, ipam: Json) -> Iterator[str]:
-    given = call.arguments.get("IP", "")
-    asked = runtime.get("ips") or _arguments(call.config).get("ips") or given.split(",") or ()
-    for item in asked if any(asked) else ipam.get("ips") or ():
+    from_cni_args = call.arguments.get("IP", "")
+    requested = runtime.get("ips") or _arguments(call.config).get("ips") or from_cni_args.split(",") or ()
+    for item in requested if any(requested) else ipam.get("ips") or ():
         yield str(item["address"] if isinstance(item, dict) else item)
 
 
-def _whole(text: str, subnets: Sequence[Subnet]) -> str:
+def _with_prefix(text: str, subnets: Sequence[Subnet]) -> str:
     """Return an address as a CIDR. A missing prefix length is that of the containing subnet. Raises: ValueError."""
     if "/" in text:
         return str(cidr_of(text))

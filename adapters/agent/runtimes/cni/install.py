@@ -34,12 +34,12 @@ OLDEST_RUNTIME = "0.4.0"
 """The CNI version for runtimes that read only `cniVersion`; containerd 1.4 supports no later one."""
 VERSIONS = ("0.3.1", OLDEST_RUNTIME, "1.0.0", "1.1.0")
 """Runtimes that read `cniVersions` use the newest of these that they support."""
-ANSWER_S = 5.0
+VERSION_TIMEOUT_S = 5.0
 """The timeout for a plugin's response to VERSION."""
 
 
 class InstallError(Exception):
-    """The plugin cannot be installed; the text says why and what to do."""
+    """The plugin cannot be installed; the message gives the reason and the remedy."""
 
 
 def plugin_directory(env: Mapping[str, str]) -> Path:
@@ -63,8 +63,8 @@ def install_plugin(directory: Path) -> Path:
 
 def write_network(directory: Path, plugins: Path, runtime: str = "") -> Path:
     """Call `update_network` with the `portmap` from `plugins` or the distribution. Raises: InstallError."""
-    places = (Path(place) / "portmap" for place in (plugins, *OTHER_PLUGINS))
-    return update_network(directory, next((path for path in places if path.exists()), None), runtime)
+    candidates = (Path(path_text) / "portmap" for path_text in (plugins, *OTHER_PLUGINS))
+    return update_network(directory, next((path for path in candidates if path.exists()), None), runtime)
 
 
 def update_network(directory: Path, portmap: Path | None, runtime: str = "") -> Path:
@@ -74,8 +74,8 @@ def update_network(directory: Path, portmap: Path | None, runtime: str = "") -> 
     socket, if it is not the default. Raises: InstallError.
     """
     target, text = directory / NETWORK, network_text(runtime, portmap)
-    found, wanted = read_network(directory), json.loads(text)
-    if not target.exists() or (found != wanted and _without_portmap(found) == _without_portmap(wanted)):
+    existing, desired = read_network(directory), json.loads(text)
+    if not target.exists() or (existing != desired and _without_portmap(existing) == _without_portmap(desired)):
         replace_file(target, text.encode(), 0o644)
     _remove(directory, *OLD_NETWORKS)
     return target
@@ -84,8 +84,8 @@ def update_network(directory: Path, portmap: Path | None, runtime: str = "") -> 
 def read_network(directory: Path) -> dict[str, Any]:  # unvalidated user input
     """Return the network configuration; one without plugins if it is missing or broken."""
     try:
-        found = json.loads((directory / NETWORK).read_bytes())
-        return {**found, "plugins": [dict(plugin) for plugin in found["plugins"]]}
+        network = json.loads((directory / NETWORK).read_bytes())
+        return {**network, "plugins": [dict(plugin) for plugin in network["plugins"]]}
     except (OSError, ValueError, LookupError, TypeError, RecursionError):
         return {"plugins": []}
 
@@ -118,24 +118,29 @@ def network_text(runtime: str, portmap: Path | None) -> str:
     plugins = [first]
     if portmap is not None:
         plugins.append(PORTMAP)
-    known = VERSIONS if portmap is None else _versions_of(portmap)
-    versions = [version for version in VERSIONS if version in known]
+    supported = VERSIONS if portmap is None else _versions_of(portmap)
+    versions = [version for version in VERSIONS if version in supported]
     text = {"cniVersion": OLDEST_RUNTIME, "cniVersions": versions, "name": "weave", "plugins": plugins}
     return json.dumps(text, indent=4) + "\n"
 
 
 def _without_portmap(network: Mapping[str, Any]) -> dict[str, Any]:
     """Return the parts of a configuration that do not depend on `portmap`."""
-    return {**network, "cniVersions": None, "plugins": [one for one in network["plugins"] if one != PORTMAP]}
+    return {**network, "cniVersions": None, "plugins": [plugin for plugin in network["plugins"] if plugin != PORTMAP]}
 
 
 def _versions_of(plugin: Path) -> tuple[str, ...]:
     """Return the CNI versions that a plugin supports; assume an old plugin if it cannot be run here."""
     try:
-        asked = subprocess.run(
-            (plugin,), env={"CNI_COMMAND": "VERSION"}, input=b"{}", capture_output=True, timeout=ANSWER_S, check=True
+        result = subprocess.run(
+            (plugin,),
+            env={"CNI_COMMAND": "VERSION"},
+            input=b"{}",
+            capture_output=True,
+            timeout=VERSION_TIMEOUT_S,
+            check=True,
         )
-        return (OLDEST_RUNTIME, *json.loads(asked.stdout)["supportedVersions"])
+        return (OLDEST_RUNTIME, *json.loads(result.stdout)["supportedVersions"])
     except (OSError, subprocess.SubprocessError, ValueError, LookupError, TypeError):
         return VERSIONS[:2]
 
@@ -151,13 +156,13 @@ def _remove(directory: Path, *names: str) -> None:
 def replace_file(target: Path, data: bytes, mode: int) -> None:
     """Replace a file atomically, by writing a temporary file and renaming it. Raises: InstallError."""
     # Runtimes load every file with a configuration suffix, so the temporary name has none.
-    beside = target.with_name(f".{target.name}.new")
+    temporary = target.with_name(f".{target.name}.new")
     try:
         target.parent.mkdir(parents=True, exist_ok=True)
-        beside.write_bytes(data)
-        beside.chmod(mode)
-        with beside.open("rb") as file:
+        temporary.write_bytes(data)
+        temporary.chmod(mode)
+        with temporary.open("rb") as file:
             os.fsync(file.fileno())
-        beside.replace(target)
+        temporary.replace(target)
     except OSError as error:
         raise InstallError(f"cannot write {target}: {error.strerror}") from error

@@ -92,20 +92,20 @@ class CniPlugin(AgentPart):
 
     async def _add(self, call: Call) -> dict[str, Any]:
         config, attachment, netns = self._state.config, (call.container, call.ifname), call.netns
-        asked, before = wanted(call, config.bridge, config.subnets), part(call.config, "prevResult")
+        requested, previous_result = wanted(call, config.bridge, config.subnets), part(call.config, "prevResult")
         # Validate this before anything is attached.
-        part(before, "dns")
+        part(previous_result, "dns")
         async with self._connector.turns.at(*attachment):
             present = self._state.attachment(attachment)
             if present is not None and present.netns == netns:
                 raise CniError(REFUSED, f"{call.container} already has an interface {call.ifname}")
             try:
                 pod = partial(self._workload, call)
-                result = await self._connector.connect(attachment, netns, call.network, asked, pod)
+                result = await self._connector.connect(attachment, netns, call.network, requested, pod)
             except BaseException:
                 await self._connector.undo(attachment)
                 raise
-        return result_text(result, call.version, before)
+        return result_text(result, call.version, previous_result)
 
     async def _workload(self, call: Call) -> SetWorkload | None:
         """Return a container's identity for network policies; None if it is not a pod. Raises: CniError."""
@@ -124,22 +124,23 @@ class CniPlugin(AgentPart):
 
     async def _check(self, call: Call) -> None:
         attachment, netns = (call.container, call.ifname), call.netns
-        before = tuple(_addresses_in(call.config.get("prevResult"), call.ifname, netns))
+        previous_addresses = tuple(_addresses_in(call.config.get("prevResult"), call.ifname, netns))
         async with self._connector.turns.at(*attachment):
             record = self._state.attachment(attachment)
             if record is None or record.netns != netns:
                 raise CniError(
                     DIFFERS, f"{call.container} has no weave interface {call.ifname}; remove and add it again"
                 )
-            lost = [cidr for cidr in before if cidr not in record.addresses]
-            if lost:
+            missing = [cidr for cidr in previous_addresses if cidr not in record.addresses]
+            if missing:
                 raise CniError(
-                    DIFFERS, f"{call.ifname} of {call.container} has {' '.join(record.addresses)}, not {lost[0]}"
+                    DIFFERS, f"{call.ifname} of {call.container} has {' '.join(record.addresses)}, not {missing[0]}"
                 )
-            lack = await self._state.lacks(attachment)
-        if lack:
+            difference = await self._state.lacks(attachment)
+        if difference:
             raise CniError(
-                DIFFERS, f"{call.ifname} of {call.container} is incomplete: {lack}; weave repairs this automatically"
+                DIFFERS,
+                f"{call.ifname} of {call.container} is incomplete: {difference}; weave repairs this automatically",
             )
 
     async def _status(self, _call: Call) -> None:

@@ -68,8 +68,8 @@ class Call:
     def ifname(self) -> str:
         """The name of the interface inside the container. Raises: CniError."""
         name = self.variables.get("CNI_IFNAME", "")
-        is_good = 0 < len(name.encode()) <= IFNAME_SIZE_MAX and name not in (".", "..")
-        return self._variable("CNI_IFNAME", is_good and not any(sign in "/:" or sign.isspace() for sign in name))
+        is_valid = 0 < len(name.encode()) <= IFNAME_SIZE_MAX and name not in (".", "..")
+        return self._variable("CNI_IFNAME", is_valid and not any(char in "/:" or char.isspace() for char in name))
 
     @property
     def netns(self) -> str:
@@ -82,9 +82,9 @@ class Call:
         pairs = (item.partition("=") for item in self.variables.get("CNI_ARGS", "").split(";"))
         return {name: value for name, equals, value in pairs if equals}
 
-    def _variable(self, name: str, is_good: bool) -> str:
+    def _variable(self, name: str, is_valid: bool) -> str:
         value = self.variables.get(name, "")
-        if not is_good:
+        if not is_valid:
             raise CniError(BAD_VARIABLE, f"invalid {name}: {value[:64]!r}" if value else f"{name} is missing")
         return value
 
@@ -95,12 +95,12 @@ def parse(body: bytes) -> Call:
     command = variables.get("CNI_COMMAND", "")
     if not command:
         raise CniError(BAD_VARIABLE, "CNI_COMMAND is missing")
-    found = read_object(config)
+    document = read_object(config)
     # Early configurations have no `cniVersion`.
-    version = found.get("cniVersion") or OLDEST
+    version = document.get("cniVersion") or OLDEST
     if version not in SUPPORTED:
         raise CniError(INCOMPATIBLE, f"CNI version {version!r} is not supported; use {OLDEST} to {NEWEST}")
-    return Call(command, variables, found, version)
+    return Call(command, variables, document, version)
 
 
 def split(body: bytes) -> tuple[dict[str, str], bytes]:
@@ -113,15 +113,15 @@ def split(body: bytes) -> tuple[dict[str, str], bytes]:
 def read_object(config: bytes) -> dict[str, Any]:
     """Parse the plugin's standard input as a JSON object. Raises: CniError."""
     try:
-        found = json.loads(config)
+        document = json.loads(config)
     except (ValueError, RecursionError) as error:
         raise CniError(BAD_JSON, f"the configuration on standard input is not valid JSON: {error}") from error
-    if not isinstance(found, dict):
+    if not isinstance(document, dict):
         raise CniError(BAD_JSON, "the configuration on standard input must be a JSON object")
-    return found
+    return document
 
 
-def response(is_good: bool, printed: Mapping[str, Any] | None) -> web.Response:
+def response(is_success: bool, output: Mapping[str, Any] | None) -> web.Response:
     """Return the HTTP response for the plugin binary: success or failure, and the JSON to print, if any."""
-    text = "" if printed is None else json.dumps(printed)
-    return web.Response(status=200 if is_good else FAILED, text=text, content_type="application/json")
+    text = "" if output is None else json.dumps(output)
+    return web.Response(status=200 if is_success else FAILED, text=text, content_type="application/json")

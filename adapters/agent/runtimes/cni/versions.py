@@ -48,19 +48,19 @@ def is_known(command: str, version: str) -> bool:
     return SUPPORTED.index(version) >= SUPPORTED.index(FIRST_WITH.get(command, OLDEST))
 
 
-def result_text(result: Result, version: str, before: Mapping[str, Any] | None = None) -> dict[str, Any]:
+def result_text(result: Result, version: str, previous: Mapping[str, Any] | None = None) -> dict[str, Any]:
     """Format the result of ADD for a version, merged with the result of the previous plugin in the chain."""
     if version in WITHOUT_LISTS:
         return {"cniVersion": version, **dict(_by_family(result)), "dns": dict(result.dns)}
-    before = before or {}
-    interfaces = [*_items(before, "interfaces"), *(_interface(item, version) for item in result.interfaces)]
+    previous = previous or {}
+    interfaces = [*_items(previous, "interfaces"), *(_interface(item, version) for item in result.interfaces)]
     addresses = [_address(*pair, len(interfaces) - 1, version) for pair in result.addresses]
     return {
         "cniVersion": version,
         "interfaces": interfaces,
-        "ips": [*_items(before, "ips"), *addresses],
-        "routes": [*_items(before, "routes"), *(_route(*pair) for pair in result.routes)],
-        "dns": dict(result.dns) or dict(before.get("dns") or {}),
+        "ips": [*_items(previous, "ips"), *addresses],
+        "routes": [*_items(previous, "routes"), *(_route(*pair) for pair in result.routes)],
+        "dns": dict(result.dns) or dict(previous.get("dns") or {}),
     }
 
 
@@ -69,29 +69,29 @@ def error_text(code: int, text: str, version: str) -> dict[str, Any]:
     return {"cniVersion": version, "code": code, "msg": f"weave: {text}"}
 
 
-def _items(before: Mapping[str, Any], name: str) -> Sequence[Any]:
-    items = before.get(name)
+def _items(previous: Mapping[str, Any], name: str) -> Sequence[Any]:
+    items = previous.get(name)
     return items if isinstance(items, list) else ()
 
 
 def _interface(item: Interface, version: str) -> dict[str, Any]:
-    found: dict[str, Any] = {"name": item.name}
+    entry: dict[str, Any] = {"name": item.name}
     if item.mac:
-        found["mac"] = item.mac
+        entry["mac"] = item.mac
     if item.mtu and version == NEWEST:
-        found["mtu"] = item.mtu
+        entry["mtu"] = item.mtu
     if item.sandbox:
-        found["sandbox"] = item.sandbox
-    return found
+        entry["sandbox"] = item.sandbox
+    return entry
 
 
 def _address(cidr: str, gateway: str, interface: int, version: str) -> dict[str, Any]:
-    found: dict[str, Any] = {"address": cidr, "interface": interface}
+    entry: dict[str, Any] = {"address": cidr, "interface": interface}
     if version in WITH_FAMILY:
-        found["version"] = "6" if ":" in cidr else "4"
+        entry["version"] = "6" if ":" in cidr else "4"
     if gateway:
-        found["gateway"] = gateway
-    return found
+        entry["gateway"] = gateway
+    return entry
 
 
 def _route(destination: str, gateway: str) -> dict[str, str]:
@@ -100,10 +100,10 @@ def _route(destination: str, gateway: str) -> dict[str, str]:
 
 def _by_family(result: Result) -> Sequence[tuple[str, dict[str, Any]]]:
     """Return the first address of each family, with its routes."""
-    found = dict[str, dict[str, Any]]()
+    by_family = dict[str, dict[str, Any]]()
     for cidr, gateway in result.addresses:
         is_ipv6 = ":" in cidr
         routes = [_route(to, through) for to, through in result.routes if (":" in to) == is_ipv6]
         entry = {"ip": cidr, **({"gateway": gateway} if gateway else {}), "routes": routes}
-        found.setdefault("ip6" if is_ipv6 else "ip4", entry)
-    return tuple(found.items())
+        by_family.setdefault("ip6" if is_ipv6 else "ip4", entry)
+    return tuple(by_family.items())

@@ -1,1 +1,1 @@
-"""The netavark plugin `weave-net`: puts containers of Podman 5 on the network."""
+"""The netavark plugin `weave-net`, which attaches containers for Podman 5."""

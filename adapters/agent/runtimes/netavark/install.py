@@ -1,8 +1,7 @@
-"""Installs the netavark plugin on a host, with a network `weave`, as `weave setup-podman` does.
+"""Installs the netavark plugin and a Podman network named `weave`, for `weave setup-podman`.
 
-Podman finds both by itself: they are in the folders that it searches by default. The network is what `podman network
-create --driver weave-net weave` would write. The standard library is enough, because commands must start in
-milliseconds.
+Both go into directories that Podman searches by default. The network file is what
+`podman network create --driver weave-net weave` would write.
 """
 
 from __future__ import annotations
@@ -14,12 +13,12 @@ from pathlib import Path
 from adapters.agent.runtimes.cni.install import PLUGIN, InstallError, install_plugin, remove_plugin, replace_file
 
 PLUGINS = "/usr/local/libexec/netavark"
-"""The first folder in which Podman looks for plugins (`netavark_plugin_dirs` in containers.conf)."""
+"""The first directory in which Podman looks for plugins (`netavark_plugin_dirs` in containers.conf)."""
 NETWORKS = "/etc/containers/networks"
 """Podman's networks, one file each."""
 NAME = "weave"
 ID = "77656176656e6574" * 4
-"""The identity of the network. It has to differ from those of others, which are random."""
+"""The network ID. It only has to differ from those of other networks, which are random."""
 
 
 def install(plugins: Path, networks: Path, runtime: str) -> tuple[Path, Path]:

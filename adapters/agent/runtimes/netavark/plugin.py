@@ -1,10 +1,10 @@
-"""Carries out the calls of the netavark plugin: `create`, `setup` and `teardown`.
+"""Implements the netavark plugin commands: `create`, `setup` and `teardown`.
 
-Podman 5 has no CNI. Its program netavark starts the messenger `weave-net` for networks of that driver, and the
-messenger passes each call to the agent's control socket. `NetavarkPlugin.answer` returns what it prints. `Connector`
-attaches and detaches, as for CNI.
+Podman 5 has no CNI support. For networks with our driver, netavark executes `weave-net`, a thin binary that forwards
+each invocation to the agent's control socket and prints what `NetavarkPlugin.answer` returns. `Connector` does the
+attaching and detaching, as for CNI.
 
-Podman holds a lock on all of its networks meanwhile. Source: plugin-API.md of netavark.
+Podman holds a lock on all its networks during an invocation. Source: plugin-API.md of netavark.
 """
 
 from __future__ import annotations
@@ -37,20 +37,20 @@ from core.kernel.plan import AttachmentId
 from core.types import address_text, cidr_of, subnet_of
 
 UCRED = struct.Struct("iII")
-TIDY_S = 5.0
-"""How often ports of containers that have ended are looked for."""
+CLEANUP_S = 5.0
+"""The interval at which the published ports of exited containers are removed."""
 
 
 class Call(NamedTuple):
-    """What is known of a call besides its JSON."""
+    """The context of an invocation, apart from its JSON input."""
 
     netns: str
     pid: int
-    """Of the messenger; 0 if it is unknown."""
+    """The PID of the plugin binary; 0 if it is unknown."""
 
 
 class NetavarkPlugin(AgentPart):
-    """The plugin of one agent."""
+    """The agent's side of the netavark plugin."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class NetavarkPlugin(AgentPart):
         ports: PublishedPorts,
         name_server: DnsServerProcess | None = None,
     ) -> None:
-        self._name_server = name_server
+        self._dns_server = name_server
         self._connector = connector
         self._state = state
         self._ports = ports
@@ -69,81 +69,86 @@ class NetavarkPlugin(AgentPart):
         """The directory of the agent's socket if it is not the usual one."""
 
     def routes(self) -> Iterable[Route]:
-        """Return that of the messenger."""
+        """Return the route to which the plugin binary posts."""
         return (Route("POST", "/netavark", self.serve, Audience.ROOT),)
 
     async def serve(self, request: web.Request) -> web.Response:
-        """Answer the messenger."""
+        """Handle a request from the plugin binary."""
         return response(*await self.answer(await request.read(), _peer_pid(request)))
 
     async def answer(self, body: bytes, pid: int = 0) -> tuple[bool, dict[str, Any] | None]:
-        """Return whether a call succeeded, and what the plugin prints; None for nothing. `pid` is the messenger's."""
-        variables, given = split(body)
+        """Return whether an invocation succeeded, and the JSON for the plugin to print; None for no output.
+
+        `pid` is that of the plugin binary.
+        """
+        variables, stdin = split(body)
         try:
             command = _COMMANDS.get(variables.get("COMMAND", ""))
             if command is None:
                 raise CniError(BAD_VARIABLE, "unknown subcommand: expected create, setup or teardown")
-            return True, await command(self, Call(variables.get("NETNS", ""), pid), read_object(given))
+            return True, await command(self, Call(variables.get("NETNS", ""), pid), read_object(stdin))
         except CniError as error:
             return False, {"error": f"weave: {with_short_ids(str(error))}"}
 
     async def _create(self, _call: Call, network: Json) -> dict[str, Any]:
-        made = created(network, self._state.config)
+        definition = created(network, self._state.config)
         if self._runtime:
-            made["options"].setdefault(RUNTIME, self._runtime)
-        subnets = [subnet_of(item["subnet"]) for item in made.get("subnets") or ()]
-        if subnets and not made.get("internal"):
-            # Podman would write a gateway that is none.
+            definition["options"].setdefault(RUNTIME, self._runtime)
+        subnets = [subnet_of(item["subnet"]) for item in definition.get("subnets") or ()]
+        if subnets and not definition.get("internal"):
+            # Otherwise Podman would record a gateway address that does not exist.
             await self._connector.gateways(tuple(f"net:{subnet}" for subnet in subnets))
-            own = {str(cidr_of(cidr).subnet): address_text(cidr_of(cidr).address) for cidr in self._state.exposed()}
-            made["subnets"] = [{"subnet": text, "gateway": own.get(text)} for text in map(str, subnets)]
-        return made
+            gateways = {
+                str(cidr_of(cidr).subnet): address_text(cidr_of(cidr).address) for cidr in self._state.exposed()
+            }
+            definition["subnets"] = [{"subnet": text, "gateway": gateways.get(text)} for text in map(str, subnets)]
+        return definition
 
-    async def _setup(self, call: Call, given: Json) -> dict[str, Any]:
-        attachment, asked = _attachment(given), wanted(given, self._state.config)
-        # No network of CNI can have this name, so its GC leaves these containers alone.
-        name = f"netavark/{part(given, 'network').get('name')}"
-        if self._name_server is not None:
-            await self._name_server.wait_until_serving()
+    async def _setup(self, call: Call, request: Json) -> dict[str, Any]:
+        attachment, requested = _attachment(request), wanted(request, self._state.config)
+        # This is not a valid CNI network name, so CNI's GC leaves these containers alone.
+        name = f"netavark/{part(request, 'network').get('name')}"
+        if self._dns_server is not None:
+            await self._dns_server.wait_until_serving()
         async with self._connector.turns.at(*attachment):
             try:
-                result = await self._connector.connect(attachment, call.netns, name, asked)
-                await self._publish(given, result)
+                result = await self._connector.connect(attachment, call.netns, name, requested)
+                await self._publish(request, result)
             except BaseException:
                 await self._connector.undo(attachment)
                 raise
-        is_served = self._state.config.dns and uses_dns(given) and not part(given, "network").get("internal")
+        is_served = self._state.config.dns and uses_dns(request) and not part(request, "network").get("internal")
         servers = []
         if is_served:
-            users = await asyncio.to_thread(user_dns_servers, call.pid, attachment[0])
-            servers = name_servers(users, dns_server_for(cidr for cidr, _ in result.addresses))
+            user_servers = await asyncio.to_thread(user_dns_servers, call.pid, attachment[0])
+            servers = name_servers(user_servers, dns_server_for(cidr for cidr, _ in result.addresses))
         return {
             "interfaces": {attachment[1]: _interface(result)},
             "dns_server_ips": servers,
             "dns_search_domains": [self._state.config.domain.rstrip(".")] if servers else [],
         }
 
-    async def _teardown(self, _call: Call, given: Json) -> None:
-        await self._connector.remove(_attachment(given), is_chosen=bool(given["network_options"].get("static_ips")))
+    async def _teardown(self, _call: Call, request: Json) -> None:
+        await self._connector.remove(_attachment(request), is_chosen=bool(request["network_options"].get("static_ips")))
         await self._ports.update(self._state.addresses)
 
-    async def _publish(self, given: Json, result: Result) -> None:
-        """Publish a container's ports, unless its network is closed to the outside. Raises: CniError."""
+    async def _publish(self, request: Json, result: Result) -> None:
+        """Publish a container's ports, unless its network is internal. Raises: CniError."""
         addresses = [cidr for cidr, _ in result.addresses]
-        listeners = listeners_of(given, (cidr.partition("/")[0] for cidr in addresses))
-        if listeners and not given["network"].get("internal"):
-            # The host needs an address from which it can call the container.
+        listeners = listeners_of(request, (cidr.partition("/")[0] for cidr in addresses))
+        if listeners and not request["network"].get("internal"):
+            # The host needs an overlay address from which to reach the container.
             await self._connector.gateways(addresses)
             await self._ports.update(self._state.addresses, listeners)
 
     async def run(self) -> None:
-        """Tidy now and then."""
+        """Periodically remove stale published ports."""
         while True:
-            await asyncio.sleep(TIDY_S)
+            await asyncio.sleep(CLEANUP_S)
             await self.unpublish_stale()
 
     async def unpublish_stale(self) -> None:
-        """Unpublish the ports of containers that have ended without a call, and see that the kernel has the others."""
+        """Unpublish the ports of containers that exited without a teardown, and restore any missing rules."""
         with contextlib.suppress(CniError):
             # The next call tries again.
             await self._ports.update(self._state.addresses)
@@ -157,10 +162,10 @@ def _peer_pid(request: web.Request) -> int:
     return int(UCRED.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, UCRED.size))[0])
 
 
-def _attachment(given: Json) -> AttachmentId:
+def _attachment(request: Json) -> AttachmentId:
     """Return container and interface of a call. Raises: CniError."""
     try:
-        return str(given["container_id"]), str(given["network_options"]["interface_name"])
+        return str(request["container_id"]), str(request["network_options"]["interface_name"])
     except (KeyError, TypeError) as error:
         raise CniError(BAD_VARIABLE, "container_id or network_options.interface_name is missing") from error
 

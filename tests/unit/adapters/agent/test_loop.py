@@ -353,7 +353,7 @@ def test_links_are_dialled_spoken_on_and_hung_up(tmp_path: Path) -> None:
         stage.loop.report(KernelChanged())
         assert await replica.next(Received) == Received(into, Heartbeat())
         assert await replica.next(LinkDown) == LinkDown(into, "EOF")
-        assert (LogLevel.INFO, f"link {out}: hanging up: done") in stage.said
+        assert (LogLevel.INFO, f"link {out}: closing the connection: done") in stage.said
         await stage.close()
         assert len(replica.all(LinkDown)) == 1
 

@@ -75,5 +75,5 @@ def test_ipv6_is_used_if_ipv4_does_not_answer(monkeypatch: pytest.MonkeyPatch) -
 def test_both_reasons_are_told() -> None:
     with listening(0, IPV4) as port:
         pass
-    with pytest.raises(OSError, match="connection refused by IPv4, connection refused by IPv6"):
+    with pytest.raises(OSError, match="connection refused over IPv4, connection refused over IPv6"):
         called(port)
