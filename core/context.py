@@ -176,8 +176,8 @@ class Context:
             return ""
         has = "would have" if changes else "has"
         return (
-            f"this host {has} {count} facts in {size} bytes to its name, and {count_max} facts in {size_max} bytes are "
-            "the limit; detach containers first, or remove names, services or targets"
+            f"this host {has} {count} facts in {size} bytes, and the limit is {count_max} facts in {size_max} bytes; "
+            "detach containers, or remove DNS records, services or connection targets"
         )
 
     @property
@@ -252,8 +252,8 @@ class Context:
     def refuse(self, request: RequestId, why: str) -> None:
         """Refuse a request at once."""
         if request == NOBODY:
-            self.note(LogLevel.INFO, f"for services this host has no address yet: {why}")
+            self.note(LogLevel.INFO, f"this host has no address for services yet: {why}")
         elif request == CLUSTER:
-            self.note(LogLevel.INFO, f"addresses of deleted nodes are not taken over yet: {why}")
+            self.note(LogLevel.INFO, f"cannot reclaim the addresses of deleted nodes yet: {why}")
         else:
             self.effects.append(Answer(request, Refusal(why)))

@@ -120,7 +120,7 @@ def host_port_of(text: str, port_unless_given: int = 0) -> HostPort:
     port = port_unless_given if digits is None else int(digits)
     try:
         if digits is not None and not 0 < port <= PORT_MAX:
-            raise ValueError(f"no port has the number {port}")
+            raise ValueError(f"port {port} is out of range")
         if name is not None:
             return HostPort(name, port)
         ip = ipaddress.IPv6Address(inside)

@@ -152,7 +152,7 @@ class Store:
         if new is None:
             new = (old or Stream.empty(origin)).patched(delta)
             if new is None:
-                return Corrupt(origin, "fingerprint or size does not fit")
+                return Corrupt(origin, "fingerprint or size mismatch")
             if self._pool is not None:
                 self._pool.add(new)
         self._set(old, new)

@@ -106,15 +106,18 @@ class Stream:
         seq, fingerprint, size = self.head.seq, self.head.fingerprint, self._size
         for change in changes:
             if not is_within_limits(change):
-                raise LimitExceeded(f"fact {change.key[:64]!r} is too large: key 256 bytes, body 16 KiB at most")
+                raise LimitExceeded(
+                    f"fact {change.key[:64]!r} is too large: the limits are 256 bytes for the key and 16 KiB for the "
+                    "body"
+                )
             seq += 1
             added, grown = self._put(facts, Fact(seq, change.key, change.kind, change.body))
             fingerprint += added
             size += grown
         if len(facts) > STREAM_FACTS_MAX or size > STREAM_SIZE_MAX:
             raise LimitExceeded(
-                f"this host would publish {len(facts)} facts in {size} bytes; "
-                f"{STREAM_FACTS_MAX} facts in {STREAM_SIZE_MAX} bytes are the limit: detach containers first"
+                f"this host would publish {len(facts)} facts in {size} bytes, and the limit is {STREAM_FACTS_MAX} "
+                f"facts in {STREAM_SIZE_MAX} bytes: detach containers first"
             )
         floor = self.head.floor
         if any(change.body is None for change in changes):

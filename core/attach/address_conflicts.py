@@ -218,7 +218,7 @@ class AddressConflicts(Component):
             if is_waiting:
                 self._write(address, 0)
             if self._winners.pop(address, None) is not None and is_given:
-                self._context.note(LogLevel.INFO, f"{address_text(address)} is back at its container here")
+                self._context.note(LogLevel.INFO, f"{address_text(address)} was restored to its container on this host")
             return was_lost
         self._winners[address] = winner
         if is_waiting and address not in self._waiting and address not in self._waiting_since_restart:
@@ -227,9 +227,12 @@ class AddressConflicts(Component):
             self._context.timer(RESUME, RESUMED_MS)
         if not was_lost:
             self._context.mark("contests.lost")
-            text = f"{address_text(address)} is taken from its container here: {winner} has given it to another"
+            text = (
+                f"{address_text(address)} was removed from its container on this host: {winner} has assigned it to "
+                "another container"
+            )
             self._context.note(
-                LogLevel.WARNING, f"{text}; detach it there, or attach it here again once that host is gone"
+                LogLevel.WARNING, f"{text}; detach that container, or attach this one again once that host is gone"
             )
         return not was_lost
 

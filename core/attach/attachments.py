@@ -114,7 +114,7 @@ class Attachments(Component):
         record = self._interfaces.latest(attachment)
         problem = problem or (busy(event) if self._is_busy(attachment) else conflict_of(event, record))
         if not problem and len(self._attaching) >= REQUESTS_MAX:
-            problem = f"{REQUESTS_MAX} requests to attach are under way; wait for some of them"
+            problem = f"too many attach requests in progress (limit {REQUESTS_MAX}); try again later"
         if self._on_all_detached is not None:
             problem = IS_RESET
         if problem:
@@ -215,7 +215,7 @@ class Attachments(Component):
         for attachment, pending in tuple(self._attaching.items()):
             if attachment[0] != container or self._attaching.get(attachment) is not pending:
                 continue
-            self._context.refuse(pending.event.request, f"{container} has ended")
+            self._context.refuse(pending.event.request, f"{container} has exited")
             self._undo(attachment, pending)
         for attachment in [attachment for attachment in self._detaching if attachment[0] == container]:
             for request in self._detaching.pop(attachment).requests:

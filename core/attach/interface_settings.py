@@ -33,7 +33,7 @@ def route_of(text: str) -> tuple[str, str]:
     if is_v4(subnet.address) != is_v4(address):
         raise ValueError(f"a route to {destination} cannot use the gateway {gateway}: one is IPv4, the other IPv6")
     if subnet.address != subnet.subnet.lo:
-        raise ValueError(f"{destination} is an address, and no destination of a route; write {subnet.subnet}")
+        raise ValueError(f"the destination {destination} has host bits set; use {subnet.subnet}")
     return str(subnet), address_text(address)
 
 
@@ -47,16 +47,19 @@ def settings_problem_of(settings: InterfaceRecord | None) -> str:
     if settings is None:
         return ""
     if settings.mtu and settings.mtu < MTU_MIN:
-        return f"an MTU of {settings.mtu} bytes is too small: {MTU_MIN} is the least"
+        return f"MTU {settings.mtu} is too small: the minimum is {MTU_MIN}"
     if len(settings.routes) > ROUTES_MAX:
-        return f"{len(settings.routes)} routes are more than the {ROUTES_MAX} that an interface may have"
+        return f"too many routes: {len(settings.routes)} (limit {ROUTES_MAX} per interface)"
     if not are_limits(settings.limits):
-        return f"limits of bandwidth are rate and burst of both directions, from 0 to {NUMBER_MAX}: {settings.limits}"
+        return (
+            f"invalid bandwidth limits: expected a rate and a burst for each direction, from 0 to {NUMBER_MAX}, got "
+            f"{settings.limits}"
+        )
     try:
         for text in settings.routes:
             route_of(text)
     except ValueError as error:
-        return f"a route is wrong: {error}"
+        return f"invalid route: {error}"
     return ""
 
 

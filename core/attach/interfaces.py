@@ -219,7 +219,7 @@ class Interfaces:
         for text in record.addresses if attachment != EXPOSED else ():
             holder = self._conflicts.rival(attachment, cidr_of(text).address)
             if holder:
-                return holder, f"{text} is at {holder}; detach it there"
+                return holder, f"{text} is in use by {holder}; detach it there"
         failures = self._reconciler.failures
         said = (failure.result.why for failure in failures if attachment_of(failure.op.object) == attachment)
         return "", next(said, "the kernel has not been configured yet")

@@ -204,8 +204,8 @@ class Orphans(Component):
                 self._found.pop(attachment, None)
                 self._context.kernel.dirty()
                 self._context.mark("strays.refused")
-                text = f"{what} is in the kernel, and nothing is known of it: it is taken away, for {result}; attach it"
-                self._context.note(LogLevel.WARNING, f"{text} again to get another address")
+                text = f"removing unknown interface {what}: {result}; attach the container"
+                self._context.note(LogLevel.WARNING, f"{text} again to get a new address")
                 return
             has_route = any(isinstance(one, EndpointRoute) and one.destination == MULTICAST for one in orphan.objects)
             at_ms = self._context.at.wall_ms
@@ -217,9 +217,7 @@ class Orphans(Component):
                 self._context.write(put(unmasked_key(subnet), UnmaskedRecord(subnet, at_ms)))
             for subnet in orphan.closed:
                 self._context.write(put(closed_key(subnet), ClosedRecord(subnet, at_ms)))
-            self._context.note(
-                LogLevel.INFO, f"{what} was found in the kernel, and nothing was known of it: it is kept"
-            )
+            self._context.note(LogLevel.INFO, f"adopted existing interface {what}, which was not in the journal")
 
         return claimed
 

@@ -72,19 +72,29 @@ def problem_of(event: AttachRequested) -> str:
     """Return a validation error for a request, or an empty string."""
     container, ifname = event.container, event.ifname
     if container == EXPOSED[0] and (ifname, event.netns) != (EXPOSED[1], HOST_NETNS):
-        return f"{container} is this host, and no container; see 'weave expose'"
+        return f"{container} refers to this host, not to a container; use 'weave expose'"
     if not 0 < len(container.encode()) <= CONTAINER_SIZE_MAX or "/" in container or "\0" in container:
-        return f"a container's name has 1 to {CONTAINER_SIZE_MAX} bytes and no '/': {container[:CONTAINER_SIZE_MAX]!r}"
+        return (
+            f"a container name must be 1 to {CONTAINER_SIZE_MAX} bytes long and must not contain '/': "
+            f"{container[:CONTAINER_SIZE_MAX]!r}"
+        )
     if not 0 < len(ifname.encode()) <= IFNAME_SIZE_MAX or not ifname.isprintable() or any(c in ifname for c in "/ :"):
-        return f"an interface's name has 1 to {IFNAME_SIZE_MAX} bytes without '/', ':' and blanks: {ifname[:32]!r}"
+        return (
+            f"an interface name must be 1 to {IFNAME_SIZE_MAX} bytes long and must not contain '/', ':' or spaces: "
+            f"{ifname[:32]!r}"
+        )
     if event.mac and not MAC.fullmatch(event.mac):
-        return f"{event.mac[:64]!r} is no MAC address of a single interface, as in 02:00:00:00:00:01"
+        return f"{event.mac[:64]!r} is not a valid unicast MAC address, such as 02:00:00:00:00:01"
     if not event.netns:
         few = len(event.addresses) <= HANDED_ADDRESSES_MAX
-        return "" if few else f"at most {HANDED_ADDRESSES_MAX} addresses go with an interface that the asker takes"
+        return (
+            ""
+            if few
+            else f"an interface that the container runtime configures can have at most {HANDED_ADDRESSES_MAX} addresses"
+        )
     if not event.netns.startswith("/") or len(event.netns.encode()) > NETNS_SIZE_MAX or not event.netns.isprintable():
         text = event.netns[:NETNS_SIZE_MAX]
-        return f"a network namespace is given by an absolute path of at most {NETNS_SIZE_MAX} bytes: {text!r}"
+        return f"the network namespace must be an absolute path of at most {NETNS_SIZE_MAX} bytes: {text!r}"
     return settings_problem_of(event.settings)
 
 
@@ -93,7 +103,7 @@ def conflict_of(event: AttachRequested, record: AttachmentRecord | None) -> str:
     if record is None:
         return ""
     if not event.netns:
-        return f"{event.container} has {event.ifname} already"
+        return f"{event.container} already has an interface {event.ifname}"
     if event.mac not in ("", record.mac):
         return f"{event.ifname} of {event.container} has the MAC address {record.mac}; detach it first"
     return ""
@@ -110,7 +120,7 @@ def detach_problem_of(event: DetachRequested, record: AttachmentRecord | None) -
 
 def busy(event: AttachRequested | DetachRequested) -> str:
     """Return the error message for an interface that another request is changing."""
-    return f"{event.ifname} of {event.container} is being changed by another request; wait for that"
+    return f"{event.ifname} of {event.container} is being changed by another request; try again later"
 
 
 def is_attachment(key: str, record: AttachmentRecord) -> bool:
@@ -134,7 +144,7 @@ HOSTS_ONLY_MAX = 2
 _SPECIAL = tuple(
     (subnet_of(text), what)
     for text, what in (
-        ("0.0.0.0/8", "an address without a host"),
+        ("0.0.0.0/8", "an address in 0.0.0.0/8"),
         ("127.0.0.0/8", "a loopback address"),
         ("224.0.0.0/4", "a multicast address"),
         ("240.0.0.0/4", "a reserved address"),
@@ -160,7 +170,7 @@ def parse_addresses(config: Config, texts: tuple[str, ...]) -> tuple[tuple[Subne
             subnets.update(dict.fromkeys(config.subnets if rest == "default" else subnets_of(rest)))
         else:
             if "/" not in text:
-                raise ValueError(f"{text} lacks the length of its prefix, as in 10.2.1.5/24")
+                raise ValueError(f"{text} has no prefix length; use CIDR notation, such as 10.2.1.5/24")
             cidr = cidr_of(text.removeprefix("ip:"))
             if unusable_address_reason(cidr.address):
                 raise ValueError(f"{cidr}: {unusable_address_reason(cidr.address)}")
@@ -189,7 +199,7 @@ def check_limits(
     count = len(there) + sum(all(cidr.address not in subnet for cidr in there) for subnet in subnets)
     if exceeds_address_limit(attachment, count):
         most = EXPOSED_MAX if attachment == EXPOSED else ADDRESSES_MAX
-        raise ValueError(f"{count} addresses are more than the {most} that an interface may have")
+        raise ValueError(f"too many addresses: {count} (limit {most} per interface)")
 
 
 def unassignable_reason(cidr: Cidr) -> str:
@@ -200,13 +210,13 @@ def unassignable_reason(cidr: Cidr) -> str:
     """
     for subnet, what in _SPECIAL:
         if cidr.address in subnet:
-            return f"is {what}, which no interface of a network can have"
+            return f"is {what} and cannot be assigned to an interface"
     subnet = cidr.subnet
     if subnet.size <= HOSTS_ONLY_MAX:
         return ""
-    hint = f"for any free address of the subnet write net:{subnet}"
+    hint = f"to get any free address in the subnet, use net:{subnet}"
     if cidr.address == subnet.lo:
-        return f"is {'the subnet itself' if is_v4(cidr.address) else 'the address of all its routers'}; {hint}"
+        return f"is {'the network address' if is_v4(cidr.address) else 'the subnet-router anycast address'}; {hint}"
     if is_v4(cidr.address) and cidr.address == subnet.hi - 1:
         return f"is the broadcast address of its subnet; {hint}"
     return ""

@@ -50,6 +50,8 @@ class StaleExposure(Component):
             return
         self._context.mark("returned.not-exposed")
         had = " ".join(record.addresses)
-        text = f"this host was removed while it was down, and {had} may be somebody else's: it is not exposed any more"
-        self._context.note(LogLevel.WARNING, f"{text}; 'weave expose' gives it another address")
+        text = (
+            f"{had} is no longer exposed: this host was removed while it was down, so another host may own the address"
+        )
+        self._context.note(LogLevel.WARNING, f"{text}; run 'weave expose' to get a new one")
         self._context.following.append(ContainerGone(EXPOSED[0], is_removed=True))

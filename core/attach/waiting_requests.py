@@ -57,7 +57,7 @@ class WaitingRequests:
         """Respond to the queued requests of a container that has exited."""
         for waiting in self._events:
             if waiting.container == event.container and isinstance(waiting, AttachRequested):
-                self._context.refuse(waiting.request, f"{event.container} has ended")
+                self._context.refuse(waiting.request, f"{event.container} has exited")
             elif waiting.container == event.container:
                 self._context.answer(waiting.request)
         self._events = [waiting for waiting in self._events if waiting.container != event.container]

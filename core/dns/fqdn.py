@@ -29,19 +29,21 @@ def absolute(text: str, domain: str) -> str:
     if problem:
         raise InvalidDnsName(problem)
     if not is_within(name, domain):
-        raise InvalidDnsName(f"{text} is not in the domain {domain.rstrip('.')}: names elsewhere are not ours to give")
+        raise InvalidDnsName(
+            f"{text} is not in the domain {domain.rstrip('.')}: only names in that domain can be registered"
+        )
     return name
 
 
 def problem_of(name: str) -> str:
     """Say why an absolute name is not valid; empty if it is."""
     if not 1 < len(name) <= NAME_SIZE_MAX or not name.endswith("."):
-        return f"a name has 1 to {NAME_SIZE_MAX - 1} characters: {name[:64]!r}"
+        return f"a DNS name must be 1 to {NAME_SIZE_MAX - 1} characters long: {name[:64]!r}"
     for label in name[:-1].split("."):
         if not _LABEL.fullmatch(label):
             return (
-                f"{name[:NAME_SIZE_MAX]!r} is no name: between its dots are 1 to 63 letters, digits, '-' or '_', "
-                "and no '-' at either end"
+                f"{name[:NAME_SIZE_MAX]!r} is not a valid DNS name: each label must consist of 1 to 63 letters, "
+                "digits, '-' or '_', and must not start or end with '-'"
             )
     return ""
 

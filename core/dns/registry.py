@@ -41,7 +41,7 @@ NAMES_MAX = 4096
 """Facts about names that one host may have. Even a tenth of that would be many for the containers of one machine."""
 REMOVALS_MAX = 256
 """Requests to remove names that may wait at a time until this host knows its previous incarnations."""
-NOTHING_REMOVED = "no address was registered so on this host, so none was removed; see 'weave status dns'"
+NOTHING_REMOVED = "no matching DNS record is registered on this host, so nothing was removed; see 'weave status dns'"
 TEXTS_MAX = 32
 """Texts of one name."""
 
@@ -106,7 +106,10 @@ class Registry(Component):
             self._context.refuse(request, f"Unable to remove name: {error}")
             return
         if not has_recovered(self._context) and len(self._unanswered) >= REMOVALS_MAX:
-            text = f"{REMOVALS_MAX} others wait until this host knows what it has said before; try again later"
+            text = (
+                f"{REMOVALS_MAX} removals are already waiting for this host to recover its state from its peers; try "
+                "again later"
+            )
             self._context.refuse(request, f"Unable to remove name: {text}")
             return
         selection = Selection(command.container, key_of(name), addresses)
@@ -170,7 +173,7 @@ class Registry(Component):
             key = _key_of(record)
             excess = self._excess(((key, record),))
             if excess:
-                self._context.note(LogLevel.WARNING, f"name {record.name} of {container} does not come back: {excess}")
+                self._context.note(LogLevel.WARNING, f"cannot restore name {record.name} of {container}: {excess}")
                 return
             self._write(key, record)
             self._kept.drop(kept)
@@ -276,11 +279,11 @@ class Registry(Component):
         """Yield keys and bodies of the facts that a command asks for. Raises: ValueError."""
         container, at_ms, ttl_s = command.container or EXTERN, self._context.at.wall_ms, command.ttl_s
         if not 0 < len(container.encode()) <= CONTAINER_SIZE_MAX or "/" in container or "\0" in container:
-            raise ValueError(f"a container's name has 1 to {CONTAINER_SIZE_MAX} bytes and no '/'")
+            raise ValueError(f"a container name must be 1 to {CONTAINER_SIZE_MAX} bytes long and must not contain '/'")
         if not -1 <= ttl_s <= TTL_MAX_S:
-            raise ValueError(f"a time to live is 0 to {TTL_MAX_S} seconds, not {ttl_s}")
+            raise ValueError(f"the TTL must be 0 to {TTL_MAX_S} seconds, not {ttl_s}")
         if not command.addresses and not command.ports and not command.texts:
-            raise ValueError(f"{name} would answer nothing: give an address, a port or a text")
+            raise ValueError(f"{name} would have no records: specify an address, a port or a text")
         for text in command.addresses:
             address = address_of(text)
             yield name_key(container, name, address), NameRecord(container, name, address, ttl_s, DNS_ADD, at_ms)
@@ -288,11 +291,13 @@ class Registry(Component):
             port = port_of(text)
             body = PortRecord(container, name, port.service, port.port, port.priority, port.weight, ttl_s, at_ms)
             if len(f"{port.service}.{name}") > 253:
-                raise ValueError(f"{port.service}.{name} is longer than a name may be")
+                raise ValueError(f"{port.service}.{name} is too long for a DNS name")
             yield port_key(container, name, port.service, port.port), body
         if command.texts:
             if len(command.texts) > TEXTS_MAX or any(len(text.encode()) > TEXT_SIZE_MAX for text in command.texts):
-                raise ValueError(f"a name has at most {TEXTS_MAX} texts of at most {TEXT_SIZE_MAX} bytes each")
+                raise ValueError(
+                    f"a name can have at most {TEXTS_MAX} TXT records of at most {TEXT_SIZE_MAX} bytes each"
+                )
             assert TEXTS_MAX * TEXT_SIZE_MAX < FACT_BODY_SIZE_MAX, "they fit into one fact"
             yield text_key(container, name), TextRecord(container, name, command.texts, ttl_s, at_ms)
 
@@ -314,7 +319,9 @@ class Registry(Component):
         """Say why this host may not have these names in addition; empty if it may."""
         count = self._local_names.count
         if count + len(wanted) > NAMES_MAX:
-            return f"this host has {count} names, and {NAMES_MAX} are the limit; remove some with 'weave dns-remove'"
+            return (
+                f"this host has {count} DNS records, and the limit is {NAMES_MAX}; remove some with 'weave dns-remove'"
+            )
         facts, me = self._context.facts, self._context.me
         new = [put(key, body) for key, body in wanted if facts.get(me, key, type(body)) is None]
         return self._context.excess(new) if new else ""
@@ -343,6 +350,6 @@ def port_of(text: str) -> ServicePort:
     is_good = is_service and 1 <= len(values) <= 3 and all(0 <= value <= NUMBER_MAX for value in values)
     if not is_good or values[0] == 0:
         raise ValueError(
-            f"{text[:64]!r} is no port: write _http._tcp=80, or with priority and weight _http._tcp=80,10,5"
+            f"{text[:64]!r} is not a valid SRV port: use _http._tcp=80 or, with priority and weight, _http._tcp=80,10,5"
         )
     return ServicePort(service, values[0], *[*values[1:], 0, 0][:2])

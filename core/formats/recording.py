@@ -153,12 +153,16 @@ class Recording:
         self.ended: str | None = None
         """Why the recording ended, or None if no reason was written. It is set once all entries have been read."""
         if not data.startswith(MAGIC):
-            rule = "a recording of another format than 1" if data.startswith(PREFIX) else "no recording of weave"
+            rule = (
+                "unsupported recording format (expected format 1)"
+                if data.startswith(PREFIX)
+                else "not a weave recording"
+            )
             raise RecordingError(f"{rule}: it begins with {data[: len(MAGIC)]!r}")
         self._records = self._read(data)
         _, begun = next(self._records, (0, None))
         if not isinstance(begun, Begun):
-            raise RecordingError("record 1: it should say what the agent began with, and does not")
+            raise RecordingError("record 1: expected the header with the agent's configuration")
         self.begun = begun
         """The replica's constructor arguments."""
         self.recovered = Recovered(begun.origin, tuple(self._found(begun.stream_count)))
@@ -181,7 +185,7 @@ class Recording:
                 case Ended():
                     self.ended = record.why
                 case _:
-                    raise RecordingError(f"record {number}: {type(record).__name__} does not belong here")
+                    raise RecordingError(f"record {number}: unexpected {type(record).__name__}")
         if waiting is not None:
             yield Entry(*waiting, None)
 
@@ -192,8 +196,8 @@ class Recording:
             number, record = next(self._records, (index + 2, None))
             if not isinstance(record, Found):
                 raise RecordingError(
-                    f"record {number}: only {index} of {count} streams are there that the journal held; "
-                    "without them nothing can be replayed"
+                    f"record {number}: only {index} of the journal's {count} streams are present, so the recording "
+                    "cannot be replayed"
                 )
             yield record.stream
 
@@ -232,11 +236,11 @@ def _bodies(data: bytes) -> Iterator[tuple[int, bytes]]:
         size = int.from_bytes(data[at : at + 4], "big")
         body = data[at + HEADER_SIZE : at + HEADER_SIZE + size]
         if size > RECORD_SIZE_MAX and at + HEADER_SIZE <= len(data):
-            raise RecordingError(f"record {number}: of {size} bytes, {RECORD_SIZE_MAX} are the limit")
+            raise RecordingError(f"record {number}: {size} bytes exceed the limit of {RECORD_SIZE_MAX}")
         if at + HEADER_SIZE + size > len(data):
             return
         if zlib.crc32(body) != int.from_bytes(data[at + 4 : at + HEADER_SIZE], "big"):
-            raise RecordingError(f"record {number}: damaged, its checksum is another")
+            raise RecordingError(f"record {number}: damaged (checksum mismatch)")
         yield number, body
         at += HEADER_SIZE + size
 
@@ -247,7 +251,7 @@ def _decode(number: int, body: bytes) -> Record:
     except PlainError as error:
         raise RecordingError(f"record {number}: {error}") from None
     except (ValueError, msgpack.UnpackException) as error:
-        raise RecordingError(f"record {number}: no MessagePack: {error}"[:300]) from None
+        raise RecordingError(f"record {number}: invalid MessagePack: {error}"[:300]) from None
     return record
 
 

@@ -85,7 +85,9 @@ class AddressRequests(Component):
         """Release the addresses of the ident that are on no interface; answer with them."""
         ident = command.ident
         if self._allocator.is_waiting(ident):
-            self._context.refuse(request, f"{ident} waits for addresses, so it is not gone; see 'weave status ipam'")
+            self._context.refuse(
+                request, f"{ident} has a pending address request, so it is still in use; see 'weave status ipam'"
+            )
             return
         self._context.answer(request, " ".join(map(str, self._allocator.release_unattached(ident))))
 

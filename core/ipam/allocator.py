@@ -75,8 +75,9 @@ EARLY_REQUESTS_MAX = 256
 START_MS = 30_000
 """Time for an ephemeral host to reach the others after its start."""
 CUT_OFF = (
-    "this ephemeral host assigns no new addresses, because it is cut off from the permanent hosts (without any: from "
-    "most hosts), which may remove it; see 'weave status connections', or launch it without --ephemeral"
+    "this ephemeral host assigns no new addresses, because it is cut off from the permanent hosts (or from most "
+    "hosts, if none is permanent), which may remove it; see 'weave status connections', or launch it without "
+    "--ephemeral"
 )
 SHUTTING_DOWN = "this ephemeral host has handed its addresses back, because its machine is shutting down"
 
@@ -147,7 +148,7 @@ class Allocator(Component):
             self._host.vacate(lambda: forget_all(self._context, request))
         elif parts is None:
             self._context.refuse(
-                request, f"nothing can be handed over now: {self._general_delay().why}; try again later"
+                request, f"cannot hand over this host's addresses now: {self._general_delay().why}; try again later"
             )
         else:
             parts.decommission.leave(request)
@@ -158,7 +159,7 @@ class Allocator(Component):
         """Grant all free addresses to another host, and assign none from now on."""
         parts = self._ready()
         if parts is None or parts.decommission.is_under_way:
-            self._context.refuse(request, self._general_delay().why or "this host allocates no addresses")
+            self._context.refuse(request, self._general_delay().why or "IP address allocation is disabled on this host")
             return
         self._is_shutting_down = True
         self._serve_pending()
@@ -176,7 +177,8 @@ class Allocator(Component):
         parts = self._ready()
         if parts is None:
             self._context.refuse(
-                request, f"nothing can be taken over now: {self._general_delay().why or IPAM_DISABLED}; try again later"
+                request,
+                f"cannot take over addresses now: {self._general_delay().why or IPAM_DISABLED}; try again later",
             )
             return
         parts.takeover.remove(request, peers, force=force)
@@ -310,7 +312,7 @@ class Allocator(Component):
         for allocation in dead:
             self._dequeue(allocation.key)
         for allocation in dead:
-            allocation.callback(f"container {container} has ended")
+            allocation.callback(f"container {container} has exited")
         self._delayed_release.container_ended(container)
         self._serve_pending()
 
@@ -458,9 +460,9 @@ class Allocator(Component):
         if self._has_left or (self._parts is not None and self._parts.decommission.is_under_way):
             allocation.callback("this host is being reset")
         elif not is_ident(allocation.ident):
-            allocation.callback("the name of the container must have 1 to 200 bytes")
+            allocation.callback("the container name must be 1 to 200 bytes long")
         elif len(self._pending) >= PENDING_MAX and allocation.key not in self._pending:
-            allocation.callback(f"{PENDING_MAX} requests wait for addresses already: {self._general_delay().why}")
+            allocation.callback(f"too many pending address requests (limit {PENDING_MAX}): {self._general_delay().why}")
         else:
             parts = self._ready()
             self._delayed_release.container_restarted(allocation.ident, None if parts is None else parts.space)

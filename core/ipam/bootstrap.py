@@ -171,7 +171,7 @@ class Bootstrap:
         if not self._is_needed:
             return "idle"
         if self.is_kept_by_api_server:
-            return "awaiting the API server, which keeps how the range is divided"
+            return "awaiting the initial division of the range from the API server"
         if not self._is_voter():
             return "priming"
         return f"awaiting consensus (quorum: {self.quorum()}, known: {len(self._acceptors())})"
@@ -191,10 +191,10 @@ class Bootstrap:
         listed = PeerLabels(self._context).listed(mute)
         names = ",".join(peers[:NAMES_MAX])
         return (
-            f"the hosts cannot agree who shares {self.universe}: {quorum} must vote, and these may not any more, for "
-            f"they lost the journal with their earlier vote: {listed}. Start hosts that still have theirs; or, when "
-            f"there are none, run 'weave stop' and 'weave launch --ipalloc-init seed={names}' on one host: all others "
-            "will follow"
+            f"the hosts cannot agree how to divide {self.universe}: the quorum is {quorum}, and these hosts lost "
+            f"their journal and can no longer vote: {listed}. Start hosts that still have their journal; if there are "
+            f"none, run 'weave stop' and 'weave launch --ipalloc-init seed={names}' on one host: all others will "
+            "follow"
         )
 
     def other_ring_ids(self) -> list[tuple[str, ...]]:
@@ -235,8 +235,8 @@ class Bootstrap:
             if given and given != own.value:
                 self._context.note(
                     LogLevel.WARNING,
-                    f"--ipalloc-init seed={','.join(given)} is ignored: the range was divided among "
-                    f"{','.join(own.value)} before; 'weave reset' forgets that",
+                    f"--ipalloc-init seed={','.join(given)} is ignored: the range is already divided among "
+                    f"{','.join(own.value)}; run 'weave reset' to discard that",
                 )
         elif self._context.config.seed.mode == "seed":
             self._adopt(given)

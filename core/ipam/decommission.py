@@ -74,7 +74,7 @@ class Decommission:
         The last host of a ring has no successor and needs none.
         """
         if self._request is not None:
-            self._context.refuse(request, "this host is being reset already: wait for that")
+            self._context.refuse(request, "a reset of this host is already in progress")
             return
         neighbours = self._bootstrap.membership.neighbours()
         successors = [peer for peer in neighbours if self._context.network.reachable(peer)][:SUCCESSORS_MAX]
@@ -83,8 +83,8 @@ class Decommission:
             self._context.mark("leaving.no-heir")
             self._context.refuse(
                 request,
-                f"no peer can be reached that would inherit our addresses: connect any of "
-                f"{self._labels.listed(others)}, or use 'weave reset --force' here and then 'weave rmpeer' there",
+                "no peer is reachable to take over this host's addresses: connect to one of "
+                f"{self._labels.listed(others)}, or run 'weave reset --force' here and then 'weave rmpeer' there",
             )
             return
         self._request, self._successors, self._tried, self.is_under_way = request, successors, [], True
@@ -126,7 +126,7 @@ class Decommission:
             return
         if self._is_vacating:
             self._context.refuse(
-                self._request, "the kernel does not let go of all interfaces: see 'weave status', then try again"
+                self._request, "timed out removing the container interfaces: see 'weave status', then try again"
             )
             self._abort()
             return
@@ -139,8 +139,8 @@ class Decommission:
         silent = self._labels.listed(dict.fromkeys((*self._tried, *sorted(pending))))
         self._context.refuse(
             self._request,
-            f"nobody has confirmed to own our addresses now (asked: {silent}): try again when "
-            "'weave status connections' shows them, or use 'weave reset --force' and then 'weave rmpeer' elsewhere",
+            f"no peer has confirmed taking over this host's addresses (tried: {silent}): try again when 'weave status "
+            "connections' shows them, or run 'weave reset --force' here and then 'weave rmpeer' on another host",
         )
         self._abort()
 

@@ -86,7 +86,7 @@ class DuplicateAddressDetection:
         if probe is None or not probe.number or not probe.addresses:
             return None
         texts = " ".join(map(address_text, probe.addresses))
-        return Delay(Obstacle.PROBING, f"the network is asked whether anybody uses {texts}")
+        return Delay(Obstacle.PROBING, f"duplicate address detection is in progress for {texts}")
 
     def refusal(self, key: str) -> str:
         """Return why a pending request must be refused; empty while it need not."""
@@ -111,7 +111,8 @@ class DuplicateAddressDetection:
             address, device = next(reversed(self.foreign_addresses.items()))
             use = self._describe_use(address, device.mac)
             return AllocationFailed(
-                f"{FOREIGN_ADDRESSES_MAX} addresses are in use on the network, the last: {use}; find out what that is"
+                f"unknown devices answer for {FOREIGN_ADDRESSES_MAX} addresses, most recently: {use}; look for a "
+                "device that does proxy ARP"
             )
         if any(self._leases.is_reserved(address) for address in unsure):
             # Another request probes for it, and will have its result in a moment.
@@ -137,7 +138,8 @@ class DuplicateAddressDetection:
                 self._context.mark("probes.claim-refused")
                 address = next(iter(answers))
                 probe.refusal = (
-                    f"{self._describe_use(address, answers[address])}; take it away there, or use another one"
+                    f"{self._describe_use(address, answers[address])}; remove it from that device, or use another "
+                    "address"
                 )
         for address, mac in answers.items():
             holder = self._leases.at(address)
@@ -163,9 +165,12 @@ class DuplicateAddressDetection:
         for address, device in sorted(self.foreign_addresses.items()):
             line, holder = self._describe_use(address, device.mac), self._leases.at(address)
             if holder is None:
-                lines.append(f"{line}: it is passed over; take it away there to have it back")
+                lines.append(f"{line}: it will not be allocated until it is removed from that device")
             else:
-                lines.append(f"{line}, and {holder} has it here: take it away there, or restart {holder}")
+                lines.append(
+                    f"{line}, but is also assigned to {holder} on this host: remove it from that device, or restart "
+                    f"{holder}"
+                )
         return tuple(lines)
 
     def _is_own(self, container: str, mac: str) -> bool:
@@ -185,7 +190,7 @@ class DuplicateAddressDetection:
             for peer, key, record in self._context.facts.all(AttachmentRecord)
             if record.mac == mac
         )
-        return f"address {address_text(address)} is answered for by {next(users, 'a stranger')} with MAC {mac}"
+        return f"address {address_text(address)} is in use by {next(users, 'an unknown device')} with MAC {mac}"
 
     def _remember(self, address: Address, mac: str) -> None:
         self._context.mark("probes.answered")

@@ -121,9 +121,9 @@ class Founder(Component):
                 self._allocator.leases.set_reason(read_address_key(key)[0], cidr, lease.why.marked(Mark.PROVISIONAL))
         context.note(
             LogLevel.WARNING,
-            "this host was launched without peers and began to allocate addresses alone, but the range is shared by an "
-            f"older network, first divided among {PeerLabels(context).listed(names)}: it has joined that one. Its "
-            "containers keep their addresses, except those that are in use there",
+            "this host was launched without peers and started allocating addresses alone, but an older network, "
+            f"first divided among {PeerLabels(context).listed(names)}, uses the same range: this host has joined it. "
+            "Containers keep their addresses unless those are already in use there",
         )
 
     def _open_record(self) -> FounderRecord | None:

@@ -36,7 +36,7 @@ class HandBacks:
         context, facts = self._context, self._context.facts
         peers = [peer for peer in self._membership.neighbours() if context.network.reachable(peer)]
         if self._waiting is not None or not peers:
-            context.refuse(request, "no other host is reachable" if not peers else "a hand-back is under way already")
+            context.refuse(request, "no other host is reachable" if not peers else "a hand-back is already in progress")
             return
         receiver = min(
             peers, key=lambda peer: (is_ephemeral(facts, peer), not facts.get(context.me, link_key(peer), LinkRecord))
@@ -61,5 +61,5 @@ class HandBacks:
         if self._waiting is not None:
             request, receiver, _ = self._waiting
             name = PeerLabels(self._context).of(receiver)
-            self._context.refuse(request, f"{name} has not confirmed them within {CONFIRM_MS // 1000} seconds")
+            self._context.refuse(request, f"{name} did not confirm the hand-back within {CONFIRM_MS // 1000} seconds")
             self._waiting = None

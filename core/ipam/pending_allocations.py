@@ -29,13 +29,13 @@ from core.log_level import LogLevel
 from core.types import Address, Cidr, RequestId, Subnet, address_text
 
 STILL_ON_WEAVE_NET = (
-    "it stands for the hosts that still run Weave Net; migrate them with 'weave import', then run "
-    "'weave import --finish' on the first host"
+    "it represents the hosts that still run Weave Net; migrate them with 'weave import', then run 'weave import "
+    "--finish' on the first host"
 )
 PENDING_MAX = 1024
 """Requests that may be pending at once. This is more than a host has containers: only a client that retries without
 cancelling gets there."""
-AWAY = "it was launched with another --ipalloc-range or --ipalloc-init since"
+AWAY = "it has since been launched with a different --ipalloc-range or --ipalloc-init"
 
 Callback = Callable[[tuple[Cidr, ...] | str], None]
 
@@ -194,7 +194,7 @@ class AddressFinder:
             if remote_holder is None:
                 return AddressesFound((cidr,))
             return AllocationFailed(
-                f"address {text} is still used on {self._labels.of(remote_holder)}: free it there first"
+                f"address {text} is still in use on {self._labels.of(remote_holder)}: free it there first"
             )
         owner = self._ring.view().owner_at(address)
         if owner == WEAVE_NET:
@@ -214,7 +214,7 @@ class AddressFinder:
         failure = AWAY if is_away else self._space_requests.failure(key)
         if failure:
             return AllocationFailed(f"address {text} is owned by other peer {name} - {failure}")
-        why = f"address {text} is owned by other peer {name}, which was asked for it"
+        why = f"address {text} is owned by other peer {name}; waiting for its response"
         return SpaceNeeded((key,), Delay(Obstacle.ASKED, why))
 
     def _why_void(self, address: Address) -> str:
@@ -223,19 +223,19 @@ class AddressFinder:
         name = "another peer" if grantor is None else self._labels.of(grantor)
         if taker is not None:
             return (
-                f"was given away by {name} after {self._labels.of(taker)} had begun to remove {name}, so it is "
-                "nobody's until that is over: see 'weave status ipam', then try again"
+                f"was transferred by {name} after {self._labels.of(taker)} had started removing {name}, so it has no "
+                "owner until the removal completes: see 'weave status ipam', then try again"
             )
         return (
-            f"was given away by {name}, and who owns it now is not known here: connect whoever is missing in "
-            "'weave status peers', then try again"
+            f"was transferred by {name} to an unknown owner: connect the hosts that are missing from 'weave status "
+            "peers', then try again"
         )
 
     def _shortage(self, subnet: Subnet, key: WantedRange) -> Delay:
         """Return why there is no free address, with the numbers and what to do."""
         donor = self._space_requests.donor(key)
         if donor is not None:
-            why = f"no free address of our own in {subnet}; {self._labels.of(donor)} was asked for some"
+            why = f"this host has no free address in {subnet}; requested more from {self._labels.of(donor)}"
             return Delay(Obstacle.ASKED, why)
         tried, count = self._space_requests.tried(key), self._space_requests.owner_count(key)
         if not count:
@@ -243,7 +243,7 @@ class AddressFinder:
                 Obstacle.FULL, f"no free address in {subnet}, and nobody else owns any of it: {RANGE_FULL_HINT}"
             )
         if not tried:
-            why = f"no free address of our own in {subnet}; the others will be asked in a moment"
+            why = f"this host has no free address in {subnet}; about to request more from other peers"
             return Delay(Obstacle.ASKED, why)
         lost = [peer for peer in tried if tried[peer] in (Outcome.UNREACHABLE, Outcome.SILENT)]
         away = [peer for peer in tried if tried[peer] is Outcome.ELSEWHERE]
@@ -300,7 +300,7 @@ class AllocationTimeouts:
             ident, reason = next(iter(reasons.items()))
             others = f" (and {len(reasons) - 1} others)" if len(reasons) > 1 else ""
             self._context.note(
-                LogLevel.WARNING, f"{ident}{others} waits for an address: {reason}; see 'weave status ipam'"
+                LogLevel.WARNING, f"{ident}{others} is waiting for an address: {reason}; see 'weave status ipam'"
             )
         self._reported = reasons
         return ()

@@ -104,20 +104,23 @@ class RingMembership:
             for (universe, ring), peers in sorted(sides.items(), key=_first_peer)
         ]
         if any(universe != self._universe for universe, _ in sides):
-            cause = "for hosts were launched with different --ipalloc-range"
+            cause = "because hosts were launched with different --ipalloc-range"
             remedy = "'weave stop', then 'weave launch' with the right one"
         elif founder := self._lone_founder(sides):
             cause = (
                 f"probably because {labels.of(founder)} was launched without peers, for example after it was "
                 "reinstalled, and assigned an address before it was connected to the others"
             )
-            remedy = "'weave reset', and when all of them are reset 'weave launch' with a host of the right side"
+            remedy = "'weave reset' and, once all of them are reset, 'weave launch' with a peer on the correct side"
         else:
-            cause = "for hosts were launched with different --ipalloc-init"
-            remedy = "'weave reset', and when all of them are reset 'weave launch' as on the right side"
+            cause = "because hosts were launched with different --ipalloc-init"
+            remedy = (
+                "'weave reset' and, once all of them are reset, 'weave launch' with the options of the correct side"
+            )
         return (
-            f"IP allocation is split, {cause}: {'; '.join(texts)}. Neither side gets addresses from the other, and one "
-            f"address may be in use on both. Decide which is right, and on every host of the other run {remedy}"
+            f"IP allocation is split, {cause}: {'; '.join(texts)}. Neither side gets addresses from the other, and "
+            "the same address may be in use on both. Decide which side is correct, and on every host of the other "
+            f"side run {remedy}"
         )
 
     def _lone_founder(self, sides: dict[tuple[str, str], list[PeerName]]) -> PeerName | None:

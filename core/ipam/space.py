@@ -237,8 +237,8 @@ class Space:
             claim = RingClaim(lo, hi, generation, epoch, owner, 0, why, -at)
             left -= size_of(put(ring_key(self._ring.ring_id, lo), claim))
             if left < 0:
-                text = "others have cut our ranges into more pieces than fit into what it can say; the rest is left out"
-                self._context.note(LogLevel.WARNING, f"{text}, from {address_text(lo)} on")
+                text = "this host's address ranges are too fragmented to fit into its fact stream"
+                self._context.note(LogLevel.WARNING, f"{text}; ranges from {address_text(lo)} upwards are not recorded")
                 return
             yield lo, hi, (generation, epoch, owner, why, at)
 

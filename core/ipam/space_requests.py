@@ -186,7 +186,7 @@ class SpaceRequests:
             return ""
         if request.refusal:
             return request.refusal
-        return "it does not answer" if request.rounds >= CLAIM_ROUNDS_MAX else ""
+        return "it is not responding" if request.rounds >= CLAIM_ROUNDS_MAX else ""
 
     def _advance(self, request: _Request) -> None:
         """Ask the next owner, or rest."""

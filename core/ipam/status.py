@@ -344,7 +344,10 @@ def _conflicts(
     for conflict in () if view is None else view.conflicts:
         loser, winner = (labels.of(owner) for owner in conflict.owners)
         span = f"{address_text(conflict.lo)}-{address_text(Address(conflict.hi - 1))}"
-        line = f"{span} was taken over by both {loser} and {winner}: {winner} counts; restart the containers of {loser}"
+        line = (
+            f"{span} was taken over by both {loser} and {winner}: {winner} now owns it; restart the containers on "
+            f"{loser}"
+        )
         lines.append(((conflict.lo, conflict.hi), f"{line} that use it"))
     users: dict[int, dict[tuple[PeerName, str], None]] = {}
     counts = Counter(record.address for _, _, record in context.facts.all(AddressRecord))
@@ -407,10 +410,10 @@ def _returns(context: Context, labels: PeerLabels, view: RingView) -> list[str]:
         texts = "; ".join(_removal_text(labels, peer, taker, record) for taker, record in removals(context, peer))
         owners = (view.owner_at(Address(record.address)) for _, record in context.facts.of(peer, AddressRecord))
         count = sum(1 for owner in owners if owner not in (None, peer))
-        kept = f"its containers keep {count} addresses that belong to others now; this ends when they do"
+        kept = f"its containers still use {count} addresses that other hosts now own, until they exit"
         if peer == context.me and (count or not (peer in view.shares() or context.config.ephemeral_ms)):
-            kept = kept if count else "it gets new ones when it needs them"
-            lines.append(f"{texts}: the ranges of this host are another's now; {kept}")
+            kept = kept if count else "it will request new ranges when it needs them"
+            lines.append(f"{texts}: another host now owns this host's ranges; {kept}")
         elif peer != context.me and count:
             lines.append(f"{texts}, and it has come back: {kept}")
     return lines

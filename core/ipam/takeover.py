@@ -49,7 +49,7 @@ from core.ipam.universe import amount
 from core.log_level import LogLevel
 from core.types import PeerName, RequestId
 
-UNDER_WAY = "another removal is under way here: 'weave status ipam' shows what it waits for"
+UNDER_WAY = "another removal is in progress on this host: 'weave status ipam' shows what it is waiting for"
 TIMER = "ipam/takeover"
 ANSWER_MS = 30_000
 """The request must cross the mesh and be written to every disk, and the answers must come back."""
@@ -132,7 +132,7 @@ class Takeover:
         """Remove the `due` ones of the `lost` ephemeral peers, and stop removing all that are not lost any more."""
         self._resume()
         self._due = due
-        self.spare([peer for peer in self._unordered if peer not in lost], "is not known to be gone any more")
+        self.spare([peer for peer in self._unordered if peer not in lost], "is no longer known to be down")
         context, record = self._context, self._record()
         others = [taker for taker in takeovers(context) if taker != context.me and taker not in lost]
         if not due or others or (record is not None and not record.attempts):
@@ -196,8 +196,9 @@ class Takeover:
         if record.attempts:
             self._answer_early(
                 missing,
-                "which needs no further command: 'weave status ipam' shows who is missing. "
-                f"Remove those that are dead with 'weave rmpeer' on this host{removal_caveat(self._context, missing)}",
+                "and the removal continues in the background: 'weave status ipam' shows which hosts are missing. If "
+                "any of them are gone for good, remove them with 'weave rmpeer' on this "
+                f"host{removal_caveat(self._context, missing)}",
             )
         elif back and (self._is_late or not record.force):
             self._withdraw(record, back, f"{self._called(back)} has come back: nothing was removed")
@@ -261,16 +262,17 @@ class Takeover:
             return UNDER_WAY
         if force and others:
             return (
-                f"this host is removing {self._labels.listed(others)}, too, and can only force all at once: "
-                f"'weave rmpeer --force {' '.join(peers.values())} {self._labels.typed(others)}'"
+                f"this host is also removing {self._labels.listed(others)}, and --force must name all of them: 'weave "
+                f"rmpeer --force {' '.join(peers.values())} {self._labels.typed(others)}'"
             )
         return ""
 
     def _referral(self, taker: PeerName, other: TakeoverRecord, names: str) -> str:
         host = self._labels.of(taker)
         return (
-            f"{host} is removing {self._labels.listed(other.targets)} already, and waits for hosts that are away: "
-            f"run 'weave rmpeer {names}' on {host}; or, if {host} is dead, too, name it and these here as well"
+            f"{host} is already removing {self._labels.listed(other.targets)} and is waiting for unreachable hosts: "
+            f"run 'weave rmpeer {names}' on {host}; or, if {host} is also gone, run it here and name that host and "
+            "its targets as well"
         )
 
     def _ask(self, record: TakeoverRecord) -> None:
@@ -301,10 +303,12 @@ class Takeover:
         elif record.attempts:
             self._ask(replace(record, attempts=tuple(self._new_attempt() for _ in record.targets)))
             # `cluster_nodes` names those again that are still deleted.
-            self.spare((peer for peer, node in self._nodes.items() if node), "may be a node again since the restart")
+            self.spare(
+                (peer for peer, node in self._nodes.items() if node), "may have rejoined the cluster since the restart"
+            )
             # Their timeouts begin again.
             ephemeral = [target for target in record.targets if is_ephemeral(self._context.facts, target)]
-            self.spare(ephemeral, "may have been back during the restart")
+            self.spare(ephemeral, "may have been reachable during the restart")
         else:
             self._context.mark("takeover.nobody-waits")
             self._withdraw(record, record.targets, "")
@@ -321,7 +325,7 @@ class Takeover:
                     self._context.mark("takeover.yielded")
                     names = self._called(shared, ", ")
                     return (
-                        f"{self._labels.of(taker)} is removing {names} already: 'weave status ipam' shows how far it is"
+                        f"{self._labels.of(taker)} is already removing {names}: 'weave status ipam' shows the progress"
                     )
         return ""
 
@@ -379,7 +383,7 @@ class Takeover:
             self._context.refuse(self._request, "\n".join((*self._results.values(), why)))
             self._request, targets = None, (*targets, *self._names)
         elif why:
-            self._context.note(LogLevel.WARNING, f"the removal was given up: {why}")
+            self._context.note(LogLevel.WARNING, f"peer removal aborted: {why}")
         self._go_on_without(record, targets)
 
     def _go_on_without(self, record: TakeoverRecord, targets: Collection[str]) -> None:
@@ -399,12 +403,13 @@ class Takeover:
     def _unanswered(self, record: TakeoverRecord, missing: tuple[PeerName, ...]) -> str:
         names = self._called(record.targets)
         if not missing:
-            return f"{names} cannot be removed yet: some of what it gave away is still on its way; try again"
+            return f"{names} cannot be removed yet: some of its address transfers have not reached this host; try again"
         return (
-            f"{names} cannot be removed safely: {self._labels.listed(missing)} may own addresses that came from there "
-            f"and did not answer within {ANSWER_MS // 1000} seconds; nothing was changed. Bring them up and try again; "
-            f"or, if they are dead, too, remove all at once: 'weave rmpeer {names} {self._labels.typed(missing)}'; "
-            f"or add --force, at the risk that addresses are used twice{removal_caveat(self._context, missing)}"
+            f"{names} cannot be removed safely: {self._labels.listed(missing)} may have received addresses from it "
+            f"and did not answer within {ANSWER_MS // 1000} seconds; nothing was changed. Start those hosts and try "
+            f"again; or, if they are also gone, remove all at once: 'weave rmpeer {names} "
+            f"{self._labels.typed(missing)}'; or add --force, at the risk of duplicate "
+            f"addresses{removal_caveat(self._context, missing)}"
         )
 
     def _answer_early(self, missing: tuple[PeerName, ...], outlook: str) -> None:
@@ -428,13 +433,13 @@ class Takeover:
         if not matches:
             matches = [peer for peer in known if self._labels.nickname(peer) == name]
         if not matches:
-            return f"no peer is called {name}: see 'weave status peers' and 'weave status ipam' for those known"
+            return f"unknown peer {name}: 'weave status peers' and 'weave status ipam' list the known peers"
         if len(matches) > 1:
-            return f"{len(matches)} peers are called {name} ({', '.join(matches)}): use the name of one"
+            return f"{len(matches)} peers have the nickname {name} ({', '.join(matches)}): use the peer name instead"
         peer = matches[0]
         if peer == self._context.me:
-            return f"{name} is this host: run 'weave reset' to remove it, or 'weave rmpeer {name}' on another"
+            return f"{name} is this host: run 'weave reset' to remove it, or 'weave rmpeer {name}' on another host"
         if self._context.network.reachable(peer):
-            why = "two owners would give the same addresses"
-            return f"{name} is connected, or was a minute ago: stop it first and wait, for {why}"
+            why = "two owners would allocate the same addresses"
+            return f"{name} is connected, or was a minute ago: stop it first and wait, because {why}"
         return (peer,)

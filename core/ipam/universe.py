@@ -41,7 +41,7 @@ class Universe:
     def __post_init__(self) -> None:
         """Check the parts. Raises: ValueError with a message for people."""
         if not self.parts:
-            raise ValueError("an empty range is none")
+            raise ValueError("the address range is empty")
         _check_apart(self.parts)
 
     @property
@@ -94,7 +94,7 @@ def subnets_of(text: str) -> tuple[Subnet, ...]:
     for subnet in subnets:
         is_unfit = any(unfit.lo < subnet.hi and subnet.lo < unfit.hi for unfit in _UNFIT)
         if subnet.family == IPV6 and is_unfit:
-            raise ValueError(f"{subnet}: {NOT_FOR_CONTAINERS}; take a part of fd00::/8")
+            raise ValueError(f"{subnet}: {NOT_FOR_CONTAINERS}; use a subnet of fd00::/8")
     _check_apart(subnets)
     return subnets
 
@@ -149,7 +149,7 @@ def amount(count: int) -> str:
 def _check_apart(subnets: tuple[Subnet, ...]) -> None:
     for one, other in pairwise(subnets):
         if one.family == other.family:
-            raise ValueError(f"{one} and {other} are both {one.family}; there can be one range of each family")
+            raise ValueError(f"{one} and {other} are both {one.family}; only one range per address family is allowed")
         # Parts that touch would be one range of the ring.
         if one.hi >= other.lo:
-            raise ValueError(f"{one} and {other} do not ascend")
+            raise ValueError(f"{one} and {other} overlap or are not in ascending order")

@@ -84,9 +84,9 @@ class Incarnations(Component):
         if self._rollbacks < ROLLBACKS_SUSPECT:
             return ""
         return (
-            f"others have heard under our name {self._context.me} what we never said, {self._rollbacks} times since we "
-            "started: another host has it, maybe a copy of this disk. Stop that one, and there run 'weave reset "
-            "--force' and 'weave launch' with another --name"
+            f"peers have reported facts under this host's name {self._context.me} that it never wrote "
+            f"({self._rollbacks} times since the agent started): another host uses the same name, possibly from a "
+            "copy of this disk. On that host, run 'weave reset --force' and then 'weave launch' with another --name"
         )
 
     def start_new_if_rolled_back(self) -> None:
@@ -104,7 +104,8 @@ class Incarnations(Component):
         context.mark("replica.reborn")
         context.note(
             LogLevel.WARNING,
-            f"peers know more of us than our journal does: it was rolled back; we go on as life {me.incarnation}",
+            "the journal was rolled back: peers hold newer facts from this host; continuing as incarnation "
+            f"{me.incarnation}",
         )
         present = tuple(NAMES[kind] for kind in (PeerRecord, LinkRecord, TargetRecord, TargetList))
         facts = [

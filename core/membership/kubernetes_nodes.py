@@ -154,7 +154,7 @@ class ClusterNodes(Component):
         if event is None:
             return ()
         if self._own(event) is None:
-            return (f"the API server lists no node called {event.node}: set HOSTNAME to the name of this host's node",)
+            return (f"the API server lists no node named {event.node}: set HOSTNAME to this host's node name",)
         return (*self._address_alarms, *self._removal_alarm())
 
     # Internal.
@@ -179,9 +179,9 @@ class ClusterNodes(Component):
         if not waits_for:
             return ()
         return (
-            f"the nodes of {self._labels.listed(lost)} were deleted, but their addresses cannot be taken over before "
-            f"{self._labels.listed(waits_for)} has answered: bring that up, or if it is dead, too, delete its node or "
-            f"run 'weave rmpeer {self._labels.typed((*lost, *waits_for))}'{removal_caveat(self._context, waits_for)}",
+            f"the nodes of {self._labels.listed(lost)} were deleted, but their addresses cannot be reclaimed until "
+            f"{self._labels.listed(waits_for)} responds: start it or, if it is also gone, delete its node or run "
+            f"'weave rmpeer {self._labels.typed((*lost, *waits_for))}'{removal_caveat(self._context, waits_for)}",
         )
 
     def _own(self, event: NodesListed) -> ClusterNode | None:
@@ -213,12 +213,12 @@ class ClusterNodes(Component):
         """Note which deleted nodes are out of reach, and whether it is our turn to remove them."""
         now_ms = self._context.at.mono_ms
         deleted = self._deleted(event)
-        self._allocator.spare([peer for peer in self._named if peer not in deleted], "may be a node again")
+        self._allocator.spare([peer for peer in self._named if peer not in deleted], "may have rejoined the cluster")
         self._named = {peer: None for peer in self._named if peer in deleted}
         lost = [peer for peer in deleted if not self._mesh.reachable(peer)]
         new = [peer for peer in lost if peer not in self._lost_ms]
         if new:
-            text = f"their addresses are taken over when they have been out of reach for {GONE_MS // 1000} s"
+            text = f"their addresses will be reclaimed once they have been unreachable for {GONE_MS // 1000} s"
             self._context.note(LogLevel.INFO, f"nodes were deleted: {self._labels.listed(new)}; {text}")
         self._lost_ms = {peer: self._lost_ms.get(peer, now_ms) for peer in lost}
         self.wants_list = bool(self._due()) and now_ms >= self._retry_at_ms
@@ -285,7 +285,7 @@ class ClusterNodes(Component):
         due, context = self._due(), self._context
         if not due:
             return
-        context.note(LogLevel.INFO, f"taking over the addresses of deleted nodes: {self._labels.listed(due)}")
+        context.note(LogLevel.INFO, f"reclaiming the addresses of deleted nodes: {self._labels.listed(due)}")
         self.wants_list = False
         self._retry_at_ms = context.at.mono_ms + self._retry_ms
         self._retry_ms = min(self._retry_ms * 2, RETRY_MAX_MS)

@@ -162,7 +162,7 @@ class Dialler(Component):
         context = self._context
         after = tuple(dict.fromkeys((*(() if command.replace else named_targets(context.facts)), *command.peers)))
         if len(after) > TARGETS_MAX:
-            why = f"{len(after)} targets are more than the {TARGETS_MAX} that a host may have; see 'weave forget'"
+            why = f"too many connection targets: {len(after)} (limit {TARGETS_MAX}); remove some with 'weave forget'"
         else:
             new = [change for change in changes_to_name(context.facts, after) if change.body is not None]
             why = context.excess(new) if new else ""

@@ -95,7 +95,7 @@ class DuplicatePeers:
         `kept` is the agent that keeps the name, and where it is; None if it is away and the name reserved.
         """
         now = self._context.at.mono_ms
-        refused_host = f"{hello.nickname} at {remote.host}"
+        refused_host = f"{hello.nickname} on {remote.host}"
         dispute = self._dispute(hello.peer)
         if dispute is None:
             self._context.note(LogLevel.WARNING, f"two hosts have the name {hello.peer}; {refused_host} is refused")
@@ -113,7 +113,7 @@ class DuplicatePeers:
     def duplicate_name_seen(self, hello: Hello, remote: HostPort) -> str:
         """Record that another host's Hello has this host's name; return what to tell it and people."""
         me, now = self._context.me, self._context.at.mono_ms
-        why = f"another host has our name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
+        why = f"another host has this host's name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
         if self._duplicate is None:
             self._context.note(LogLevel.WARNING, why)
         self._duplicate = _Duplicate(remote.host, why, now + DISPUTE_MS)
@@ -152,7 +152,7 @@ class DuplicatePeers:
         is_there = duplicate is not None and self._context.at.mono_ms < duplicate.until_ms
         own = (
             *((duplicate.why,) if duplicate is not None and is_there else ()),
-            *(f"{peer} does not let us in: {why}" for peer, why in self._refused_by.items()),
+            *(f"{peer} rejects this host: {why}" for peer, why in self._refused_by.items()),
         )
         others = (
             f"two hosts have the name {peer}: the one at {dispute.remote.host} keeps it here, "

@@ -322,7 +322,8 @@ class Gossip(Component):
                 case Equivocation(_, seq):
                     self._context.mark("gossip.equivocation")
                     self._alarm(
-                        f"{origin.peer} has said two different things under number {seq}: is its name used twice?"
+                        f"{origin.peer} published two different facts with sequence number {seq}: two hosts may be "
+                        "using this peer name"
                     )
                 case Corrupt(_, why):
                     if delta.since == 0:
@@ -362,7 +363,7 @@ class Gossip(Component):
         is_ahead = origin != me or seq > (0 if head is None else head.seq)
         if is_ahead and origin.incarnation >= SEQ_MAX:
             # There is no later incarnation in which this host could go on.
-            self._alarm(f"somebody speaks as {me.peer} in the last life that there can be: that is a lie")
+            self._alarm(f"ignoring forged facts for this host ({me.peer}) with the highest possible incarnation number")
         elif is_ahead:
             self._context.mark("gossip.own-stream-ahead")
             self.rolled_back_to = max(origin.incarnation, self.rolled_back_to or 0)

@@ -17,14 +17,14 @@ from core.mesh.session import Session
 from core.protocol.messages import Hello
 from core.types import HostPort
 
-OFF_HERE = "switched off here"
-OFF_THERE = "switched off there"
+OFF_HERE = "disabled on this host"
+OFF_THERE = "disabled on the peer"
 NO_LOCAL_ESP = "no ESP in this kernel"
-NO_REMOTE_ESP = "no ESP in its kernel"
+NO_REMOTE_ESP = "no ESP in the peer's kernel"
 FOR_IPV6 = " for IPv6"
 """Follows the two reasons above if the kernel has ESP for IPv4."""
-ONLY_IPV4 = "one end sends VXLAN by IPv4 only, and the connection is by IPv6"
-LINK_LOCAL = "VXLAN does not reach link-local addresses"
+ONLY_IPV4 = "one end supports VXLAN over IPv4 only, and the connection uses IPv6"
+LINK_LOCAL = "VXLAN does not support link-local addresses"
 UNSEALED = "its connection is not encrypted"
 CODES = {
     OFF_HERE: Problem.TRANSPORT_DISABLED,

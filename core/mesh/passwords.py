@@ -53,8 +53,8 @@ def password_alarms(config: Config, sessions: Iterable[Session]) -> tuple[str, .
     if not config.has_two_passwords:
         return ()
     late = sorted(session.hello.nickname for session in sessions if session.hello and session.by_old_password)
-    who = "anybody gets in without one" if config.accepts_none else "whoever knows the old one still gets in"
-    state = "all neighbours have changed; when every host says so, set it again without WEAVE_OLD_PASSWORD"
+    who = "hosts without a password are still accepted" if config.accepts_none else "the old password is still accepted"
+    state = "all neighbours use the new password; once every host reports this, set it again without WEAVE_OLD_PASSWORD"
     if late:
         more = f" and {len(late) - NAMED_MAX} more" if len(late) > NAMED_MAX else ""
         state = f"not changed yet: {', '.join(late[:NAMED_MAX])}{more}"

@@ -235,7 +235,7 @@ class Sessions(Component):
         if len(session.queued) < QUEUED_MAX:
             session.queued.append(message)
         else:
-            self.close(session, f"{QUEUED_MAX} messages before it was let in")
+            self.close(session, f"{QUEUED_MAX} messages before the connection was accepted")
 
     def _heartbeat_received(self, session: Session, message: Heartbeat) -> None:
         peer = _peer_of(session)
@@ -277,7 +277,9 @@ class Sessions(Component):
                 existing = self.session(_hello_of(session).peer)
                 assert existing is not None, "a session waits only while there is another one"
                 self.close(
-                    existing, f"no answer within {ANSWER_MS // 1000} seconds, and it calls anew", is_redundant=True
+                    existing,
+                    f"no response within {ANSWER_MS // 1000} seconds, and the peer is reconnecting",
+                    is_redundant=True,
                 )
         elif name.startswith(HOLD):
             peer = PeerName(name.removeprefix(HOLD))
@@ -297,7 +299,7 @@ class Sessions(Component):
             session = self._sessions[link]
             if now - session.heard_ms >= SILENCE_MS:
                 self._context.mark("sessions.silent-peer")
-                self.close(session, f"nothing heard for {SILENCE_MS // 1000} seconds", Problem.CONNECTION_STALLED)
+                self.close(session, f"nothing received for {SILENCE_MS // 1000} seconds", Problem.CONNECTION_STALLED)
             else:
                 self._context.emit(Send(link, Heartbeat()))
 
@@ -317,7 +319,10 @@ class Sessions(Component):
         context.timer(f"{HANDSHAKE}{session.link}", None)
         if hello.protocol_min > PROTOCOL_MAX or hello.protocol_max < PROTOCOL_MIN:
             their_protocols = f"{hello.protocol_min}..{hello.protocol_max}"
-            reason = f"it speaks protocols {their_protocols}, we speak {PROTOCOL_MIN}..{PROTOCOL_MAX}: upgrade one"
+            reason = (
+                f"the peer supports protocol versions {their_protocols}, this host {PROTOCOL_MIN}..{PROTOCOL_MAX}: "
+                "upgrade the older one"
+            )
             self.close(session, reason, Problem.VERSION_MISMATCH)
         elif hello.peer == context.me and hello.uid == self._uid:
             self.close(session, OURSELF, Problem.OWN_ADDRESS)

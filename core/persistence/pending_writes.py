@@ -211,11 +211,14 @@ class PendingWrites(Component):
 
     def refusal(self) -> str:
         """Return the error message for a request that was rejected without any effect."""
-        return f"cannot save: {self.trouble}; then ask again"
+        return f"cannot save: {self.trouble}; then try again"
 
     def unsaved(self) -> str:
         """Return the error message for a request that was in flight when the journal failed.
 
         Its change already has a sequence number that later changes build on, so it cannot be rolled back.
         """
-        return f"not saved yet: {self.trouble}; it is done as soon as the journal works again, see 'weave status'"
+        return (
+            f"not saved yet: {self.trouble}; the change takes effect as soon as the journal is writable again, see "
+            "'weave status'"
+        )

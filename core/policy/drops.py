@@ -18,7 +18,7 @@ def drops_text(context: Context, tables: Tables, drops: tuple[PolicyDrop, ...]) 
     for drop in sorted(drops, key=lambda one: one.age_ms):
         source, target = title_at(context, tables, drop.source), title_at(context, tables, drop.destination)
         protocol = NAMES.get(drop.protocol, f"protocol {drop.protocol}")
-        to = f"{target} at {drop.port}/{protocol}" if drop.port else f"{target} by {protocol}"
+        to = f"{target} on {drop.port}/{protocol}" if drop.port else f"{target} over {protocol}"
         count = f"{drop.packets} packet{'s' * (drop.packets != 1)}"
         lines.append(f"{drop.age_ms // 1000} s ago: {source} to {to}, {count}: {_by_whom(tables, drop)}\n")
     return "".join(lines)
@@ -27,8 +27,8 @@ def drops_text(context: Context, tables: Tables, drops: tuple[PolicyDrop, ...]) 
 def _by_whom(tables: Tables, drop: PolicyDrop) -> str:
     known = tables.sets.get(drop.set_id)
     if known is None:
-        return "by a policy that has changed since"
+        return "denied by a policy that has since changed"
     titles = [policy.title for policy in known.policies]
     more = f" and {len(titles) - POLICIES_SHOWN} more" if titles[POLICIES_SHOWN:] else ""
-    way = "receives" if drop.is_into else "sends"
-    return f"not allowed by {', '.join(titles[:POLICIES_SHOWN])}{more}, for what it {way}"
+    direction = "ingress" if drop.is_into else "egress"
+    return f"{direction} not allowed by {', '.join(titles[:POLICIES_SHOWN])}{more}"

@@ -44,15 +44,15 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     if not pairs:
         raise AmbiguousTarget(f"{command.source} and {command.target} have no addresses of the same family")
     source, target = pairs[0]
-    to = f"{target.title} at {port}/{command.port.partition('/')[2] or 'tcp'}"
+    to = f"{target.title} on {port}/{command.port.partition('/')[2] or 'tcp'}"
     if source.key is not None and source.key == target.key:
-        return f"allowed: {source.title} is itself, and policies do not concern that\n"
+        return f"allowed: policies do not apply to traffic from {source.title} to itself\n"
     out = _decide(tables, (source, target), protocol, port, is_into=False)
     into = _decide(tables, (target, source), protocol, port, is_into=True)
     is_allowed = out.is_allowed and into.is_allowed
     lines = [f"{'allowed' if is_allowed else 'denied'}: {source.title} to {to}"]
-    lines += _said(registry, source, out, "sends")
-    lines += _said(registry, target, into, "receives")
+    lines += _said(registry, source, out, "egress of")
+    lines += _said(registry, target, into, "ingress of")
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -80,16 +80,16 @@ def _decide(tables: Tables, ends: tuple[End, End], protocol: int, port: int, *, 
     return replace(decision, policy=next(whole, None))
 
 
-def _said(registry: PolicyRegistry, end: End, decision: Decision, does: str) -> Iterator[str]:
+def _said(registry: PolicyRegistry, end: End, decision: Decision, direction: str) -> Iterator[str]:
     policy = decision.policy
     if policy is None:
-        yield f"  what {end.title} {does}: no policy forbids it"
+        yield f"  {direction} {end.title}: not restricted by any policy"
         return
     if decision.rule is not None:
         verb = "allows" if decision.is_allowed else "denies"
-        yield f"  what {end.title} {does}: {policy.title} {verb} it, {decision.rule.name}"
+        yield f"  {direction} {end.title}: {policy.title} {verb} it, {decision.rule.name}"
     else:
-        yield f"  what {end.title} {does}: {policy.title} selects {end.title}, and no rule of any policy allows it"
+        yield f"  {direction} {end.title}: {policy.title} selects {end.title}, and no rule of any policy allows it"
     for known in registry.known.values():
         if known.content == policy:
             yield f"    since {utc_text(known.record.at_ms)} UTC, by {known.record.author}"
@@ -109,9 +109,9 @@ def _ends(context: Context, tables: Tables, text: str) -> list[End]:
     present = [key for key in found if key in tables.classes.workloads]
     if len(present) > 1:
         names = ", ".join(_title(context, key) for key in present[:MATCHES_MAX])
-        raise AmbiguousTarget(f"{text} may be any of {names}: write its namespace in front, or an address")
+        raise AmbiguousTarget(f"{text} is ambiguous, it matches {names}: use NAMESPACE/NAME or an address")
     if not present:
-        raise AmbiguousTarget(f"no container on the network is called {text[:64]!r}; see 'weave ps' at its host")
+        raise AmbiguousTarget(f"no container named {text[:64]!r} is on the network; run 'weave ps' on its host")
     workload = tables.classes.workloads[present[0]]
     return [End(_title(context, present[0]), address, workload, present[0]) for address in workload.addresses]
 
@@ -140,5 +140,7 @@ def _port(text: str) -> tuple[int, int]:
     number, _, protocol = text.partition("/")
     kind = PROTOCOLS.get((protocol or "tcp").upper())
     if kind is None or not (number.isascii() and number.isdigit()) or not 0 < int(number[:6]) <= PORT_MAX:
-        raise AmbiguousTarget(f"{text[:64]!r} is no port: write 1 to {PORT_MAX}, and /udp or /sctp if it is not TCP")
+        raise AmbiguousTarget(
+            f"{text[:64]!r} is not a valid port: use 1 to {PORT_MAX}, followed by /udp or /sctp unless it is TCP"
+        )
     return kind, int(number)

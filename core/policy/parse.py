@@ -103,7 +103,7 @@ def identity_of(document: Any) -> tuple[str, str, str]:
         raise PolicyError(f"expected a {' or a '.join(API_VERSIONS)}, not {shown(kind)}")
     kind, metadata = document["kind"], document.get("metadata")
     if not isinstance(metadata, dict):
-        raise PolicyError(f"{kind}: metadata with a name is missing")
+        raise PolicyError(f"{kind}: metadata.name is missing")
     name = label_name(metadata.get("name"), f"{kind}: metadata.name")
     if kind == CLUSTER_POLICY:
         return kind, "", name
@@ -161,7 +161,7 @@ def _peer(value: Any, where: str, namespace: str) -> Peer:
     given = fields(value, where, ("podSelector", "namespaceSelector", "ipBlock"))
     if "ipBlock" in given:
         if len(given) > 1:
-            raise PolicyError(f"{where}: ipBlock cannot be combined with selectors; write two entries")
+            raise PolicyError(f"{where}: ipBlock cannot be combined with selectors; use two entries")
         block = fields(given["ipBlock"], f"{where}.ipBlock", ("cidr", "except"))
         cidr = _subnet(block.get("cidr"), f"{where}.ipBlock.cidr")
         excepts = [_subnet(each, f"{where}.ipBlock.except") for each in items(block.get("except"), where)]
@@ -184,11 +184,11 @@ def _port(value: Any, where: str) -> Ports:
     port = given.get("port")
     if isinstance(port, str):
         if "endPort" in given:
-            raise PolicyError(f"{where}: endPort needs a port with a number, not {shown(port)}")
+            raise PolicyError(f"{where}: endPort requires a numeric port, not {shown(port)}")
         return Ports(PROTOCOLS[protocol], name=text(port, where))
     if port is None:
         if "endPort" in given:
-            raise PolicyError(f"{where}: endPort needs a port")
+            raise PolicyError(f"{where}: endPort requires a port")
         return Ports(PROTOCOLS[protocol])
     first = number(port, where, 1, PORT_MAX)
     return Ports(PROTOCOLS[protocol], first, number(given.get("endPort", first), f"{where}.endPort", first, PORT_MAX))

@@ -23,7 +23,7 @@ DOCUMENT_MAX = 256 * 1024
 """Bytes of a document. What people write is compressed to a sixth or less. The limit is for what a host may invent."""
 LEFT_OUT = "weavenet/left-out"
 """Annotation of the short document."""
-TOO_LARGE = "it is too large for a copy, so nothing is allowed here; write several policies"
+TOO_LARGE = "the policy is too large to replicate, so it allows nothing on this host; split it into several policies"
 EVERYBODY: dict[str, list[dict[str, Any]]] = {
     "ingress": [{"action": "Deny", "from": [{"namespaces": {}}]}],
     "egress": [{"action": "Deny", "to": [{"namespaces": {}}, {"networks": ["0.0.0.0/0", "::/0"]}]}],

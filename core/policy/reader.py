@@ -28,10 +28,10 @@ class PolicyError(ValueError):
 def fields(value: Any, where: str, known: tuple[str, ...]) -> Mapping[str, Any]:
     """Return a map without the fields that are null. Raises: PolicyError if there are fields other than `known`."""
     if not isinstance(value, dict):
-        raise PolicyError(f"{where}: expected fields, not {shown(value)}")
+        raise PolicyError(f"{where}: expected an object, not {shown(value)}")
     for name, content in value.items():
         if content is not None and name not in known:
-            raise PolicyError(f"{where}: unknown field {shown(name)}; known are {', '.join(known)}")
+            raise PolicyError(f"{where}: unknown field {shown(name)}; valid fields are {', '.join(known)}")
     return {name: content for name, content in value.items() if content is not None}
 
 
@@ -42,14 +42,14 @@ def items(value: Any, where: str) -> list[Any]:
     if not isinstance(value, list):
         raise PolicyError(f"{where}: expected a list, not {shown(value)}")
     if len(value) > ITEMS_MAX:
-        raise PolicyError(f"{where}: {len(value)} entries, and {ITEMS_MAX} are the limit; write several policies")
+        raise PolicyError(f"{where}: too many entries: {len(value)} (limit {ITEMS_MAX}); split the policy into several")
     return value
 
 
 def text(value: Any, where: str, *, may_be_empty: bool = False) -> str:
     """Return a text that people can read."""
     if not isinstance(value, str) or not value.isprintable() or len(value) > TEXT_MAX or not (value or may_be_empty):
-        raise PolicyError(f"{where}: expected a text of at most {TEXT_MAX} characters, not {shown(value)}")
+        raise PolicyError(f"{where}: expected a string of at most {TEXT_MAX} characters, not {shown(value)}")
     return value
 
 
@@ -65,8 +65,8 @@ def invalid_port_name_reason(name: str) -> str:
     if PORT_NAME.fullmatch(name):
         return ""
     return (
-        f"port {shown(name)} is a text, and no port can have that name: write a number without quotation marks, or a "
-        "name of at most 15 lower-case letters, digits and '-'"
+        f"port {shown(name)} is a string, but not a valid port name: use a number without quotation marks, or a name "
+        "of at most 15 lower-case letters, digits and '-'"
     )
 
 
@@ -93,7 +93,7 @@ def _requirement(value: Any, where: str) -> Requirement:
         raise PolicyError(f"{where}.operator: expected {', '.join(names)}, not {shown(operator)}")
     values = [text(item, f"{where}.values", may_be_empty=True) for item in items(given.get("values"), where)]
     if bool(values) != (operator in (Operator.IN.value, Operator.NOT_IN.value)):
-        raise PolicyError(f"{where}: In and NotIn need values, and other operators have none")
+        raise PolicyError(f"{where}: In and NotIn require values, and other operators must have none")
     return Requirement(key, operator, tuple(sorted(dict.fromkeys(values))))
 
 
@@ -104,5 +104,5 @@ def shown(value: Any) -> str:
     try:
         found = repr(value)
     except RecursionError:
-        found = "something nested too deeply"
+        found = "a value that is nested too deeply"
     return found if len(found) <= 60 else f"{found[:60]}…"

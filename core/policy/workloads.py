@@ -130,7 +130,7 @@ class Workloads(Component):
         first = next((one for _, one in ours if one.uid == command.uid and (one.namespace, one.name) != whose), None)
         if first is None:
             return ""
-        return f"{command.namespace}/{command.name} has the identity of {title_of(first)}, {command.uid}; it is ignored"
+        return f"{command.namespace}/{command.name} has the same UID as {title_of(first)}, {command.uid}; it is ignored"
 
     def _room_problem(self, command: SetWorkload) -> str:
         """Return an error if the stream has no room for a large workload, or an empty string."""
@@ -194,17 +194,20 @@ def problem_of(command: SetWorkload) -> str:
     whose = f"{command.namespace}/{command.name}"[:TEXT_SIZE_MAX]
     texts = (command.container, command.namespace, command.name, command.uid, *command.labels, *command.ports)
     if not all(text.isprintable() for text in texts):
-        return f"{whose!r} has names, labels or ports with characters that cannot be printed"
+        return f"{whose!r} has non-printable characters in its name, labels or ports"
     if len(command.container.encode()) > CONTAINER_SIZE_MAX or "/" in command.container:
-        return f"a container's name has at most {CONTAINER_SIZE_MAX} bytes and no '/': {command.container[:128]!r}"
+        return (
+            f"a container name must be at most {CONTAINER_SIZE_MAX} bytes long and must not contain '/': "
+            f"{command.container[:128]!r}"
+        )
     if not command.name or not (command.container or command.uid):
-        return f"what runs in {command.container or 'a container'} has no name or identity"
+        return f"the workload in {command.container or 'a container'} has no name or UID"
     longest = max(texts, key=lambda text: len(text.encode()))
     if len(longest.encode()) > TEXT_SIZE_MAX:
-        return f"{whose} has a text of more than {TEXT_SIZE_MAX} bytes; shorten it: {longest[:64]!r}…"
+        return f"{whose} has a name, label or port of more than {TEXT_SIZE_MAX} bytes; shorten it: {longest[:64]!r}…"
     wrong = [text for text in command.labels if not LABEL.fullmatch(text)]
     wrong += [text for text in command.ports if not _is_port(text)]
-    return f"{whose}: {wrong[0]!r} is neither a label, key=value, nor a port, name=8080/tcp" if wrong else ""
+    return f"{whose}: {wrong[0]!r} is neither a label (key=value) nor a named port (name=8080/tcp)" if wrong else ""
 
 
 def workload_names(facts: FactIndex) -> dict[str, str]:

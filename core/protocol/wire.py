@@ -166,7 +166,7 @@ class _Fields:
         """Return text of at most `size_max` bytes."""
         value = self.take()
         if type(value) is not str or len(value.encode()) > size_max:
-            raise self._fault(f"not a text of at most {size_max} bytes")
+            raise self._fault(f"not a string of at most {size_max} bytes")
         return value
 
     def word(self, size_max: int) -> str:
@@ -216,7 +216,7 @@ class _Fields:
 
 def _unpack(frame: bytes) -> Any:  # checked by _Fields
     if len(frame) > FRAME_SIZE_MAX:
-        raise PeerFault(f"frame of {len(frame)} bytes, {FRAME_SIZE_MAX} are the limit")
+        raise PeerFault(f"frame of {len(frame)} bytes exceeds the limit of {FRAME_SIZE_MAX}")
     lists = 0
 
     def count(values: list[Any]) -> list[Any]:
@@ -242,7 +242,9 @@ def _unpack(frame: bytes) -> Any:  # checked by _Fields
             max_bin_len=FACT_BODY_SIZE_MAX,
         )
     except (ValueError, msgpack.UnpackException) as error:
-        raise PeerFault(f"frame of {len(frame)} bytes is no MessagePack within limits: {error}"[:300]) from None
+        raise PeerFault(
+            f"frame of {len(frame)} bytes is not valid MessagePack within the limits: {error}"[:300]
+        ) from None
 
 
 def _pack_hello(hello: Hello) -> list[object]:

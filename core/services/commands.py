@@ -67,7 +67,7 @@ class Commands:
         other = (
             conflicting_names(self._context, (record,)).get(record.name) if isinstance(command, ServiceSet) else None
         )
-        what = f"containers that ask for {record.name} reach {other}, not this service"
+        what = f"{record.name} resolves to {other}, not to this service"
         self._context.answer(request, f"{what}\n" if other else "")
 
     def write(self, record: ServiceRecord) -> None:
@@ -82,19 +82,22 @@ class Commands:
         name = command.name.lower()
         if "." in name or len(name) > NAME_SIZE_MAX or problem_of(f"{name}."):
             raise Problem(
-                f"{command.name[:64]!r} is no name for a service: 1 to {NAME_SIZE_MAX} letters, digits, '-' or '_'"
+                f"{command.name[:64]!r} is not a valid service name: use 1 to {NAME_SIZE_MAX} letters, digits, '-' or "
+                "'_'"
             )
         if self._registry.get(name) is None and sum(1 for _ in self._registry.all()) >= SERVICES_MAX:
-            raise Problem(f"there are {SERVICES_MAX} services, which is the limit; remove some with 'weave service rm'")
+            raise Problem(f"too many services (limit {SERVICES_MAX}); remove some with 'weave service rm'")
         number, _, protocol = command.port.partition("/")
         protocol = (protocol or "tcp").lower()
         if protocol not in PROTOCOLS or (number and not _is_port(number)):
-            raise Problem(f"{command.port!r} is no port: write 1 to {PORT_MAX}, and /udp if it is not TCP")
+            raise Problem(
+                f"{command.port!r} is not a valid port: use 1 to {PORT_MAX}, followed by /udp unless it is TCP"
+            )
         targets = _targets(command.targets or ((name,) if command.kind == EXPORT else ()), int(number or 0))
         port = int(number) if number else targets[0].port
         check = command.check or (TCP if protocol == "tcp" else NONE)
         if check == TCP and protocol != "tcp":
-            raise Problem(f"a service of {protocol} cannot be checked by TCP; name a program, or 'none'")
+            raise Problem(f"a {protocol} service cannot use a TCP health check; specify a program, or 'none'")
         if "/" in check or check.startswith(".") or not check.isprintable() or len(check) > 64:
             raise Problem(
                 f"{check[:64]!r} is not a valid check: 'tcp', 'none', or the name of a program in the hosts' checks.d"
@@ -147,20 +150,17 @@ class Commands:
             meant = [peer for peer, record in names.items() if text in (peer, record.nickname if record else "")]
             if len(meant) != 1:
                 what = "several hosts are" if meant else "no host is"
-                raise Problem(f"{what} called {text[:64]!r}; see 'weave status peers', and use the peer name")
+                raise Problem(f"{what} named {text[:64]!r}; see 'weave status peers', and use the peer name")
             found[meant[0]] = None
         if len(found) > HOSTS_MAX:
-            raise Problem(f"{len(found)} hosts are more than the {HOSTS_MAX} that can be listed; use 'all'")
+            raise Problem(f"too many hosts: {len(found)} (limit {HOSTS_MAX}); use 'all'")
         return tuple(sorted(found))
 
     def _refuse_taken(self, record: ServiceRecord) -> None:
         """Raise a Problem if an import's name already resolves to something else."""
         other = conflicting_names(self._context, (record,)).get(record.name)
         if other:
-            raise Problem(
-                f"{record.name} is already the name of {other}, and containers that ask for it get there; "
-                "choose another name for the import"
-            )
+            raise Problem(f"{record.name} already resolves to {other}; choose another name for the import")
 
     def _refuse_clash(self, record: ServiceRecord) -> None:
         """Raise a Problem if another service has the same port on one of the hosts."""
@@ -169,8 +169,8 @@ class Commands:
             is_together = not other.hosts or not record.hosts or any(host in other.hosts for host in record.hosts)
             if is_same and is_together and other.name != record.name:
                 raise Problem(
-                    f"port {record.port}/{record.protocol} belongs to service {other.name} at the same hosts; choose "
-                    f"another, or remove that with 'weave service rm {other.name}'"
+                    f"port {record.port}/{record.protocol} is already used by service {other.name} on the same hosts; "
+                    f"choose another port, or remove that service with 'weave service rm {other.name}'"
                 )
 
     def _refuse_loop(self, record: ServiceRecord) -> None:
@@ -190,7 +190,7 @@ class Commands:
                     path.append(name)
                     name = led_by[name]
                 raise Problem(
-                    f"{record.name} would lead to itself ({' -> '.join(reversed(path))}); nothing was changed"
+                    f"{record.name} would forward to itself ({' -> '.join(reversed(path))}); nothing was changed"
                 )
             for other in reversed(found):
                 if other not in led_by:
@@ -235,7 +235,7 @@ class _ServiceGraph:
 def _targets(texts: tuple[str, ...], port: int) -> tuple[Target, ...]:
     """Parse targets and drop repeated ones. Raises: ValueError."""
     if not 0 < len(texts) <= TARGETS_MAX:
-        raise Problem(f"a service leads to 1 to {TARGETS_MAX} targets, not {len(texts)}")
+        raise Problem(f"a service needs 1 to {TARGETS_MAX} targets, not {len(texts)}")
     found = tuple(dict.fromkeys(target_of(text, port) for text in texts))
     assert TARGETS_MAX * 2 * (HOST_SIZE_MAX + 8) + HOSTS_MAX * 20 < FACT_BODY_SIZE_MAX, "they fit into one fact"
     return found

@@ -32,7 +32,7 @@ def describe(
         places = sorted({**dict.fromkeys(own, me), **said}.items())
         trouble = troubles.get(record.name, "" if said else _silence(record))
         if record.name in conflicts:
-            what = f"containers that ask for {record.name} reach {conflicts[record.name]}, not this service"
+            what = f"{record.name} resolves to {conflicts[record.name]}, not to this service"
             trouble = f"{trouble}; {what}" if trouble else what
         endpoints = tuple(EndpointStatus(*place, peer, "" if place in said else own[place]) for place, peer in places)
         found.append(
@@ -56,5 +56,8 @@ def _silence(record: ServiceRecord) -> str:
     """Return the message for a service without healthy endpoints."""
     places = ", ".join(record.targets)
     if record.kind == IMPORT:
-        return f"nothing answers at {places}; 'weave service ls' says why on a host that serves it"
-    return f"nothing answers at {places}: attach a container of that name or address on any host, and start its program"
+        return f"no healthy endpoint for {places}; run 'weave service ls' on a host that serves it to see why"
+    return (
+        f"no healthy endpoint for {places}: attach a container with that name or address on any host, and start its "
+        "server"
+    )

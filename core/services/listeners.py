@@ -143,16 +143,18 @@ def _spares_loopback(port: ListenerKey, host: HostState) -> bool:
 def _trouble(result: Listeners, port: ListenerKey, host: HostState) -> str:
     protocol, address, number = port
     if not host.has_address:
-        return "this host has no address in the network yet; where it gives none, 'weave expose' one by hand"
+        return (
+            "this host has no address in the network yet; if IP allocation is disabled, assign one with 'weave expose'"
+        )
     if port in result.owners:
-        return f"port {number}/{protocol} is that of service {result.owners[port]} at this host"
+        return f"port {number}/{protocol} is already used by service {result.owners[port]} on this host"
     is_taken = host.taken.get((protocol, number))
     if address or (port in host.in_kernel and not (is_taken and number < PRIVILEGED_END)):
         return ""
     if is_taken is None:
-        return "it is being looked at whether the port is free"
+        return "checking whether the port is free"
     if is_taken:
-        return f"a program of this host listens at port {number}/{protocol}: stop it, or choose another port"
+        return f"another process on this host is listening on port {number}/{protocol}: stop it, or choose another port"
     return ""
 
 

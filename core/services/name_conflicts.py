@@ -36,7 +36,7 @@ def conflicting_names(context: Context, services: Iterable[ServiceRecord]) -> di
             continue
         if _leads_to(service, name):
             is_served[service.name] = None
-        found.setdefault(service.name, f"{_shown(name)} at {_host(context.facts, peer)}")
+        found.setdefault(service.name, f"{_shown(name)} on {_host(context.facts, peer)}")
     return {service: what for service, what in found.items() if service not in is_served}
 
 
@@ -58,8 +58,8 @@ class NameConflicts:
         newest = max(said)[2] if said else None
         if newest is None or newest.kind == REMOVED or not is_sound(newest) or _leads_to(newest, name):
             return ""
-        what = f"{name.name} leads to {_shown(name)} now, and no more to the service {label}"
-        return f"{what}: give one of them another name"
+        what = f"{name.name} now resolves to {_shown(name)} instead of the service {label}"
+        return f"{what}: rename one of them"
 
 
 def _leads_to(service: ServiceRecord, name: NameRecord) -> bool:
@@ -75,7 +75,7 @@ def _leads_to(service: ServiceRecord, name: NameRecord) -> bool:
 
 def _shown(name: NameRecord) -> str:
     if name.container.startswith("weave:"):
-        return "an address that was named by hand"
+        return "an address registered with 'weave dns-add'"
     is_long = len(name.container) == DOCKER_ID_SIZE
     return f"container {name.container[:SHOWN_ID_SIZE] if is_long else name.container}"
 

@@ -133,7 +133,10 @@ class Services(Component):
                 place = (candidate.cidr.address, candidate.port)
                 # All targets of an import share one endpoint on this host.
                 known[place] = f"{known[place]}; {why}" if place in known else why
-        too_many = f"this host can look at {ENDPOINTS_MAX} endpoints, and has more: spread containers over more hosts"
+        too_many = (
+            f"this host has more endpoints than it can health-check (limit {ENDPOINTS_MAX}): spread the containers "
+            "over more hosts"
+        )
         troubles = {**dict.fromkeys(self._local_endpoints.left_out, too_many), **self._listeners.troubles}
         conflicts = conflicting_names(self._context, self._registry.all())
         return describe(self._registry, self._context.me, silent, troubles, conflicts)

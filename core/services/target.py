@@ -38,7 +38,7 @@ def target_of(text: str, port: int = 0) -> Target:
     target = _with_address(six or host or "", int(number or port))
     is_host = target.address is not None if six is not None else bool(_HOST.fullmatch(target.host))
     if not is_host or not 0 < target.port <= PORT_MAX:
-        raise ValueError(f"{text[:64]!r} is nothing that a service can lead to: write HOST:PORT, as in web:8080")
+        raise ValueError(f"{text[:64]!r} is not a valid service target: use HOST:PORT, such as web:8080")
     return target
 
 

@@ -37,7 +37,7 @@ ADVICE = {
     Problem.NOT_PROBED: "wait a few seconds",
     Problem.ENCRYPTION_CHANGING: "wait a few seconds",
     Problem.ESP_UNSUPPORTED: (
-        "they are encrypted all the same; for more speed, see 'encryption' in 'weave doctor' on that host"
+        "traffic is still encrypted; for more speed, see 'encryption' in 'weave doctor' on that host"
     ),
     Problem.ADDRESS_UNSUPPORTED: "connect the hosts by IPv4, or by IPv6 addresses that are not link-local",
     Problem.VXLAN_BLOCKED: "allow UDP {vxlan_port} between the hosts, in both directions",

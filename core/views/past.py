@@ -38,7 +38,7 @@ from core.views.status import Status
 from crdt.fact import Delta, Origin
 from crdt.store import Joined, Store
 
-NOT_IN_HISTORY = "whether the kernel carried it is not known of the past"
+NOT_IN_HISTORY = "kernel state is not recorded in the history"
 
 
 class Past:

@@ -59,11 +59,11 @@ def _alarm(status: Status, text: str, clash: NameClash | None) -> Trouble:
 def _name_server(status: Status) -> Iterator[Trouble]:
     if status.server is None or not (status.server.has_failed or status.server.trouble):
         return
-    text = f"name server: {status.server.trouble}"
+    text = f"DNS server: {status.server.trouble}"
     if status.server.has_failed:
         yield Trouble(WRONG, "names", text, "see the agent's log", code=Problem.DNS_SERVER_FAILED)
     else:
-        advice = f"containers that ask {NAME_SERVER} do not depend on the host's addresses"
+        advice = f"containers that query {NAME_SERVER} do not depend on the host's addresses"
         yield Trouble(LOOK, "names", text, advice, code=Problem.DNS_LISTENER)
 
 
@@ -96,10 +96,10 @@ def _link(status: Status, line: ConnectionStatus) -> Iterator[Trouble]:
     if Problem.ENCRYPTION_CHANGING in causes:
         text = f"{name}: {line.why}"
     elif line.state != "established":
-        text = f"{name} is connected, but packets of containers do not pass ({line.why or 'not probed yet'})"
+        text = f"{name} is connected, but container traffic does not pass ({line.why or 'not probed yet'})"
         verdict = LOOK if is_probing or line.peer in dict(status.mesh.next_hops) else WRONG
     elif any(code is not Problem.TRANSPORT_DISABLED for code in line.path_codes):
-        text = f"packets to {name} take the slower {attributes['name']}, with MTU {attributes['mtu']} ({line.why})"
+        text = f"traffic to {name} uses the slower {attributes['name']}, with MTU {attributes['mtu']} ({line.why})"
     else:
         return
     causes = causes or [Problem.NOT_PROBED if is_probing else Problem.TRANSPORT_DISABLED]
@@ -132,7 +132,7 @@ def _containers(status: Status) -> Iterator[Trouble]:
         yield Trouble(LOOK, "addresses", text, code=Problem.ADDRESS_SPACE)
     waiting = () if status.ipam is None else status.ipam.pending
     for wait in waiting:
-        text = f"{wait.ident} waits for an address: {wait.why}"
+        text = f"{wait.ident} is waiting for an address: {wait.why}"
         yield Trouble(LOOK, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING)
     known = {wait.ident: None for wait in waiting}
     for item in status.attachments:
@@ -153,7 +153,7 @@ def _services_and_policies(status: Status) -> Iterator[Trouble]:
             text = f"{policy.name}: {policy.problem}"
             yield Trouble(LOOK, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID)
     if status.policy.trouble:
-        text = f"this host is stricter than the policies: {status.policy.trouble}"
+        text = f"this host enforces stricter rules than the policies specify: {status.policy.trouble}"
         yield Trouble(LOOK, "policy", text, code=Problem.POLICY_STRICTER)
 
 

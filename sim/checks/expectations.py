@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from core.ipam.absences import CAVEAT
 from core.ipam.status import IpamStatus
 from core.ipam.universe import amount
 from core.replica import Replica
 from core.types import address_text
 from core.views.status import Status
+from sim.checks.former_wording import former_wordings
 from sim.expected.state import Violation
 from sim.scenario import STORY, Expectation
 from sim.simulation import Simulation
@@ -25,8 +25,7 @@ def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
     for index in expectation.hosts:
         host = simulation.world.hosts[index]
         lines = lines_of(simulation, host, expectation.part)
-        # Scenario files of earlier versions quote the advice to run `weave rmpeer` without its caveat.
-        if not expectation.is_met_by((*lines, *(line.partition(CAVEAT)[0] for line in lines))):
+        if not expectation.is_met_by((*lines, *(former for line in lines for former in former_wordings(line)))):
             verb = "must not show" if expectation.never else "should show"
             shown = "; ".join(repr(line) for line in lines) or "nothing"
             when = f"at {simulation.world.now_us // 1000} ms {host.name} {verb}"

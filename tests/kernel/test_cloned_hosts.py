@@ -40,7 +40,7 @@ def test_clones_say_what_is_wrong_and_work_once_one_has_another_name() -> None:
     with quiet_lab(TEXT) as lab:
         world = World(lab)
         for host, other in ("AB", "BA"):
-            wrong = f"another host has our name {peer_name(NAME, 'A')}: {other} at {lab.address(other, host)}"
+            wrong = f"another host has this host's name {peer_name(NAME, 'A')}: {other} at {lab.address(other, host)}"
             eventually_equal(lambda host=host, wrong=wrong: wrong in world.weave(host, "status"), True)  # type: ignore[misc]
             assert wrong in world.weave(host, "status", "connections")
             refused = world.try_to(host, "weave", "attach", world.path(f"{host}.web"))

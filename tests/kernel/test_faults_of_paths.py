@@ -201,7 +201,7 @@ def test_a_namesake_is_refused_on_both_sides_and_calls_gently(mixed: Lab) -> Non
         return mixed.run(host, "weave", "status", "connections").stdout
 
     for host in "AN":
-        eventually(lambda host=host: "another host has our name" in seen(host), timeout_s=BACK_S)  # type: ignore[misc]
+        eventually(lambda host=host: "another host has this host's name" in seen(host), timeout_s=BACK_S)  # type: ignore[misc]
     eventually(lambda: "established" in seen("A"), timeout_s=BACK_S)
     calls = _calls(mixed)
     assert 1 <= calls <= CALLS_MAX

@@ -163,7 +163,7 @@ def test_loss_of_a_third_makes_nothing_flap(lab: Lab) -> None:
 def test_a_host_may_have_no_fast_path_by_option_or_environment() -> None:
     with up(pair(A='launch = ["--no-fastdp"]\n')) as lab:
         eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "sleeve", "the sleeve")
-        assert "(fastdp: switched off here)" in line_about(lab, "A", "B")
+        assert "(fastdp: disabled on this host)" in line_about(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "5000")
         lab.run("A", "weave", "stop", timeout_s=TIMEOUT_S)
         words = lab.launch_command("A")

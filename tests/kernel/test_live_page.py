@@ -126,7 +126,7 @@ def test_it_shows_services_with_what_is_wrong_and_where_they_lead(page: Browser,
     assert done.returncode == 0, done.stderr
     page.wait_for("document.getElementById('events').innerText.includes('service shop: port 8080/tcp forwards to')")
     listed = rows(page, "services")
-    for expected in ("shop", "export", "8080/tcp", "bob", "10.32.0.200:80", "nothing answers"):
+    for expected in ("shop", "export", "8080/tcp", "bob", "10.32.0.200:80", "no healthy endpoint"):
         assert expected in listed
     page.evaluate("document.querySelector('#table tbody button').click()")
     assert "exported" in details(page, "weave why shop")

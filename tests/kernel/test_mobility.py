@@ -146,7 +146,7 @@ def test_a_host_that_comes_back_from_the_dead_does_not_take_it_back(world: World
             wrong_s += time.monotonic() - since
     assert wrong_s < FOUND_S, "who has found it finds it all the time"
     assert settles(world, "B", for_s=STEADY_S) < FOUND_S
-    assert f"{CIDR} is at " in world.weave("A", "report")
+    assert f"{CIDR} is in use by " in world.weave("A", "report")
     world.weave("B", "detach", CIDR, world.path("B.mobile"))
     assert settles(world, "A") < FOUND_S, "nobody else wants it any more"
 

@@ -52,7 +52,7 @@ def await_connections(lab: Lab, how: str) -> None:
 
 def change(lab: Lab, old: str, new: str, clock: Path) -> None:
     command = (f"WEAVE_PASSWORD={new}", "weave", "set-password")
-    for host, alarm in (("A", "not changed yet: B"), ("B", "all neighbours have changed")):
+    for host, alarm in (("A", "not changed yet: B"), ("B", "all neighbours use the new password")):
         assert "has two passwords" in said(lab, host, "env", f"WEAVE_OLD_PASSWORD={old}", *command)
         assert alarm in said(lab, "A", "weave", "status")
     await_connections(lab, "unencrypted fastdp" if new == "none" else "encrypted")

@@ -81,12 +81,13 @@ def test_what_strangers_have_is_passed_over_refused_and_shown(lab: Lab) -> None:
     assert attach(lab, "A", "third") == [after(four, 4), after(six, 3)]
     shown = weave(lab, "A", "status", "ipam")
     for address, who in ((after(four, 1), mac), (after(six, 2), mac), (after(four, 3), far)):
-        assert f"address {address} is answered for by a stranger with MAC {who}: it is passed over" in shown
+        assert f"address {address} is in use by an unknown device with MAC {who}: it will not be allocated" in shown
     path = str(lab.namespace("A", "claimer").path)
     refused = lab.run("A", "weave", "attach", f"{after(four, 1)}/24", path, timeout_s=TIMEOUT_S)
     assert refused.returncode == 1
     assert (
-        f"address {after(four, 1)} is answered for by a stranger with MAC {mac}; take it away there" in refused.stderr
+        f"address {after(four, 1)} is in use by an unknown device with MAC {mac}; remove it from that device"
+        in refused.stderr
     )
     lab.run("A", "ip", "link", "del", "odd")
     assert weave(lab, "A", "attach", f"{after(four, 1)}/24", path).split() == [after(four, 1)]

@@ -49,8 +49,8 @@ def test_a_third_host_tells_now_and_then_how_an_address_came_to_its_holder(lab: 
     # Half of the range is B's: the last ones come by a gift.
     address = [request("A", "POST", f"/ip/c{index}") for index in range(9)][-1].partition("/")[0]
     now = wait_for(lambda: weave(lab, "C", "why", address), f"{address} is held by c8 on A")
-    assert "is its own: given by B to A on its request" in now
-    assert "was B's: 10.32.0.0/28 was divided among " in now, "in the order of names, which differ from run to run"
+    assert any("A claimed" in line and "given by B to A on its request" in line for line in now.splitlines())
+    assert "belonged to B: 10.32.0.0/28 was divided among " in now, "the order of names differs between runs"
     cited = json.loads(weave(lab, "C", "why", "--json", address))["steps"][0]["fact"]
     assert cited.startswith(f"{peer_name(NAME, 'A')}@")
     wait_for(lambda: weave(lab, "C", "at", "-0s", "status", "ipam"), "(A)")
@@ -60,7 +60,7 @@ def test_a_third_host_tells_now_and_then_how_an_address_came_to_its_holder(lab: 
     request("A", "DELETE", "/ip/c8")
     request("A", "POST", "/ip/d0")
     now = wait_for(lambda: weave(lab, "C", "why", address), f"{address} is held by d0 on A")
-    assert "before, A had given it to c8 (allocate)" in now
+    assert "previously, A allocated it to c8 (allocate)" in now
     assert f"{address} is held by c8 on A" in weave(lab, "C", "at", then, "why", address)
     shares = weave(lab, "C", "status", "ipam")
     assert weave(lab, "C", "at", then, "status", "ipam").endswith(shares)

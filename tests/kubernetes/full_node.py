@@ -80,7 +80,7 @@ def test_three_nodes_begin_to_use_a_password(network: NetworkedCluster) -> None:
 
 
 def test_the_change_of_the_password_ends_with_the_old_one(network: NetworkedCluster, ends: dict[str, Pod]) -> None:
-    eventually(lambda: "all neighbours have changed" in network.weave(ONE, "status"), "the alarm")
+    eventually(lambda: "all neighbours use the new password" in network.weave(ONE, "status"), "the alarm")
     network.kubectl("patch", "secret", "weave-passwd", *SYSTEM, "-p", '{"data": {"weave-old-passwd": null}}')
     # On a kernel without ESP, packets pause while the pod restarts that encrypts them.
     network.update(at_once=1)

@@ -55,7 +55,7 @@ def test_an_interface_that_is_there_is_an_error(host: CniHost) -> None:
     host.good("ADD", container, netns)
     status, printed = host.call("ADD", container, netns)
     assert (status, printed["code"], printed["cniVersion"]) == (1, 100, CONFIG["cniVersion"])
-    assert "has eth0 already" in printed["msg"]
+    assert "already has an interface eth0" in printed["msg"]
 
 
 @pytest.mark.parametrize(

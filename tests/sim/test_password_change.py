@@ -71,10 +71,12 @@ def test_a_blocked_sleeve_does_not_keep_frames_unencrypted() -> None:
     assert network.connections() == {"established encrypted fastdp"}
 
 
-@pytest.mark.parametrize(("old", "who"), [("none", "anybody gets in"), ("first", "whoever knows the old one")])
+@pytest.mark.parametrize(
+    ("old", "who"), [("none", "without a password are still accepted"), ("first", "the old password is still accepted")]
+)
 def test_an_alarm_says_who_gets_in_until_the_old_password_is_refused(old: str, who: str) -> None:
     network = Lossless(TWO, password=old != "none")
-    for host, state in ((A, "not changed yet: b"), (B, "all neighbours have changed")):
+    for host, state in ((A, "not changed yet: b"), (B, "all neighbours use the new password")):
         network.perform(SetPassword(host, "new", old))
         network.wait(20_000)
         (alarm,) = network.replica(A).mesh.alarms()

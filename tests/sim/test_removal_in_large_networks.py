@@ -101,7 +101,7 @@ def test_a_deleted_node_is_removed_although_some_node_is_always_down() -> None:
     run = nodes((200_000, CutPower(D)), (300_000, Start(E)))
     assert removed(run, 299_000) == []
     alarms = at_a(run).describe(run.world.hosts[A].clock.at(run.world.now_us)).alarms
-    assert any("before h4 has answered" in alarm for alarm in alarms), "h3 has answered"
+    assert any("until h4 responds" in alarm for alarm in alarms), "h3 has answered"
     assert removed(run, 400_000) == [peer_name(F)], "although E held its old link to F for a minute"
     assert not run.play().violation
 

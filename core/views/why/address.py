@@ -30,7 +30,7 @@ def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step
     places = dict.fromkeys([*map(_holder, holders), *map(_user, users)])
     names = [f"{ident} on {evidence.of(peer)}" for peer, ident in places]
     if not names:
-        headline = f"{text} is held by nobody"
+        headline = f"{text} is not in use"
     elif len(names) == 1:
         headline = f"{text} is held by {names[0]}"
     else:
@@ -68,12 +68,12 @@ def _address_in(cidr: str) -> Address | None:
 def _given(evidence: Evidence, said: ParsedFact[AddressRecord]) -> Iterator[Step]:
     record, host, (_, ident) = said.body, evidence.of(said.peer), _holder(said)
     yield Step(
-        f"{host} gave it to {ident} ({evidence.plain(str(record.why))}{evidence.heard(said, record.at_ms)})",
+        f"{host} allocated it to {ident} ({evidence.plain(str(record.why))}{evidence.heard(said, record.at_ms)})",
         record.at_ms,
         said.cited,
     )
     if said.peer in evidence.dead:
-        yield Step(f"{host} was removed and has said nothing since: what it used is free", depth=1)
+        yield Step(f"{host} was removed and has published nothing since: its addresses are free", depth=1)
 
 
 def _attached(evidence: Evidence, said: ParsedFact[AttachmentRecord]) -> Iterator[Step]:
@@ -99,14 +99,14 @@ def _earlier(evidence: Evidence, address: Address) -> Iterator[Step]:
     for said in evidence.replaced(AddressRecord):
         if said.body.address == address:
             why = evidence.plain(str(said.body.why))
-            text = f"before, {evidence.of(said.peer)} had given it to {read_address_key(said.key)[0]} ({why})"
+            text = f"previously, {evidence.of(said.peer)} allocated it to {read_address_key(said.key)[0]} ({why})"
             found.append(Step(text, said.body.at_ms, said.cited, 1))
     for one in evidence.deletions(lambda key: read_address_key(key)[1] == address):
-        text = f"{evidence.of(one.origin.peer)} took it back from {read_address_key(one.fact.key)[0]}"
+        text = f"{evidence.of(one.origin.peer)} released it from {read_address_key(one.fact.key)[0]}"
         found.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
     yield from sorted(found, key=lambda step: -step.at_ms)[:EARLIER_MAX]
     if evidence.history_trouble:
-        yield Step(f"who had it before is not known: {evidence.history_trouble}", depth=1)
+        yield Step(f"previous holders are unknown: {evidence.history_trouble}", depth=1)
 
 
 def _range(evidence: Evidence, address: Address) -> Iterator[Step]:
@@ -114,10 +114,10 @@ def _range(evidence: Evidence, address: Address) -> Iterator[Step]:
     seed = evidence.past.seed
     universe = evidence.past.context.config.universe
     if seed is None or universe is None:
-        yield Step("this host allocates nothing: it was launched with an empty --ipalloc-range")
+        yield Step("IP allocation is disabled: this host was launched with an empty --ipalloc-range")
         return
     if address not in universe:
-        yield Step(f"it lies outside {universe}, which is all that weave gives addresses from")
+        yield Step(f"it is outside the allocation range {universe}")
         return
     if seed.ring is None:
         yield Step(f"{universe} has not been divided among the hosts yet")
@@ -150,21 +150,21 @@ def _claims(evidence: Evidence, ring: Ring, address: Address) -> Iterator[Step]:
 def _claim_text(evidence: Evidence, said: ParsedFact[RingClaim]) -> str:
     claim, writer = said.body, evidence.of(said.peer)
     span = span_text(claim.lo, claim.hi)
-    why = "its share when the range was divided" if claim.why == SEED else evidence.plain(claim.why)
+    why = "its share of the initial division" if claim.why == SEED else evidence.plain(claim.why)
     if claim.owner == NOBODY:
-        text = f"{writer} noted that {span} is no longer its own: {why}"
+        text = f"{writer} recorded that it no longer owns {span}: {why}"
     elif claim.owner == said.peer:
-        text = f"{writer} said that {span} is its own: {why}"
+        text = f"{writer} claimed {span}: {why}"
     else:
-        text = f"{writer} said that {span} is {evidence.of(claim.owner)}'s: {why}"
-    return text + evidence.heard(said, claim.at_ms) + ("" if said.is_live else " (replaced since)")
+        text = f"{writer} granted {span} to {evidence.of(claim.owner)}: {why}"
+    return text + evidence.heard(said, claim.at_ms) + ("" if said.is_live else " (since superseded)")
 
 
 def _removals(evidence: Evidence, said: ParsedFact[RingClaim]) -> Iterator[Step]:
     for removal in evidence.live(RetiredRecord):
         target = read_retired_key(removal.key)
         if removal.peer == said.body.owner and target == removed_owner(said.body.why):
-            forced = f" with --force, without an answer of {', '.join(map(evidence.of, removal.body.missing))}"
+            forced = f" with --force, without a response from {', '.join(map(evidence.of, removal.body.missing))}"
             how = forced if removal.body.missing else ""
             text = f"{evidence.of(removal.peer)} removed {evidence.of(target)}{how}"
             yield Step(text, removal.body.at_ms, removal.cited, 2)
@@ -177,13 +177,13 @@ def _beginning(evidence: Evidence, ring: Ring, universe: Universe, address: Addr
     names = tuple(first.shares())
     share = next(run for run in first.runs if run.lo <= address < run.hi)
     yield Step(
-        f"in the beginning {span_text(share.lo, share.hi)} was {evidence.of(owner or NOBODY)}'s: {universe} was "
+        f"initially {span_text(share.lo, share.hi)} belonged to {evidence.of(owner or NOBODY)}: {universe} was "
         f"divided among {evidence.listed(names)}",
         depth=1,
     )
     decisions = (said for said in evidence.live(SeedAccepted) if said.key == decided_key(universe))
     same = (said for said in decisions if ring_id_of(universe, said.body.value) == ring.ring_id)
     for said in itertools.islice(same, WITNESSES_MAX):
-        heard = "" if said.peer == evidence.me else " (this is when it was heard here)"
-        text = f"{evidence.of(said.peer)} wrote that decision down{heard if said.heard_ms else ''}"
+        heard = "" if said.peer == evidence.me else " (time of receipt on this host)"
+        text = f"{evidence.of(said.peer)} recorded that decision{heard if said.heard_ms else ''}"
         yield Step(text, said.heard_ms, said.cited, 2)

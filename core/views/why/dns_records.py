@@ -38,21 +38,24 @@ def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     texts = [said for said in evidence.live(TextRecord) if said.body.name.lower() == name]
     shown = [address_text(Address(said.body.address)) for said in hosts if not _withheld(evidence, said.peer)]
     withheld = len(hosts) - len(shown)
-    headline = f"{name} leads to {', '.join(dict.fromkeys(shown)) or 'no address'}"
+    headline = f"{name} resolves to {', '.join(dict.fromkeys(shown)) or 'no address'}"
     if withheld:
         headline += f"; {withheld} withheld"
     steps: list[Step] = []
     for said in hosts:
         target = address_text(Address(said.body.address))
         why = str(said.body.why) + evidence.heard(said, said.body.at_ms)
-        text = f"{evidence.of(said.peer)} has it lead to {target} for {said.body.container} ({why})"
+        text = f"{evidence.of(said.peer)} registered {target} for {said.body.container} ({why})"
         steps += [Step(text, said.body.at_ms, said.cited), *_why_withheld(evidence, said.peer)]
     for port in ports:
         record = port.body
-        text = f"{evidence.of(port.peer)} has {_service(record)} lead to port {record.port} of {record.name}"
+        text = (
+            f"{evidence.of(port.peer)} registered the SRV record {_service(record)} for port {record.port} of "
+            f"{record.name}"
+        )
         steps += [Step(text, record.at_ms, port.cited), *_why_withheld(evidence, port.peer)]
     for one in texts:
-        text = f"{evidence.of(one.peer)} has it say {', '.join(one.body.texts)!r}"
+        text = f"{evidence.of(one.peer)} registered the TXT record {', '.join(one.body.texts)!r}"
         steps += [Step(text, one.body.at_ms, one.cited), *_why_withheld(evidence, one.peer)]
     return headline, (*steps, *_earlier(evidence, name))
 
@@ -64,9 +67,9 @@ def _service(record: PortRecord) -> str:
 def _withheld(evidence: Evidence, peer: PeerName) -> str:
     """Say why the names of a peer are withheld; empty if they are answered."""
     if peer in evidence.dead:
-        return f"{evidence.of(peer)} was removed and has said nothing since"
+        return f"{evidence.of(peer)} was removed and has published nothing since"
     if peer != evidence.me and not evidence.past.reachable(peer):
-        return f"{evidence.of(peer)} cannot be reached from here"
+        return f"{evidence.of(peer)} is unreachable from this host"
     return ""
 
 
@@ -83,13 +86,13 @@ def _earlier(evidence: Evidence, name: str) -> Iterator[Step]:
         if said.body.name.lower() == name
     ]
     for one in evidence.deletions(lambda key: read_name_key(key)[0] == name):
-        text = f"{evidence.of(one.origin.peer)} took it back from {read_name_key(one.fact.key)[1]}"
+        text = f"{evidence.of(one.origin.peer)} removed the record of {read_name_key(one.fact.key)[1]}"
         found.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
     yield from sorted(found, key=lambda step: -step.at_ms)[:EARLIER_MAX]
     if evidence.history_trouble:
-        yield Step(f"what it led to before is not known: {evidence.history_trouble}", depth=1)
+        yield Step(f"previous records are unknown: {evidence.history_trouble}", depth=1)
 
 
 def _earlier_text(evidence: Evidence, said: ParsedFact[NameRecord]) -> str:
     target = address_text(Address(said.body.address))
-    return f"before, {evidence.of(said.peer)} had it lead to {target} for {said.body.container} ({said.body.why})"
+    return f"previously, {evidence.of(said.peer)} registered {target} for {said.body.container} ({said.body.why})"

@@ -137,7 +137,7 @@ class Evidence:
         difference."""
         if said.peer == self.me or not said.heard_ms or abs(said.heard_ms - at_ms) < HEARD_LATE_MS:
             return ""
-        return f"; heard here {utc_text(said.heard_ms)}"
+        return f"; received here {utc_text(said.heard_ms)}"
 
     @cached_property
     def _heard(self) -> dict[tuple[Origin, int], int]:

@@ -182,7 +182,7 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
         if container == ident:
             hosts[evidence.of(said.peer)] = None
             shown = " ".join(said.body.addresses)
-            text = f"{evidence.of(said.peer)} has it on the network with {ifname} {shown} ({said.body.why})"
+            text = f"{evidence.of(said.peer)} attached it with {ifname} {shown} ({said.body.why})"
             steps.append(Step(text, said.body.at_ms, said.cited))
             found.update(dict.fromkeys(filter(None, map(_address, said.body.addresses))))
     for pod in evidence.live(WorkloadRecord):
@@ -195,11 +195,11 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
             found[Address(given.body.address)] = None
     is_here = bool(hosts)
     for one in () if is_here else evidence.deletions(lambda key: _ident_in(key) == ident):
-        steps.append(Step(f"{evidence.of(one.origin.peer)} took back {_shown(one.fact.key)}", one.at_ms))
+        steps.append(Step(f"{evidence.of(one.origin.peer)} removed {_shown(one.fact.key)}", one.at_ms))
     for address in tuple(found)[:ADDRESSES_MAX]:
         headline, chain = address_steps(evidence, address)
         steps += [Step(headline), *(step.one_level_deeper() for step in chain)]
-    place = f"is on {', '.join(hosts)}" if is_here else "has nothing from weave any more"
+    place = f"is on {', '.join(hosts)}" if is_here else "is no longer on the network"
     return f"container {ident} {place}", tuple(steps)
 
 
@@ -234,8 +234,8 @@ def _unknown(what: str, evidence: Evidence) -> Explanation:
             get_close_matches(shown, candidates, GUESSES_MAX)
             or [candidate for candidate in candidates if candidate.startswith(shown)][:GUESSES_MAX]
         )
-        guess = f"; near are {', '.join(near)}" if near else ""
-        steps.append(Step(f"no {kind} among {len(candidates)} is called so{guess}"))
+        guess = f"; similar: {', '.join(near)}" if near else ""
+        steps.append(Step(f"no {kind} has that name ({len(candidates)} searched){guess}"))
     return Explanation(
-        what, "unknown", f"{shown} is no address, peer, container, name or service that this host knows", tuple(steps)
+        what, "unknown", f"{shown} is not a known address, peer, container, DNS name or service", tuple(steps)
     )

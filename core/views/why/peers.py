@@ -21,9 +21,9 @@ def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...
     if peer == evidence.me:
         headline = f"{name} is this host"
     elif evidence.past.reachable(peer):
-        headline = f"{name} can be reached"
+        headline = f"{name} is reachable"
     else:
-        headline = f"{name} cannot be reached from here"
+        headline = f"{name} is unreachable from this host"
     return headline, (
         *_route(evidence, peer),
         *_removed(evidence, peer),
@@ -37,23 +37,23 @@ def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...
 def _route(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     hop = evidence.past.topology.next_hops.get(peer)
     if hop == peer:
-        yield Step("frames go there directly")
+        yield Step("traffic is sent to it directly")
     elif hop is not None:
-        yield Step(f"frames go there through {evidence.of(hop)}")
+        yield Step(f"traffic to it is relayed through {evidence.of(hop)}")
     elif peer != evidence.me:
-        yield Step("no path of links that stand at both ends leads there for frames")
+        yield Step("no route: there is no path of established links to it")
 
 
 def _removed(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     for said in evidence.live(RetiredRecord):
         if said.key == retired_key(peer):
             missing = ", ".join(map(evidence.of, said.body.missing))
-            how = f" with --force, without an answer of {missing}" if missing else ""
+            how = f" with --force, without a response from {missing}" if missing else ""
             yield Step(f"{evidence.of(said.peer)} removed it (rmpeer){how}", said.body.at_ms, said.cited)
             if peer in evidence.dead:
-                yield Step("it has said nothing since: it counts as dead", depth=1)
+                yield Step("it has published nothing since, so it is considered dead", depth=1)
             else:
-                yield Step("it has said more than its remover knew: it counts as any other", depth=1)
+                yield Step("it has published facts since its removal, so it is considered alive", depth=1)
 
 
 def _fenced(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
@@ -63,7 +63,7 @@ def _fenced(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     for fence in evidence.live(FenceRecord):
         if fence.key == fence_key(peer):
             taker = evidence.of(fence.body.taker)
-            text = f"{evidence.of(fence.peer)} takes in no more claims of it, for {taker} is removing it"
+            text = f"{evidence.of(fence.peer)} accepts no new address ranges from it, because {taker} is removing it"
             yield Step(text, fence.heard_ms, fence.cited)
 
 
@@ -71,19 +71,19 @@ def _lives(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     first: dict[Origin, Step] = {}
     for one in evidence.history():
         if one.origin.peer == peer and one.fact.key == peer_key() and one.origin not in first:
-            when = "known when the history of this host began" if one.is_older else "first heard of here"
-            text = f"life {one.origin.incarnation} was {when}"
+            when = "already known when this host's history began" if one.is_older else "first seen by this host"
+            text = f"incarnation {one.origin.incarnation} was {when}"
             first[one.origin] = Step(text, one.at_ms, cited(one.origin, one.fact.seq))
     for said in evidence.standing(PeerRecord):
         if said.peer == peer and said.origin not in first:
-            first[said.origin] = Step(f"life {said.origin.incarnation} is known", 0, said.cited)
+            first[said.origin] = Step(f"incarnation {said.origin.incarnation} is known", 0, said.cited)
     for origin in sorted(first, reverse=True):
         yield first[origin]
     for said in evidence.live(PeerRecord):
         if said.peer == peer:
             yield Step(f"it runs version {said.body.version} and listens on port {said.body.port}", depth=1)
             if said.body.adopts:
-                yield Step(f"it stands by what it said in its lives up to {said.body.adopts}", 0, said.cited, 1)
+                yield Step(f"it has adopted the facts of its incarnations up to {said.body.adopts}", 0, said.cited, 1)
 
 
 def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
@@ -95,8 +95,8 @@ def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         if peer not in (said.peer, other):
             continue
         far = other if said.peer == peer else said.peer
-        state = "stands at both ends" if far in near else "does not stand at both ends"
-        where = f"{said.body.address} by {said.body.transport}" if said.body.transport else said.body.address
+        state = "is established at both ends" if far in near else "is not established at both ends"
+        where = f"{said.body.address} over {said.body.transport}" if said.body.transport else said.body.address
         text = f"{evidence.of(said.peer)} has a connection to {evidence.of(other)} at {where}, which {state}"
         found.append(Step(text, said.heard_ms, said.cited))
     yield from found[:LINKS_MAX]
@@ -104,7 +104,7 @@ def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
         text = f"{evidence.of(one.origin.peer)} lost its connection to it"
         yield Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1)
     if evidence.history_trouble:
-        yield Step(f"what was before is not known: {evidence.history_trouble}", depth=1)
+        yield Step(f"earlier events are unknown: {evidence.history_trouble}", depth=1)
 
 
 def _owned(evidence: Evidence, peer: PeerName) -> Iterator[Step]:

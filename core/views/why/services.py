@@ -28,12 +28,12 @@ def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]
     heard = evidence.heard(newest, record.at_ms)
     if record.kind == REMOVED:
         made = Step(f"{evidence.of(newest.peer)} removed it{heard}", record.at_ms, newest.cited)
-        return f"service {name} is no more", (made, *_earlier(evidence, newest, said))
+        return f"service {name} was removed", (made, *_earlier(evidence, newest, said))
     endpoints = tuple(_endpoints(evidence, record))
     hosts = evidence.listed(record.hosts) or "all hosts"
-    answering = f"answering: {len(endpoints)}"
-    headline = f"service {name}: port {record.port}/{record.protocol} at {hosts} {_leads(record)}; {answering}"
-    made = Step(f"{evidence.of(newest.peer)} made it so (service {record.kind}){heard}", record.at_ms, newest.cited)
+    answering = f"healthy endpoints: {len(endpoints)}"
+    headline = f"service {name}: port {record.port}/{record.protocol} on {hosts} {_leads(record)}; {answering}"
+    made = Step(f"{evidence.of(newest.peer)} defined it (service {record.kind}){heard}", record.at_ms, newest.cited)
     return headline, (made, *endpoints, *_earlier(evidence, newest, said))
 
 
@@ -42,8 +42,8 @@ def _is_real(said: ParsedFact[ServiceRecord]) -> bool:
 
 
 def _leads(record: ServiceRecord) -> str:
-    former = f", until that answers to {', '.join(record.former)}" if record.former else ""
-    return f"leads to {', '.join(record.targets)}{former}"
+    former = f" (to {', '.join(record.former)} until one of those is healthy)" if record.former else ""
+    return f"forwards to {', '.join(record.targets)}{former}"
 
 
 def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
@@ -51,7 +51,7 @@ def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
         body = said.body
         if body.service == record.name and body.target in (*record.targets, *record.former):
             place = f"{address_text(Address(body.address))} port {body.port}"
-            text = f"{evidence.of(said.peer)} finds that {place} answers for {body.target}"
+            text = f"{evidence.of(said.peer)} reports {place} as a healthy endpoint for {body.target}"
             yield Step(text, body.at_ms, said.cited, 1)
 
 
@@ -66,8 +66,8 @@ def _earlier(
     order = sorted(before.values(), key=lambda one: (one.body.revision, one.peer), reverse=True)
     for one in order[:EARLIER_MAX]:
         record = one.body
-        how = "had it removed" if record.kind == REMOVED else f"had port {record.port}/{record.protocol} of it"
-        where = "" if record.kind == REMOVED else f" {_leads(record).replace('leads', 'lead', 1)}"
-        yield Step(f"before, {evidence.of(one.peer)} {how}{where}", record.at_ms, cited(one.origin, one.seq), 1)
+        how = "removed it" if record.kind == REMOVED else f"had its port {record.port}/{record.protocol}"
+        where = "" if record.kind == REMOVED else f" {_leads(record).replace('forwards', 'forward', 1)}"
+        yield Step(f"previously, {evidence.of(one.peer)} {how}{where}", record.at_ms, cited(one.origin, one.seq), 1)
     if evidence.history_trouble:
-        yield Step(f"what it was before is not known: {evidence.history_trouble}", depth=1)
+        yield Step(f"previous definitions are unknown: {evidence.history_trouble}", depth=1)

@@ -108,13 +108,13 @@ def test_a_full_disk_refuses_with_advice_and_later_saves_only_what_was_announced
     (answer,) = of(book.happens(PersistFailed(persist.ticket, "no space left on device; free some")), Answer)
     assert isinstance(answer.reply, Refusal)
     assert answer.reply.why == (
-        "not saved yet: no space left on device; free some; it is done as soon as the journal works again, see "
-        "'weave status'"
+        "not saved yet: no space left on device; free some; the change takes effect as soon as the journal is "
+        "writable again, see 'weave status'"
     )
     effects = book.happens(CommandReceived(RequestId(2), Allocate("c2", "")))
     assert not of(effects, Persist), "it is not hammered"
     assert [answer.reply for answer in of(effects, Answer)] == [
-        Refusal("cannot save: no space left on device; free some; then ask again")
+        Refusal("cannot save: no space left on device; free some; then try again")
     ]
     book.passes(5_000)
     (again,) = of(book.fires("disk"), Persist)
@@ -133,7 +133,7 @@ def test_a_removal_or_reset_refused_for_want_of_disk_never_takes_effect() -> Non
     book.happens(PersistFailed(persist.ticket, "no space left on device"))
     for number, command in ((2, RemovePeers((HIGH,), True)), (3, Leave())):
         (answer,) = of(book.happens(CommandReceived(RequestId(number), command)), Answer)
-        assert answer.reply == Refusal("cannot save: no space left on device; then ask again")
+        assert answer.reply == Refusal("cannot save: no space left on device; then try again")
     book.passes(5_000)
     (again,) = of(book.fires("disk"), Persist)
     book.is_disk_well = True
@@ -240,5 +240,8 @@ def test_repeated_rollbacks_raise_the_alarm_that_a_peer_name_is_used_twice() -> 
     book.hears(1, Have(((Origin(ME, 1), 1000),)))
     assert "copy of this disk" not in alarms(), "its journal may have been rolled back"
     book.hears(1, Have(((Origin(ME, 3), 1),)))
-    assert f"others have heard under our name {ME} what we never said, 2 times since we started" in alarms()
-    assert "'weave reset --force' and 'weave launch' with another --name" in alarms()
+    assert (
+        f"peers have reported facts under this host's name {ME} that it never wrote (2 times since the agent started)"
+        in alarms()
+    )
+    assert "'weave reset --force' and then 'weave launch' with another --name" in alarms()

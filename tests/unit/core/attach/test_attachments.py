@@ -254,7 +254,7 @@ def test_a_full_disk_refuses_a_request_at_once_and_leaves_nothing_behind() -> No
     bench.take(effects)
     (persist,) = of(effects, Persist)
     bench.take(bench.book.happens(PersistFailed(persist.ticket, "no space left on device; free some")))
-    assert replies(bench) == ["no: cannot save: no space left on device; free some; then ask again"]
+    assert replies(bench) == ["no: cannot save: no space left on device; free some; then try again"]
     bench.settle()
     assert bench.record is None
     assert bench.held() == []
@@ -353,14 +353,14 @@ def test_addresses_of_a_removed_container_without_an_interface_are_freed_at_once
 @pytest.mark.parametrize(
     ("container", "netns", "addresses", "words"),
     [
-        ("", NETNS, (), "a container's name"),
-        ("a/b", NETNS, (), "a container's name"),
-        ("c" * 200, NETNS, (), "a container's name"),
+        ("", NETNS, (), "a container name"),
+        ("a/b", NETNS, (), "a container name"),
+        ("c" * 200, NETNS, (), "a container name"),
         ("c1", "relative", (), "absolute path"),
         ("c1", NETNS, ("nonsense",), "nonsense"),
         ("c1", NETNS, ("net:10.32.0.1/24",), "bits after network prefix"),
         ("c1", NETNS, ("net:172.16.0.0/24",), "out of bounds"),
-        ("c1", NETNS, tuple(f"10.32.0.{n}/24" for n in range(1, 66)), "more than the 64"),
+        ("c1", NETNS, tuple(f"10.32.0.{n}/24" for n in range(1, 66)), "limit 64"),
     ],
 )
 def test_an_invalid_request_is_refused_and_changes_nothing(
@@ -443,7 +443,7 @@ def test_a_reset_waits_for_the_kernel_and_says_so() -> None:
     bench.settle()
     farewell(bench)
     (reply,) = replies(bench)[1:]
-    assert reply.startswith("no: the kernel does not let go of all interfaces: see 'weave status'")
+    assert reply.startswith("no: timed out removing the container interfaces: see 'weave status'")
     assert bench.held() == ["10.32.0.1/24"], "nobody else may have it yet"
 
 
@@ -474,6 +474,6 @@ def test_repeated_requests_do_not_exceed_the_limit_of_addresses() -> None:
     bench.attach(*more, number=2)
     refusal = bench.answers[-1].reply
     assert isinstance(refusal, Refusal)
-    assert refusal.why == "80 addresses are more than the 64 that an interface may have"
+    assert refusal.why == "too many addresses: 80 (limit 64 per interface)"
     bench.attach(*first, number=3)
     assert isinstance(bench.answers[-1].reply, Ok), "it has them"

@@ -207,4 +207,4 @@ def test_a_reset_hides_the_host() -> None:
 def test_no_container_can_be_attached_under_the_identity_of_the_host(ifname: str, netns: str) -> None:
     bench = Bench()
     bench.take(bench.book.happens(AttachRequested(RequestId(1), EXPOSED[0], ifname, netns, (), True)))
-    assert bench.answers == ["no: weave:expose is this host, and no container; see 'weave expose'"]
+    assert bench.answers == ["no: weave:expose refers to this host, not to a container; use 'weave expose'"]

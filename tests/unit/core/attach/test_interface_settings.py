@@ -60,9 +60,9 @@ def test_a_detached_interface_leaves_no_settings() -> None:
     ("routes", "why"),
     [
         (("10.0.0.0/8 fd00::1",), "one is IPv4, the other IPv6"),
-        (("10.0.0.1/8 10.32.0.1",), "write 10.0.0.0/8"),
-        (("nowhere",), "a route is wrong"),
-        ((ROUTE,) * (ROUTES_MAX + 1), "more than the 64"),
+        (("10.0.0.1/8 10.32.0.1",), "use 10.0.0.0/8"),
+        (("nowhere",), "invalid route"),
+        ((ROUTE,) * (ROUTES_MAX + 1), "limit 64"),
     ],
 )
 def test_wrong_routes_are_refused(routes: tuple[str, ...], why: str) -> None:
@@ -74,7 +74,7 @@ def test_wrong_routes_are_refused(routes: tuple[str, ...], why: str) -> None:
 def test_an_mtu_that_no_host_need_accept_is_refused() -> None:
     reply = asks(Bench(), replace(ASKED, settings=replace(SETTINGS, mtu=300)))
     assert isinstance(reply, Refusal)
-    assert "576 is the least" in reply.why
+    assert "the minimum is 576" in reply.why
 
 
 def test_nobody_gets_the_address_of_a_container_that_has_just_ended() -> None:

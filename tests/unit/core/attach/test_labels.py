@@ -50,7 +50,9 @@ def test_labels_are_saved_before_the_attachment() -> None:
 def test_a_request_with_labels_that_are_refused_attaches_nothing() -> None:
     bench = Bench()
     happens(bench, replace(ASKED, workload=replace(POD, labels=("app",))))
-    assert replies(bench) == ["no: default/web-0: 'app' is neither a label, key=value, nor a port, name=8080/tcp"]
+    assert replies(bench) == [
+        "no: default/web-0: 'app' is neither a label (key=value) nor a named port (name=8080/tcp)"
+    ]
     assert bench.record is None
     assert labels(bench) is None
 

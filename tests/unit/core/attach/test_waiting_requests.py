@@ -69,7 +69,7 @@ def test_a_request_whose_caller_goes_away_before_its_turn_is_forgotten() -> None
 def test_requests_for_a_container_that_ends_are_answered() -> None:
     bench = all_at_once(attach(1), attach(2), detach(3), ContainerGone("c1"))
     assert sorted(answer.request for answer in bench.answers) == [1, 2, 3]
-    assert replies(bench).count("no: c1 has ended") == 2
+    assert replies(bench).count("no: c1 has exited") == 2
 
 
 def test_a_reset_refuses_those_who_wait() -> None:

@@ -138,8 +138,8 @@ def test_what_a_type_itself_refuses_is_an_error_with_its_place() -> None:
     plain = codec.plain(Config(PeerName("a"), "a", universe=universe_of("10.32.0.0/12,fd00::/64")))
     assert codec.typed(plain).universe == universe_of("fd00::/64,10.32.0.0/12")
     plain["universe"]["parts"].reverse()
-    with pytest.raises(PlainError, match=r"universe: .* do not ascend"):
+    with pytest.raises(PlainError, match=r"universe: .* not in ascending order"):
         codec.typed(plain)
     plain["universe"]["parts"].clear()
-    with pytest.raises(PlainError, match="universe: an empty range"):
+    with pytest.raises(PlainError, match="universe: the address range is empty"):
         codec.typed(plain)

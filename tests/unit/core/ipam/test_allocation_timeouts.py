@@ -12,7 +12,7 @@ from core.types import RequestId
 from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import HIGH, LOW, ME, config, hello, of
 
-TWIN = "another host has our name"
+TWIN = "another host has this host's name"
 GIVEN, ANY = ("10.2.1.9/24",), ()
 
 
@@ -42,7 +42,7 @@ def test_the_log_says_once_what_a_request_waits_for() -> None:
     made.book.passes(3_000)
     notes = [note.text for note in of(made.book.fires("ipam/patience"), Note)]
     assert len(notes) == 1
-    assert notes[0].startswith("web waits for an address: ")
+    assert notes[0].startswith("web is waiting for an address: ")
     assert of(made.book.fires("ipam/patience"), Note) == [], "nothing else is waited for"
 
 

@@ -153,7 +153,7 @@ def test_the_end_of_a_container_cancels_its_pending_request() -> None:
     host.allocate("b")
     request = host.allocate("c")
     host.do(lambda: host.allocator.container_gone(ContainerGone("c")))
-    assert host.reply(request) == "! container c has ended"
+    assert host.reply(request) == "! container c has exited"
     assert pending(host) == []
 
 
@@ -211,14 +211,14 @@ def test_pending_requests_have_a_limit() -> None:
     for index in range(PENDING_MAX):
         host.allocate(f"c{index}")
     assert host.reply(host.allocate("one more")) == (
-        f"! {PENDING_MAX} requests wait for addresses already: catching up with the other peers"
+        f"! too many pending address requests (limit {PENDING_MAX}): catching up with the other peers"
     )
 
 
 def test_an_ident_must_fit_into_a_key() -> None:
     host = one_host()
     for ident in ("", "x" * 201, "a\0b"):
-        assert host.reply(host.allocate(ident)) == "! the name of the container must have 1 to 200 bytes"
+        assert host.reply(host.allocate(ident)) == "! the container name must be 1 to 200 bytes long"
     assert answer(host, host.allocate("x" * 200)) == "10.32.0.1/26"
 
 
@@ -250,7 +250,7 @@ def test_a_host_without_free_addresses_is_granted_the_upper_half() -> None:
     cluster.settle()
     fill(one, 31)
     request = one.allocate("more")
-    assert pending(one) == ["no free address of our own in 10.32.0.0/26; h2 was asked for some"]
+    assert pending(one) == ["this host has no free address in 10.32.0.0/26; requested more from h2"]
     cluster.settle()
     # The second host had 32 to 63; it gives the upper half of the usable ones, and the unusable end with it.
     assert one.reply(request) == "10.32.0.47/26"
@@ -399,7 +399,9 @@ def test_a_claim_fails_in_the_end_if_the_owner_does_not_answer() -> None:
     cluster.settle(REST_MS)
     assert one.reply(request) is None
     cluster.settle(200_000)
-    assert one.reply(request) == "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - it does not answer"
+    assert (
+        one.reply(request) == "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - it is not responding"
+    )
 
 
 def test_old_grants_are_merged_and_still_count(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -219,7 +219,9 @@ def test_names_that_come_too_late_are_ignored_with_a_warning() -> None:
     journal = Stream.empty(Origin(ME, 1)).append((before,)).delta(0)
     book = Playbook(config(seed=SeedMode("seed", (HIGH, ME))), (journal,))
     (note,) = of(book.start(), Note)
-    assert note.text.startswith(f"--ipalloc-init seed={ME},{HIGH} is ignored: the range was divided among {ME} before;")
+    assert note.text.startswith(
+        f"--ipalloc-init seed={ME},{HIGH} is ignored: the range is already divided among {ME}; run"
+    )
     status = book.replica.describe(Instant(book.now_ms, 0)).ipam
     assert status is not None
     assert [owner.peer for owner in status.owners] == [ME]

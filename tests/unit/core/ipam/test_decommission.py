@@ -73,8 +73,8 @@ def test_a_reset_does_not_wait_for_successors_for_ever() -> None:
     assert last.reply(request) is None
     silence(last)
     assert last.reply(request) == (
-        "! nobody has confirmed to own our addresses now (asked: h1, h2): try again when 'weave status connections' "
-        "shows them, or use 'weave reset --force' and then 'weave rmpeer' elsewhere"
+        "! no peer has confirmed taking over this host's addresses (tried: h1, h2): try again when 'weave status "
+        "connections' shows them, or run 'weave reset --force' here and then 'weave rmpeer' on another host"
     )
     again = last.allocate("c")
     last.commit()
@@ -88,7 +88,7 @@ def test_a_successor_must_confirm_even_if_no_address_is_free() -> None:
     first = leave(last)
     silence(last)
     silence(last)
-    assert str(last.reply(first)).startswith("! nobody has confirmed")
+    assert str(last.reply(first)).startswith("! no peer has confirmed")
     for container in last.holds().values():
         last.do(lambda container=container: last.allocator.release(container, last.allocator.held(container)))
     again = leave(last)
@@ -140,7 +140,7 @@ def test_a_host_without_a_ring_deletes_its_leases_too() -> None:
 def test_one_reset_at_a_time() -> None:
     _, _, _, last = three()
     leave(last)
-    assert last.reply(leave(last)) == "! this host is being reset already: wait for that"
+    assert last.reply(leave(last)) == "! a reset of this host is already in progress"
 
 
 def test_the_only_host_needs_no_successor() -> None:
@@ -148,5 +148,5 @@ def test_the_only_host_needs_no_successor() -> None:
     cluster.partition(last)
     reply = last.reply(leave(last))
     assert reply is not None
-    assert reply.startswith("! no peer can be reached")
+    assert reply.startswith("! no peer is reachable")
     assert last.owns() != []

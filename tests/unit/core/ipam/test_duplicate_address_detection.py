@@ -35,8 +35,8 @@ def test_an_address_in_use_by_a_device_is_skipped_and_shown() -> None:
     assert answer(host, host.allocate("a")) == "10.32.0.2/26"
     assert host.context.marks["probes.answered"] == 1
     assert foreign_addresses(host) == (
-        f"address 10.32.0.1 is answered for by a stranger with MAC {STRANGER}: it is passed over; take it away there "
-        "to have it back",
+        f"address 10.32.0.1 is in use by an unknown device with MAC {STRANGER}: it will not be allocated until it is "
+        "removed from that device",
     )
     host.strangers.clear()
     assert answer(host, host.allocate("b")) == "10.32.0.3/26", "it is not asked again so soon"
@@ -50,7 +50,8 @@ def test_a_claim_of_a_foreign_address_is_refused_and_probed_again_each_time() ->
     host = one_host()
     host.strangers[FIRST] = STRANGER
     text = (
-        f"address 10.32.0.1 is answered for by a stranger with MAC {STRANGER}; take it away there, or use another one"
+        f"address 10.32.0.1 is in use by an unknown device with MAC {STRANGER}; remove it from that device, or use "
+        "another address"
     )
     assert host.reply(host.claim("a", "10.32.0.1/26")) == f"! Unable to claim: {text}"
     assert host.context.marks["probes.claim-refused"] == 1
@@ -73,7 +74,7 @@ def test_an_address_under_probe_is_not_assigned_to_others() -> None:
     assert list(host.probes.values()) == [(FIRST,), (address_of("10.32.0.2"),)]
     status = host.allocator.describe()
     assert status is not None
-    assert status.pending[0].why == "the network is asked whether anybody uses 10.32.0.1"
+    assert status.pending[0].why == "duplicate address detection is in progress for 10.32.0.1"
     host.network_answers(1)
     assert answer(host, first) == "10.32.0.1/26"
     assert host.reply(third) == "! Unable to claim: address 10.32.0.1 is already owned by a"
@@ -104,7 +105,9 @@ def test_a_late_answer_is_shown_with_the_container_that_has_the_address() -> Non
     host.allocate("a")
     host.do(lambda: host.allocator.probed(AddressesProbed(1, ((FIRST, STRANGER),))))
     (line,) = foreign_addresses(host)
-    assert line.endswith(f"with MAC {STRANGER}, and a has it here: take it away there, or restart a")
+    assert line.endswith(
+        f"with MAC {STRANGER}, but is also assigned to a on this host: remove it from that device, or restart a"
+    )
 
 
 def test_a_device_that_answers_for_all_addresses_is_named_and_nothing_is_assigned() -> None:
@@ -112,5 +115,7 @@ def test_a_device_that_answers_for_all_addresses_is_named_and_nothing_is_assigne
     host.strangers.update((Address(FIRST + number), STRANGER) for number in range(1000))
     reply = host.reply(host.allocate("a"))
     assert reply is not None
-    assert reply.startswith(f"! {FOREIGN_ADDRESSES_MAX} addresses are in use on the network, the last: address 10.32.")
+    assert reply.startswith(
+        f"! unknown devices answer for {FOREIGN_ADDRESSES_MAX} addresses, most recently: address 10.32."
+    )
     assert STRANGER in reply

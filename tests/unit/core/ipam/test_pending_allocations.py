@@ -45,11 +45,11 @@ def test_an_address_granted_by_a_peer_under_removal_has_no_owner_and_the_delay_s
 
     context.facts.fence({two.name: {two.context.facts.me.incarnation: 0}})
     assert why() == (
-        "address 10.32.0.40 was given away by h2, and who owns it now is not known here: connect whoever is missing in "
+        "address 10.32.0.40 was transferred by h2 to an unknown owner: connect the hosts that are missing from "
         "'weave status peers', then try again"
     )
     hear(one, last, put(takeover_key(), TakeoverRecord((two.name,), 1, "ballot", True, 0)))
     assert why() == (
-        "address 10.32.0.40 was given away by h2 after h3 had begun to remove h2, so it is nobody's until that is "
-        "over: see 'weave status ipam', then try again"
+        "address 10.32.0.40 was transferred by h2 after h3 had started removing h2, so it has no owner until the "
+        "removal completes: see 'weave status ipam', then try again"
     )

@@ -76,10 +76,10 @@ def test_the_alarm_names_all_sides_what_differs_and_what_to_do() -> None:
     _, (one, two, three) = apart(3)
     (alarm,) = alarms(one)
     assert alarm == (
-        "IP allocation is split, for hosts were launched with different --ipalloc-init: h1, h2 have 10.32.0.0/26 "
+        "IP allocation is split, because hosts were launched with different --ipalloc-init: h1, h2 have 10.32.0.0/26 "
         "divided among h1, h2, h3; h3 has 10.32.0.0/26 divided among h3. Neither side gets addresses from the other, "
-        "and one address may be in use on both. Decide which is right, and on every host of the other run "
-        "'weave reset', and when all of them are reset 'weave launch' as on the right side"
+        "and the same address may be in use on both. Decide which side is correct, and on every host of the other "
+        "side run 'weave reset' and, once all of them are reset, 'weave launch' with the options of the correct side"
     )
     assert alarms(two) == alarms(three) == (alarm,)
 
@@ -92,7 +92,7 @@ def test_another_range_raises_an_alarm_before_either_is_divided() -> None:
     cluster.settle()
     (alarm,) = alarms(one)
     assert alarm.startswith(
-        "IP allocation is split, for hosts were launched with different --ipalloc-range: "
+        "IP allocation is split, because hosts were launched with different --ipalloc-range: "
         f"h1 has 10.32.0.0/26, not divided yet; h2 has {OTHER}, not divided yet. "
     )
     assert "'weave stop', then 'weave launch' with the right one" in alarm
@@ -111,7 +111,7 @@ def test_hosts_of_another_ring_are_not_asked_for_space() -> None:
     )
     assert one.reply(claims) == (
         "! Unable to claim: address 10.32.0.40 is owned by other peer h2 - "
-        "it was launched with another --ipalloc-range or --ipalloc-init since"
+        "it has since been launched with a different --ipalloc-range or --ipalloc-init"
     )
     assert two.owns() == [(address_of("10.32.0.0"), address_of("10.32.0.64"))], "it has given nothing away"
 
@@ -141,7 +141,7 @@ def test_an_address_in_use_in_another_ring_is_not_assigned() -> None:
     taken = one.claim("static", "10.32.0.2/26")
     cluster.settle()
     assert one.reply(first) == "10.32.0.4/26"
-    assert one.reply(taken) == "! Unable to claim: address 10.32.0.2 is still used on h2: free it there first"
+    assert one.reply(taken) == "! Unable to claim: address 10.32.0.2 is still in use on h2: free it there first"
     cluster.check_holders()
 
 
@@ -197,7 +197,7 @@ def test_a_host_whose_reset_is_cancelled_stays_in_its_ring() -> None:
     last.fire("ipam/leave")
     reply = last.reply(request)
     assert reply is not None
-    assert reply.startswith("! nobody has confirmed to own our addresses now (asked: h1): ")
+    assert reply.startswith("! no peer has confirmed taking over this host's addresses (tried: h1): ")
     assert home(last) == before
     assert last.context.facts.get(last.name, decided_key(last.config.universe), SeedAccepted) is not None
 

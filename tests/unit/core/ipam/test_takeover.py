@@ -59,7 +59,7 @@ def test_peers_that_cannot_be_removed_are_refused_and_nothing_changes() -> None:
     for name, why in (
         ("h1", "! h1 is this host: "),
         ("h2", "! h2 is connected, or was a minute ago: "),
-        ("nobody", "! no peer is called nobody: "),
+        ("nobody", "! unknown peer nobody: "),
     ):
         reply = remove(one, "h3", name)
         assert reply is not None
@@ -81,7 +81,7 @@ def test_a_removed_peer_that_comes_back_stops_assigning_and_its_leases_are_not_a
     assert dead.owns() == []
     request = one.claim("new", "10.32.0.48/26")
     cluster.settle()
-    assert one.reply(request) == "! Unable to claim: address 10.32.0.48 is still used on h3: free it there first"
+    assert one.reply(request) == "! Unable to claim: address 10.32.0.48 is still in use on h3: free it there first"
     status = dead.allocator.describe()
     assert status is not None
     assert status.stranded == (
@@ -117,7 +117,7 @@ def test_no_peer_is_removed_before_all_hosts_have_answered() -> None:
     cluster.partition(two)
     reply = remove(one, "h3")
     assert reply is not None
-    assert reply.startswith("! h3 cannot be removed safely: h2 may own addresses that came from there and did not")
+    assert reply.startswith("! h3 cannot be removed safely: h2 may have received addresses from it and did not")
     assert "'weave rmpeer h3 h2'" in reply
     cluster.heal()
     cluster.settle()
@@ -177,7 +177,7 @@ def test_two_hosts_that_remove_one_peer_do_not_both_succeed() -> None:
     assert one.reply(second) == "16 IPs taken over from h3"
     reply = two.reply(first)
     assert reply is not None
-    assert reply.startswith("! h1 is removing h3 already")
+    assert reply.startswith("! h1 is already removing h3")
     for host in (one, two):
         status = host.allocator.describe()
         assert status is not None
@@ -303,7 +303,7 @@ def test_no_removal_waits_for_a_forced_one_that_goes_on_for_minutes() -> None:
     first, second = (ask_to_remove(one, name, force=True) for name in ("h3", "h2"))
     cluster.settle(60_000)
     assert str(one.reply(first)).startswith("IPs of h3 will be taken over when h2 has answered")
-    assert "another removal is under way here" in str(one.reply(second))
+    assert "another removal is in progress on this host" in str(one.reply(second))
 
 
 def test_a_forced_removal_waits_ten_minutes_and_says_so() -> None:
@@ -345,10 +345,10 @@ def test_the_status_of_all_hosts_tells_of_a_removed_peer_that_is_alive() -> None
             "10.32.0.48 is used by fill31 on h1 and old on h3 (h1 removed h3 on 1970-01-01 00:00:00): "
             "restart all but one of them",
         ), host.name
-        who = "the ranges of this host are another's now" if host is dead else "and it has come back"
+        who = "another host now owns this host's ranges" if host is dead else "and it has come back"
         (alarm,) = status.alarms
         assert who in alarm
-        assert alarm.endswith("its containers keep 2 addresses that belong to others now; this ends when they do")
+        assert alarm.endswith("its containers still use 2 addresses that other hosts now own, until they exit")
 
 
 def test_a_container_that_is_restarted_gets_an_address_that_is_its_own() -> None:
@@ -394,7 +394,7 @@ def test_a_removal_is_shown_as_long_as_it_has_consequences() -> None:
     dead.free("sign of life")
     cluster.settle()
     (alarm,) = alarms_of(dead)
-    assert alarm.endswith("the ranges of this host are another's now; it gets new ones when it needs them")
+    assert alarm.endswith("another host now owns this host's ranges; it will request new ranges when it needs them")
     assert [alarms_of(host) for host in cluster.hosts[:2]] == [(), ()]
     dead.allocate("new")
     cluster.settle()

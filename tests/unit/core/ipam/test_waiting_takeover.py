@@ -20,7 +20,9 @@ def waiting() -> Cluster:
     # Otherwise it would draw the same numbers after a restart.
     cluster.hosts[1].context.entropy.seed(1)
     switch(cluster, down=(6, 7))
-    assert rmpeer(cluster, 2, "h7").startswith("IPs of h7 will be taken over when h6 has answered, which needs no")
+    assert rmpeer(cluster, 2, "h7").startswith(
+        "IPs of h7 will be taken over when h6 has answered, and the removal continues"
+    )
     return cluster
 
 

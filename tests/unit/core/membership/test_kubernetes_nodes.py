@@ -144,7 +144,7 @@ def test_a_machine_is_removed_when_another_has_got_the_name_of_its_node() -> Non
     host.says(PeerName("02:00:00:00:00:08"), "right", uid="new", version=15)
     host.happens(replace(WITHOUT_RIGHT, nodes=(LEFT, MINE, replace(RIGHT, uid="new"))))
     (alarm,) = host.replica.cluster_nodes.alarms()
-    assert "the nodes of n9 were deleted, but their addresses cannot be taken over before n8 has answered" in alarm
+    assert "the nodes of n9 were deleted, but their addresses cannot be reclaimed until n8 responds" in alarm
 
 
 def test_a_deleted_node_that_can_be_reached_keeps_its_addresses() -> None:
@@ -159,7 +159,7 @@ def test_a_host_that_the_server_does_not_list_says_so() -> None:
     host = Node()
     host.happens(replace(LIST, node="typo"))
     (alarm,) = host.replica.cluster_nodes.alarms()
-    assert alarm.startswith("the API server lists no node called typo: set HOSTNAME")
+    assert alarm.startswith("the API server lists no node named typo: set HOSTNAME")
 
 
 def test_no_address_is_given_before_the_api_server_has_said_who_shares_them() -> None:
@@ -172,7 +172,7 @@ def test_no_address_is_given_before_the_api_server_has_said_who_shares_them() ->
     host.waits(GATHER_MS)
     assert nodes.division() == there
     assert host.replica.allocator.ring is None
-    assert host.replica.allocator.describe().state.startswith("awaiting the API server")
+    assert host.replica.allocator.describe().state.startswith("awaiting the initial division")
     host.happens(replace(LIST, divided_among=(HIGH,)))
     assert nodes.division() == (HIGH,), "who was faster decides"
     assert host.replica.allocator.ring is not None

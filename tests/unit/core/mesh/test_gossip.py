@@ -158,7 +158,7 @@ def test_one_number_with_two_contents_is_an_alarm() -> None:
     book.hears(1, Deltas((one.says("one"),)))
     book.hears(2, Deltas((other.says("another"),)))
     assert book.replica.marks["gossip.equivocation"] == 1
-    assert any("has said two different things under number 1" in text for text in book.replica.mesh.alarms())
+    assert any("published two different facts with sequence number 1" in text for text in book.replica.mesh.alarms())
 
 
 def test_after_a_corrupt_delta_the_whole_stream_is_requested() -> None:
@@ -180,4 +180,4 @@ def test_no_message_can_push_a_host_past_the_last_possible_incarnation() -> None
         for send in of(effects, Send):
             assert decode(encode(send.message)) == send.message
     assert book.replica.facts.me.incarnation <= SEQ_MAX
-    assert any("that is a lie" in alarm for alarm in book.replica.mesh.alarms())
+    assert any("forged facts" in alarm for alarm in book.replica.mesh.alarms())

@@ -288,13 +288,13 @@ def test_a_transport_that_is_switched_off_is_neither_used_nor_tried() -> None:
     assert book.choice == (False, "")
     book.goes_up(SLEEVE)
     line = next(line for line in book.replica.mesh.describe().connections if line.peer == HIGH)
-    assert line.why == "fastdp: switched off here"
+    assert line.why == "fastdp: disabled on this host"
     assert [item.tries_fastdp for item in book.wants(Tunnel) if isinstance(item, Tunnel)] == [False]
 
     book = Frames()
     book.opens(1, transports=SLEEVE)
     book.goes_up(SLEEVE)
-    assert book.line.why == "fastdp: switched off there"
+    assert book.line.why == "fastdp: disabled on the peer"
 
 
 def test_without_a_sleeve_nothing_is_probed_and_the_fast_datapath_counts_as_up() -> None:
@@ -332,7 +332,7 @@ def test_with_a_password_frames_are_encrypted_unless_both_ends_are_in_trusted_su
     assert book.line.why == "fastdp: no ESP in this kernel"
     book = Frames(config(**trusting, esp=True))
     book.opens(1, is_sealed=True)
-    assert book.line.why.startswith("fastdp: no ESP in its kernel; sleeve: ")
+    assert book.line.why.startswith("fastdp: no ESP in the peer's kernel; sleeve: ")
 
 
 def test_no_frames_are_sent_if_the_connection_should_be_encrypted_and_is_not() -> None:
@@ -391,7 +391,7 @@ def test_a_stream_is_used_only_if_both_ends_know_it() -> None:
     book.learns(1)
     book.goes_up(STREAM)
     assert book.choice == (False, "")
-    assert "stream: switched off there" in book.line.why
+    assert "stream: disabled on the peer" in book.line.why
 
 
 def test_the_dialling_end_asks_for_the_stream_at_the_port_that_answered() -> None:

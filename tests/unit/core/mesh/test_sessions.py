@@ -40,8 +40,8 @@ def test_after_the_hello_there_is_a_link_and_stores_are_compared() -> None:
     [
         (Heartbeat(), "Heartbeat before Hello"),
         (Digest(1), "Digest before Hello"),
-        (hello(HIGH, protocol_min=9, protocol_max=9), "it speaks protocols 9..9"),
-        (hello(ME, uid=1), "another host has our name"),
+        (hello(HIGH, protocol_min=9, protocol_max=9), "the peer supports protocol versions 9..9"),
+        (hello(ME, uid=1), "another host has this host's name"),
     ],
 )
 def test_a_connection_without_a_proper_hello_is_closed_with_a_reason(message: object, reason: str) -> None:
@@ -221,7 +221,7 @@ def test_a_copy_that_all_neighbours_refuse_is_not_in_sync_and_says_why() -> None
     book.session(2, HIGH)
     book.hears(2, NameTaken("another host"))
     assert not book.replica.mesh.in_sync
-    assert book.replica.mesh.alarms() == (f"{HIGH} does not let us in: another host",)
+    assert book.replica.mesh.alarms() == (f"{HIGH} rejects this host: another host",)
     assert link_fact(book, HIGH) is None, "no frames come this way"
     book.session(3, LOW)
     assert not book.replica.mesh.in_sync, "a greeting is no conversation"
@@ -250,7 +250,7 @@ def test_a_silent_connection_is_closed_and_its_link_removed() -> None:
     book.start()
     book.session(1, HIGH)
     book.passes(30_000)
-    assert "nothing heard" in of(book.fires("mesh/heartbeat"), Hangup)[0].reason
+    assert "nothing received" in of(book.fires("mesh/heartbeat"), Hangup)[0].reason
     assert link_fact(book, HIGH) is None
 
 

@@ -84,7 +84,7 @@ def test_a_request_that_does_not_fit_into_the_stream_is_refused_before_it_can_be
     refusals = [host.ask(make(number)) for number in range(250)]
     accepted = refusals.index(next(filter(None, refusals)))
     assert accepted > 40, "what fits is taken"
-    assert "are the limit; detach containers first" in refusals[-1]
+    assert "bytes; detach containers" in refusals[-1]
     assert STREAM_SIZE_MAX // 2 < host.heal() < STREAM_SIZE_MAX
     facts, me = host.book.replica.facts, host.book.replica.facts.me.peer
     if make is extern:
@@ -135,4 +135,4 @@ def test_a_host_is_exposed_at_no_more_addresses_than_fit_into_one_fact() -> None
     cidrs = tuple(f"10.0.{index >> 8}.{index & 255}/16" for index in range(1, 2_000))
     (answer,) = of(book.happens(AttachRequested(RequestId(1), *EXPOSED, HOST_NETNS, cidrs, False)), Answer)
     assert isinstance(answer.reply, Refusal)
-    assert "1999 addresses are more than the 256" in answer.reply.why
+    assert "too many addresses: 1999 (limit 256" in answer.reply.why

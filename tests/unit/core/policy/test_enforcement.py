@@ -413,16 +413,16 @@ def test_it_can_be_explained_who_reaches_whom():
     town.hears_of("far", "10.32.0.77", "app=api")
     town.applies(WEB_FROM_API)
     assert why("far", "c2").splitlines() == [
-        "allowed: default/far to default/c2 at 80/tcp",
-        "  what default/far sends: no policy forbids it",
-        "  what default/c2 receives: default/web-from-api allows it, ingress rule 1",
+        "allowed: default/far to default/c2 on 80/tcp",
+        "  egress of default/far: not restricted by any policy",
+        "  ingress of default/c2: default/web-from-api allows it, ingress rule 1",
         "    since 1970-01-01 00:00:00 UTC, by anna",
     ]
     denied = why("192.0.2.1", "default/c2", "81/udp")
-    assert denied.startswith("denied: 192.0.2.1 to default/c2 at 81/udp\n")
+    assert denied.startswith("denied: 192.0.2.1 to default/c2 on 81/udp\n")
     assert "default/web-from-api selects default/c2, and no rule of any policy allows it" in denied
-    assert "no container on the network is called 'nobody'" in why("nobody", "c2")
-    assert "is no port" in why("far", "c2", "http")
+    assert "no container named 'nobody'" in why("nobody", "c2")
+    assert "is not a valid port" in why("far", "c2", "http")
 
 
 def test_status_says_how_many_hosts_enforce_the_policies():
@@ -449,9 +449,8 @@ def test_what_was_dropped_has_names():
     port = town.port("c2")
     drop = PolicyDrop(port.into, True, "10.32.0.77", port.addresses[0], TCP, 80, 3, 2_500)
     assert town.says(PolicyDropsExplain((drop, replace(drop, set_id=7, source="192.0.2.1", age_ms=0)))) == (
-        "0 s ago: 192.0.2.1 to default/c2 at 80/tcp, 3 packets: by a policy that has changed since\n"
-        "2 s ago: default/far to default/c2 at 80/tcp, 3 packets: not allowed by default/web-from-api, for what it "
-        "receives\n"
+        "0 s ago: 192.0.2.1 to default/c2 on 80/tcp, 3 packets: denied by a policy that has since changed\n2 s ago: "
+        "default/far to default/c2 on 80/tcp, 3 packets: ingress not allowed by default/web-from-api\n"
     )
 
 

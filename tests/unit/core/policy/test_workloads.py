@@ -79,7 +79,7 @@ def test_no_pod_passes_for_another_one(other: dict[str, str], container: str) ->
     before = host.published()
     reply = host.publishes(replace(POD, container=container, labels=("app=admin",), **other))
     assert isinstance(reply, Refusal)
-    assert "has the identity of default/web-0" in reply.why
+    assert "has the same UID as default/web-0" in reply.why
     assert host.published() == before
     assert len(list(host.replica.facts.of(ME, WorkloadRecord))) == 1
     host.happens(ContainerGone("c1", is_removed=True))
@@ -116,13 +116,13 @@ def test_what_is_published_goes_with_the_container(is_removed: bool) -> None:
     [
         (replace(POD, labels=("a=" + "x" * TEXT_SIZE_MAX,)), "more than 512 bytes"),
         (replace(POD, labels=("app",)), "'app' is neither a label"),
-        (replace(POD, ports=("http=0/tcp",)), "nor a port"),
-        (replace(POD, ports=("http=65536/tcp",)), "nor a port"),
-        (replace(POD, ports=("http=80",)), "nor a port"),
-        (replace(POD, name="a\ud800"), "cannot be printed"),
-        (replace(POD, labels=("a=\n",)), "cannot be printed"),
-        (replace(POD, container="a/b"), "no '/'"),
-        (replace(POD, container="", uid=""), "no name or identity"),
+        (replace(POD, ports=("http=0/tcp",)), "nor a named port"),
+        (replace(POD, ports=("http=65536/tcp",)), "nor a named port"),
+        (replace(POD, ports=("http=80",)), "nor a named port"),
+        (replace(POD, name="a\ud800"), "non-printable"),
+        (replace(POD, labels=("a=\n",)), "non-printable"),
+        (replace(POD, container="a/b"), "must not contain '/'"),
+        (replace(POD, container="", uid=""), "no name or UID"),
         (replace(POD, container="c" * 129), "at most 128 bytes"),
         (replace(POD, name=""), "has no name"),
     ],

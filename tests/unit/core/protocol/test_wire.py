@@ -15,7 +15,7 @@ from crdt.store import Store
 @pytest.mark.parametrize(
     ("frame", "rule"),
     [
-        (b"", "no MessagePack"),
+        (b"", "not valid MessagePack"),
         (b"\x00" * (wire.FRAME_SIZE_MAX + 1), "limit"),
         (msgpack.packb(7), "not a list"),
         (msgpack.packb({}), "map"),
@@ -31,10 +31,10 @@ from crdt.store import Store
         (msgpack.packb([2, ["a", 1, 1] * 4097]), "at most 4096"),
         (msgpack.packb([1, 0, 0, False, "", *[0] * 17]), "unknown fields"),
         (msgpack.packb([1, 0, 0, False, "", [0]]), "unknown fields"),
-        (b"\x91" * 100_000, "no MessagePack"),
+        (b"\x91" * 100_000, "not valid MessagePack"),
         (b"\x92\x01\xdd\x00\x01\x00\x00" + b"\x90" * 65_536, "lists"),
-        (msgpack.packb([1]) + b"\x00", "no MessagePack"),
-        (b"\x92\x01\xa1\xff", "no MessagePack"),
+        (msgpack.packb([1]) + b"\x00", "not valid MessagePack"),
+        (b"\x92\x01\xa1\xff", "not valid MessagePack"),
     ],
 )
 def test_a_broken_frame_is_refused_with_its_rule(frame: bytes, rule: str) -> None:

@@ -171,7 +171,7 @@ def test_an_import_cannot_have_the_name_of_a_container() -> None:
     bench.runs("ab" * 32, name="db")
     command = ServiceSet("db", "import", "", (), ("192.0.2.7:5432",))
     said = bench.says(command)
-    assert "db is already the name of container abababababab at " in said
+    assert "db already resolves to container abababababab on " in said
     assert "choose another name" in said
     assert bench.services() == ()
 
@@ -180,11 +180,11 @@ def test_a_container_that_takes_the_name_of_a_service_causes_a_warning() -> None
     bench = Bench()
     bench.says(ServiceSet("db", "import", "", (), ("192.0.2.7:5432",)))
     said = bench.says(NameAdd("", "db.weave.local", ("10.32.0.9",)))
-    assert "no more to the service db" in said
+    assert "instead of the service db" in said
     (service,) = bench.services()
-    assert "containers that ask for db reach an address that was named by hand at " in service.trouble
+    assert "db resolves to an address registered with 'weave dns-add' on " in service.trouble
     said = bench.says(ServiceSet("db", "import", "", (), ("192.0.2.8:5432",)))
-    assert said.startswith("containers that ask for db reach"), "it stays, and can be changed"
+    assert said.startswith("db resolves to"), "it stays, and can be changed"
 
 
 @pytest.mark.parametrize(
@@ -196,7 +196,7 @@ def test_an_export_whose_name_leads_elsewhere_says_so(target: str, is_told: bool
     assert bench.runs("c1", name="web") == "10.32.0.1"
     bench.runs("c2")
     said = bench.says(export("web", "80", f"{target}:80"))
-    assert ("containers that ask for web reach container c1 at " in said) == is_told
+    assert ("web resolves to container c1 on " in said) == is_told
     assert bool(said) == is_told
 
 
@@ -209,7 +209,7 @@ def test_an_endpoint_that_does_not_answer_is_shown_with_the_reason() -> None:
     refused = "connection refused"
     assert [(address_text(one.address), one.trouble) for one in exported.endpoints] == [(web, refused)]
     assert [one.trouble for one in imported.endpoints] == [f"192.0.2.7:5432: {refused}; 192.0.2.8:5432: {refused}"]
-    assert "nothing answers at web:80" in exported.trouble
+    assert "no healthy endpoint for web:80" in exported.trouble
     assert exported.answering == 0
 
 
@@ -244,7 +244,7 @@ def test_a_service_does_not_take_a_port_at_which_a_program_of_the_host_listens()
     bench.says(export("web", "22"))
     assert bench.listeners() == ()
     (service,) = bench.book.replica.services.describe()
-    assert "a program of this host listens at port 22/tcp" in service.trouble
+    assert "another process on this host is listening on port 22/tcp" in service.trouble
     bench.taken = ()
     bench.look()
     assert len(bench.listeners()) == 1
@@ -278,15 +278,15 @@ def test_a_service_takes_a_port_only_after_it_was_checked() -> None:
 @pytest.mark.parametrize(
     ("command", "why"),
     [
-        (export("a.b", "80"), "no name for a service"),
-        (export("web", "0"), "no port"),
-        (export("web", "80/sctp"), "no port"),
-        (export("web", "80", "a b"), "nothing that a service can lead to"),
-        (export("web", "80", hosts=("nowhere",)), "no host is called 'nowhere'"),
-        (export("web", "80/udp", check="tcp"), "cannot be checked by TCP"),
+        (export("a.b", "80"), "not a valid service name"),
+        (export("web", "0"), "not a valid port"),
+        (export("web", "80/sctp"), "not a valid port"),
+        (export("web", "80", "a b"), "not a valid service target"),
+        (export("web", "80", hosts=("nowhere",)), "no host is named 'nowhere'"),
+        (export("web", "80/udp", check="tcp"), "cannot use a TCP health check"),
         (export("web", "80", check="../x"), "is not a valid check"),
-        (ServiceSet("db", "import", "", (), ()), "leads to 1 to 24 targets"),
-        (ServiceSet("db", "import", "", (), ("db.example.com",)), "nothing that a service can lead to"),
+        (ServiceSet("db", "import", "", (), ()), "needs 1 to 24 targets"),
+        (ServiceSet("db", "import", "", (), ("db.example.com",)), "not a valid service target"),
         (ServiceBind("web", ("x",)), "there is no service 'web'"),
         (ServiceRemove("web"), "there is no service 'web'"),
     ],
@@ -301,7 +301,7 @@ def test_invalid_commands_are_refused_with_the_reason(command: Command, why: str
 def test_two_services_cannot_have_the_same_port_on_one_host() -> None:
     bench = Bench()
     assert bench.says(export("web", "80")) == ""
-    assert "belongs to service web" in bench.says(export("other", "80", hosts=("all",)))
+    assert "is already used by service web" in bench.says(export("other", "80", hosts=("all",)))
     assert bench.says(export("other", "80/udp")) == ""
 
 
@@ -310,7 +310,7 @@ def test_a_service_that_would_lead_to_itself_is_refused() -> None:
     bench = Bench(said(LOW, put(link_key(ME), here)))
     assert bench.says(export("gate", "15432", "db:5432")) == ""
     loop = ServiceSet("db", "import", "5432", (), ("192.0.2.1:15432",))
-    assert "db would lead to itself (db -> gate -> db)" in bench.says(loop)
+    assert "db would forward to itself (db -> gate -> db)" in bench.says(loop)
     assert bench.says(ServiceSet("db", "import", "5432", (), ("192.0.2.7:15432",))) == ""
 
 
@@ -446,5 +446,5 @@ def test_services_with_too_many_endpoints_for_a_host_say_so(monkeypatch: pytest.
     bench.says(export("two", "81"))
     assert [service.trouble.partition(":")[0] for service in bench.services()] == [
         "",
-        "this host can look at 1024 endpoints, and has more",
+        "this host has more endpoints than it can health-check (limit 1024)",
     ]

@@ -38,7 +38,7 @@ def link(transport: str, why: str, *codes: Problem) -> ConnectionStatus:
     [
         [failed(f"{OURSELF}, will not retry", Problem.OWN_ADDRESS)],
         [link("fastdp", "")],
-        [link("sleeve", "fastdp: switched off here", Problem.TRANSPORT_DISABLED)],
+        [link("sleeve", "fastdp: disabled on this host", Problem.TRANSPORT_DISABLED)],
         [failed("its password is another one", Problem.WRONG_PASSWORD, 40000), link("fastdp", "")],
     ],
 )
@@ -64,7 +64,7 @@ def test_what_is_intended_or_mended_is_no_trouble(lines: list[ConnectionStatus])
             LOOK,
             "slower sleeve, with MTU 1300 (fastdp: no VXLAN arrives)",
         ),
-        ([link("", "fastdp: no answer to probes yet", Problem.NOT_PROBED)], LOOK, "do not pass"),
+        ([link("", "fastdp: no answer to probes yet", Problem.NOT_PROBED)], LOOK, "does not pass"),
         (
             [
                 link(
@@ -75,7 +75,7 @@ def test_what_is_intended_or_mended_is_no_trouble(lines: list[ConnectionStatus])
                 )
             ],
             WRONG,
-            "do not pass",
+            "does not pass",
         ),
     ],
 )
@@ -92,7 +92,7 @@ def test_a_trouble_is_named_once_and_is_an_alarm_if_wrong(
 @pytest.mark.parametrize("has_failed", [False, True])
 def test_the_name_server_is_an_alarm_only_if_its_process_fails(has_failed: bool) -> None:
     status = replace(status_with(), server=DnsServerStatus((), (), "why", has_failed))
-    assert [one.result for one in troubles(status)] == ["name server: why"]
+    assert [one.result for one in troubles(status)] == ["DNS server: why"]
     assert bool(alarms(status)) == has_failed
 
 
@@ -106,7 +106,7 @@ MISLEADING = "connection refused, i/o timeout, password, no route to host"
         (link("sleeve", MISLEADING, Problem.PATH_MTU), "--mtu", "UDP"),
         (link("sleeve", MISLEADING, Problem.BEHIND_NAT), "NAT", "UDP"),
         (link("sleeve", MISLEADING, Problem.VXLAN_BLOCKED), "UDP 6784", "6783"),
-        (link("sleeve", MISLEADING, Problem.ESP_UNSUPPORTED), "encrypted all the same", "UDP"),
+        (link("sleeve", MISLEADING, Problem.ESP_UNSUPPORTED), "still encrypted", "UDP"),
         (link("stream", MISLEADING, Problem.TRANSPORT_DISABLED, Problem.SLEEVE_BLOCKED), "UDP 6783", "6784"),
         (link("", MISLEADING, Problem.ESP_BLOCKED, Problem.SLEEVE_BLOCKED, Problem.NOT_PROBED), "UDP 6783", "wait"),
         (failed(MISLEADING, Problem.CONNECTION_STALLED), "ping -M do -s SIZE 10.0.0.5", "UDP"),

@@ -83,7 +83,7 @@ def test_a_container_ends_before_it_is_attached() -> None:
     watched.perform(Attach(A, "web"))
     assert watched.perform(EndContainer(A, "web")) == [True]
     watched.wait(1_000)
-    assert list(watched.simulation.expected.replies[A]) == ["no attach web: web has ended"]
+    assert list(watched.simulation.expected.replies[A]) == ["no attach web: web has exited"]
     assert watched.perform(Attach(A, "web")) == [True], "the name is free"
 
 

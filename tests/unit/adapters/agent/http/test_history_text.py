@@ -110,7 +110,7 @@ def test_services_are_as_they_were(path: Path) -> None:
     before, after = (ask(path, second, "status", "services").splitlines() for second in (65, 75))
     assert before[1:] == ["# the reasons for failed health checks are not recorded"]
     assert after[2:4] == ["NAME  KIND    PORT    HOSTS  ENDPOINTS", "web   export  80/tcp  all    app:80"]
-    assert "bob made it so (service export)" in ask(path, 75, "why", "web")
+    assert "bob defined it (service export)" in ask(path, 75, "why", "web")
 
 
 def test_status_is_as_it_was(path: Path) -> None:
@@ -164,8 +164,8 @@ def test_the_report_says_as_of_when_and_takes_a_template(path: Path) -> None:
 def test_why_at_some_time_knows_nothing_of_later(path: Path) -> None:
     assert "10.32.0.7 is held by web on ann\n" in ask(path, 35, "why", "10.32.0.7")
     gone_since = ask(path, 55, "why", "10.32.0.7")
-    assert "10.32.0.7 is held by nobody\n" in gone_since
-    assert "ann took it back from web" in gone_since
+    assert "10.32.0.7 is not in use\n" in gone_since
+    assert "ann released it from web" in gone_since
     assert "bob" not in gone_since.partition("its range")[0]
 
 
@@ -174,9 +174,9 @@ def test_why_now_tells_who_had_it_before(path: Path) -> None:
     text = why_text(found)
     assert text.startswith(
         "10.32.0.7 is held by db on bob\n"
-        "  2023-11-14 22:14:20  bob gave it to db (claim)  [7e:00:00:00:00:02@1 #5]\n"
-        "  2023-11-14 22:14:10    ann took it back from web  [7e:00:00:00:00:01@1 #9]\n"
-        "  2023-11-14 22:13:50    before, ann had given it to web (attach)  [7e:00:00:00:00:01@1 #6]\n"
+        "  2023-11-14 22:14:20  bob allocated it to db (claim)  [7e:00:00:00:00:02@1 #5]\n"
+        "  2023-11-14 22:14:10    ann released it from web  [7e:00:00:00:00:01@1 #9]\n"
+        "  2023-11-14 22:13:50    previously, ann allocated it to web (attach)  [7e:00:00:00:00:01@1 #6]\n"
     )
     read = json.loads(why_json(found))
     assert (read["kind"], read["steps"][0]["at_ms"]) == ("address", DAY_MS + 60_000)
@@ -186,7 +186,7 @@ def test_what_cannot_be_printed_is_not(path: Path, tmp_path: Path) -> None:
     diary = Diary(tmp_path / "other.db")
     diary.write(1, OTHER, put(peer_key(), PeerRecord("a\x1b[2J\nb", "0.1.0", 6783, 0)))
     text = why_text(why(CONFIG, None, NOW_MS, diary.streams(), OTHER))
-    assert text.startswith("a?[2J?b (7e:00:00:00:00:02) cannot be reached from here\n")
+    assert text.startswith("a?[2J?b (7e:00:00:00:00:02) is unreachable from this host\n")
 
 
 def test_why_needs_no_history(path: Path, tmp_path: Path) -> None:

@@ -288,7 +288,7 @@ def test_a_port_in_use_is_said_with_what_to_do() -> None:
     [
         (struct.pack(">I", 0), "invalid frame size: 0 bytes"),
         (struct.pack(">I", FRAME_SIZE_MAX + 1), f"expected 1 to {FRAME_SIZE_MAX}"),
-        (packed(b"\xc1"), "no MessagePack"),
+        (packed(b"\xc1"), "not valid MessagePack"),
         (b"GET / HTTP/1.1\r\n\r\n", "invalid frame size"),
         (packed(b"\x91\xcc\xff"), "unknown type 255"),
     ],

@@ -65,8 +65,8 @@ def test_a_service_comes_leads_elsewhere_and_goes(hosts: Hosts) -> None:
     assert lines == [
         "service web: port 80/tcp forwards to db:80",
         "service web: port 80/tcp forwards to app:80",
-        "service web: nothing answers at app:80: attach a container of that name or address on any host, "
-        "and start its program",
+        "service web: no healthy endpoint for app:80: attach a container with that name or address on any host, and "
+        "start its server",
         "service web was removed",
     ]
 

@@ -90,25 +90,25 @@ def test_an_address_whose_range_was_given_away_is_explained_on_a_third_host(clus
     assert found.kind == "address"
     assert found.headline == f"{address} is held by web on h1"
     given, span, mine, gift, begun, *decided = found.steps
-    assert (given.text, given.at_ms) == ("h1 gave it to web (allocate)", 2 * MINUTE_MS)
+    assert (given.text, given.at_ms) == ("h1 allocated it to web (allocate)", 2 * MINUTE_MS)
     assert given.fact.startswith(f"{one.name}@1 #")
     assert span.text.endswith("belongs to h1")
-    assert (mine.text.partition("is its own: ")[2], mine.at_ms) == ("given by h2 to h1 on its request", 2 * MINUTE_MS)
+    assert (mine.text.partition(": ")[2], mine.at_ms) == ("given by h2 to h1 on its request", 2 * MINUTE_MS)
     assert mine.fact.startswith(f"{one.name}@1 #")
-    assert gift.text.startswith("h2 said that")
+    assert gift.text.startswith("h2 granted")
     assert gift.fact.startswith(f"{two.name}@1 #")
-    assert begun.text.endswith("was h2's: 10.32.0.0/26 was divided among h1, h2, h3")
-    assert all(step.text.endswith("wrote that decision down") for step in decided)
+    assert begun.text.endswith("belonged to h2: 10.32.0.0/26 was divided among h1, h2, h3")
+    assert all(step.text.endswith("recorded that decision") for step in decided)
 
 
 def test_an_address_that_nobody_holds_still_has_an_owner(cluster: Cluster) -> None:
     found = why(cluster.hosts[2], "10.32.0.1/26")
-    assert found.headline == "10.32.0.1 is held by nobody"
+    assert found.headline == "10.32.0.1 is not in use"
     assert lines(found)[0].endswith("belongs to h1")
 
 
 def test_an_address_outside_the_range_is_said_to_be(cluster: Cluster) -> None:
-    assert "it lies outside 10.32.0.0/26" in lines(why(cluster.hosts[0], "192.168.1.1"))[0]
+    assert "it is outside the allocation range 10.32.0.0/26" in lines(why(cluster.hosts[0], "192.168.1.1"))[0]
 
 
 def test_an_address_with_two_users_is_a_conflict(cluster: Cluster) -> None:
@@ -140,7 +140,7 @@ def test_a_takeover_is_part_of_the_chain(cluster: Cluster) -> None:
     assert removed.at_ms == 3 * MINUTE_MS
     peer = why(two, "h3")
     assert "h1 removed it (rmpeer)" in lines(peer)
-    assert "  it has said nothing since: it counts as dead" in lines(peer)
+    assert "  it has published nothing since, so it is considered dead" in lines(peer)
 
 
 def learnt(host: Host, number: int, at_ms: int, key: str, body: object | None) -> HistoryFact:
@@ -159,13 +159,13 @@ def test_earlier_holders_of_an_address_come_from_the_history(cluster: Cluster) -
         learnt(one, 902, 2_500, address_key("other", Address(address + 1)), None),
     )
     found = why(cluster.hosts[1], "10.32.0.9", told)
-    assert lines(found)[:2] == ["  h1 took it back from old", "  before, h1 had given it to old (attach)"]
+    assert lines(found)[:2] == ["  h1 released it from old", "  previously, h1 allocated it to old (attach)"]
     assert [step.at_ms for step in found.steps[:2]] == [2_000, 1_000]
 
 
 def test_an_explanation_says_that_the_history_cannot_be_read(cluster: Cluster) -> None:
     found = why(cluster.hosts[0], "10.32.0.9", (), "it is damaged")
-    assert "  who had it before is not known: it is damaged" in lines(found)
+    assert "  previous holders are unknown: it is damaged" in lines(found)
 
 
 def test_a_name_says_who_registered_it_and_what_is_withheld(cluster: Cluster) -> None:
@@ -186,15 +186,15 @@ def test_a_name_says_who_registered_it_and_what_is_withheld(cluster: Cluster) ->
     cluster.settle()
     found = why(two, "WEB")
     assert found.kind == "name"
-    assert found.headline == "web.weave.local. leads to 10.32.0.1; 1 withheld"
+    assert found.headline == "web.weave.local. resolves to 10.32.0.1; 1 withheld"
     said = lines(found)
-    assert said[0] == "h1 has it lead to 10.32.0.1 for c1 (dns-add)"
+    assert said[0] == "h1 registered 10.32.0.1 for c1 (dns-add)"
     assert said[1:3] == [
-        "h3 has it lead to 10.32.0.2 for c2 (dns-add)",
-        "  withheld: h3 cannot be reached from here",
+        "h3 registered 10.32.0.2 for c2 (dns-add)",
+        "  withheld: h3 is unreachable from this host",
     ]
-    assert "h1 has _http._tcp.web.weave.local. lead to port 80 of web.weave.local." in said
-    assert "h1 has it say 'hello'" in said
+    assert "h1 registered the SRV record _http._tcp.web.weave.local. for port 80 of web.weave.local." in said
+    assert "h1 registered the TXT record 'hello'" in said
 
 
 def test_a_container_is_explained_with_its_addresses(cluster: Cluster) -> None:
@@ -207,7 +207,7 @@ def test_a_container_is_explained_with_its_addresses(cluster: Cluster) -> None:
         found = why(cluster.hosts[1], word)
         assert found.kind == "container"
         assert found.headline == f"container {ident} is on h1"
-        assert lines(found)[0] == "h1 has it on the network with ethwe 10.32.0.5/26 (attach)"
+        assert lines(found)[0] == "h1 attached it with ethwe 10.32.0.5/26 (attach)"
         assert f"10.32.0.5 is held by {ident} on h1" in lines(found)
         assert any("has it on ethwe, MAC 02:00:00:00:00:07" in line for line in lines(found))
 
@@ -216,9 +216,9 @@ def test_a_container_that_is_gone_is_known_from_the_history(cluster: Cluster) ->
     keys = (attachment_key("web", "ethwe"), address_key("web", address_of("10.32.0.5")), "ip/web/odd")
     told = tuple(learnt(cluster.hosts[0], 900 + count, 1_000, key, None) for count, key in enumerate(keys))
     found = why(cluster.hosts[1], "web", told)
-    assert found.headline == "container web has nothing from weave any more"
+    assert found.headline == "container web is no longer on the network"
     for expected in ("its interface ethwe", "its address 10.32.0.5", "ip/web/odd"):
-        assert f"h1 took back {expected}" in lines(found)
+        assert f"h1 removed {expected}" in lines(found)
     assert "/web/" in "".join(history_search_terms("web", past_of(cluster.hosts[1])))
 
 
@@ -232,9 +232,9 @@ def test_a_peer_is_explained_with_its_route_and_its_incarnations(cluster: Cluste
     told = (HistoryFact(1, 1_000, False, one.origin, first),)
     for word in ("h1", one.name):
         found = why(two, word, told)
-        assert found.headline == f"h1 ({one.name}) can be reached"
-        assert lines(found)[0] == "frames go there directly"
-        assert "life 1 was first heard of here" in lines(found)
+        assert found.headline == f"h1 ({one.name}) is reachable"
+        assert lines(found)[0] == "traffic is sent to it directly"
+        assert "incarnation 1 was first seen by this host" in lines(found)
         assert lines(found)[-1] == "it owns 32 addresses of 10.32.0.0/26"
     assert why(one, "h1").headline == f"h1 ({one.name}) is this host"
 
@@ -246,10 +246,10 @@ def test_what_is_unknown_says_what_was_searched_and_what_is_near(cluster: Cluste
     found = why(one, "webside")
     assert found.kind == "unknown"
     assert lines(found) == [
-        "no peer among 3 is called so",
-        "no container among 1 is called so; near are website",
-        "no name among 0 is called so",
-        "no service among 0 is called so",
+        "no peer has that name (3 searched)",
+        "no container has that name (1 searched); similar: website",
+        "no name has that name (0 searched)",
+        "no service has that name (0 searched)",
     ]
 
 
@@ -265,18 +265,19 @@ def test_a_service_is_explained_by_who_made_it_so_what_answers_and_what_it_was(c
     cluster.settle()
     found = why(one, "Web")
     assert found.kind == "service"
-    assert (
-        found.headline == "service web: port 80/tcp at h2 leads to shop:80, until that answers to app:80; answering: 1"
+    assert found.headline == (
+        "service web: port 80/tcp on h2 forwards to shop:80 (to app:80 until one of those is healthy); healthy "
+        "endpoints: 1"
     )
     assert lines(found) == [
-        "h2 made it so (service export)",
-        "  h3 finds that 10.32.0.7 port 8080 answers for shop:80",
-        "  before, h1 had port 80/tcp of it lead to app:80",
+        "h2 defined it (service export)",
+        "  h3 reports 10.32.0.7 port 8080 as a healthy endpoint for shop:80",
+        "  previously, h1 had its port 80/tcp forward to app:80",
     ]
     assert service_key("web") in history_search_terms("web", past_of(one))
     write(two, service_key("web"), replace(bound, revision=3, kind="", targets=(), former=()))
     cluster.settle()
-    assert why(one, "web").headline == "service web is no more"
+    assert why(one, "web").headline == "service web was removed"
 
 
 def test_invalid_facts_of_peers_do_not_break_explanations(cluster: Cluster) -> None:
