@@ -24,7 +24,7 @@ from textwrap import indent
 from typing import TextIO
 
 from core.config import Config, Recovered
-from core.effects import Effect, Note
+from core.effects import Answer, Effect, Hangup, Note, Refusal
 from core.events import Event, KernelDumped, OpsDone, Started
 from core.formats.recording import (
     Begun,
@@ -172,7 +172,7 @@ class Replay:
             case Decided(decisions) if failure:
                 difference = f"recorded: {_names(decisions)}\nnow the replica fails: {error_text}"
             case Decided(decisions):
-                difference = _difference(decisions, effects)
+                difference = _difference(decisions, effects, ignore_wording=self.begun.config.version != VERSION)
             case Failed(then) if not failure:
                 difference = f"recorded: the replica failed: {then}\nnow: {_names(effect_digests(effects).decisions)}"
             case Failed(then) if not error_text.startswith(then):  # a long one was cut off
@@ -289,12 +289,18 @@ def _lines(step: Step) -> Iterator[str]:
         yield indent(step.failure.rstrip(), f"{'':>14}")
 
 
-def _difference(recorded: tuple[Decision, ...], effects: Sequence[Effect]) -> str:
+def _difference(recorded: tuple[Decision, ...], effects: Sequence[Effect], *, ignore_wording: bool) -> str:
     """Say where decisions first differ; nothing if they do not."""
     decided = effect_digests(effects).decisions
+    shown = [effect for effect in effects if not isinstance(effect, Note)]
+    if ignore_wording and len(decided) == len(recorded):
+        # Only digests are recorded, so an effect whose message may have been reworded is compared by its type.
+        decided = tuple(
+            then if then.effect == now.effect and _has_message(effect) else now
+            for then, now, effect in zip(recorded, decided, shown, strict=True)
+        )
     if decided == recorded:
         return ""
-    shown = [effect for effect in effects if not isinstance(effect, Note)]
     pairs = zip_longest(recorded, decided)
     index = next(index for index, (then, now) in enumerate(pairs) if then != now)
     then = f"recorded is {recorded[index].effect}" if index < len(recorded) else "recorded is nothing more"
@@ -305,6 +311,10 @@ def _difference(recorded: tuple[Decision, ...], effects: Sequence[Effect]) -> st
         f"recorded: {_names(recorded)}\nnow:      {_names(decided)}\neffect {index + 1} is the first that differs: "
         f"{then}; now it is {now}"
     )
+
+
+def _has_message(effect: Effect) -> bool:
+    return isinstance(effect, Hangup) or (isinstance(effect, Answer) and isinstance(effect.reply, Refusal))
 
 
 def _names(decisions: Sequence[Decision]) -> str:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from core.config import Recovered
-from core.effects import DumpKernel, Effect, Execute, Note, SetTimer
+from core.effects import Answer, DumpKernel, Effect, Execute, Note, Refusal, SetTimer
 from core.events import (
     AttachRequested,
     CommandReceived,
@@ -192,6 +192,22 @@ def test_other_words_in_the_log_are_no_difference() -> None:
     assert replay.outcome.difference == ""
 
 
+class Reworded(Replica):
+    """Rejects the same requests with another message."""
+
+    def apply(self, event: Event, at: Instant) -> list[Effect]:
+        effects = super().apply(event, at)
+        return [Answer(e.request, Refusal("reworded")) if isinstance(e, Answer) else e for e in effects]
+
+
+@pytest.mark.parametrize(("version", "differs"), [("0.6.0", False), (VERSION, True)])
+def test_a_reworded_refusal_is_a_difference_only_within_one_version(version: str, differs: bool) -> None:
+    events = (Started(), Persisted(Ticket(1)), CommandReceived(RequestId(1), Lookup("c", "not a subnet")))
+    replay = Replay(lived(Reworded, events, version=version))
+    assert len(list(replay.steps())) == len(events)
+    assert bool(replay.outcome.difference) == differs
+
+
 def test_a_failure_comes_back() -> None:
     replay = Replay(lived(Buggy), Buggy)
     last = list(replay.steps())[-1]
@@ -254,8 +270,8 @@ def test_what_cannot_be_read_is_explained(tmp_path: Path, capsys: pytest.Capture
     broken[-1] ^= 1
     foreign = encode(Begun(config(), Origin(ME, 1), 2, 1, "3")) + 2 * encode(Found(STREAM))
     for data, message in (
-        (b"{}", "no recording of weave"),
-        (bytes(broken), "damaged, its checksum is another"),
+        (b"{}", "not a weave recording"),
+        (bytes(broken), "checksum mismatch"),
         (MAGIC + foreign, "no replica can be made of what the journal held"),
     ):
         assert main([str(file_of(tmp_path, data))]) == 1
