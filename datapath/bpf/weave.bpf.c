@@ -8,7 +8,7 @@
 //
 //   via | source | target     outermost first, 12 bits each; the bits above via and source contain the TTL, 4 and 2 bits
 //
-// "via" is the neighbour that the frame goes to or has come from. Seven programs share the maps:
+// "via" is the neighbour that the frame goes to or has come from. Nine programs share the maps:
 //
 //   vxlan_out       egress of the overlay port: frames that the bridge sends to other hosts
 //   vxlan_in        ingress of the overlay port: deliver the frame here, relay it, or both
@@ -17,6 +17,8 @@
 //   from_container  ingress of the outer end of a container's veth pair: known unicast is redirected past the bridge
 //   to_container    egress of the same interface: frames that the bridge sends to a container
 //   from_names      ingress of the name server's port, see `datapath/devices/dns_port.py`
+//   to_gateway      egress of the migration gateway's port, see `datapath/devices/gateway_link.py`
+//   from_gateway    ingress of the same port
 //
 // Subnets are isolated although they share one switch. A container cannot send from an address of a subnet that it is not
 // in, cannot send to one, and does not receive from one. Packets between a container and the outside have one end in a
@@ -673,6 +675,23 @@ static __always_inline int serve_group(struct __sk_buff *skb, struct self *me, _
 	return TC_ACT_SHOT;
 }
 
+// Judge and follow a packet that a local container has sent to another host through the stack. All other packets pass.
+static __always_inline int may_leave_stack(struct __sk_buff *skb)
+{
+	__u32 tag = tag_of(skb);
+	if (!tag)
+		return 1;
+	struct door *by = door_of_tag(tag);
+	struct home *host = my_home();
+	struct talk talk = {};
+	if (by && host && !(skb->mark & VOUCHED)
+	    && (read_talk(skb, &talk) < 0 || (talk.kind == PACKET && !may_go_on(skb, host, &talk, by))))
+		return 0;
+	follow(skb);
+	skb->mark &= ~(FOLLOWED | VOUCHED);
+	return 1;
+}
+
 SEC("tc/vxlan_out") int vxlan_out(struct __sk_buff *skb)
 {
 	struct mac to = {}, from = {};
@@ -690,17 +709,8 @@ SEC("tc/vxlan_out") int vxlan_out(struct __sk_buff *skb)
 	if (read_macs(skb, &to, &from) < 0 || is_link_local(&to))
 		return TC_ACT_SHOT;
 	unlearn(&from);
-	__u32 tag = tag_of(skb);
-	if (tag) {
-		struct door *by = door_of_tag(tag);
-		struct home *host = my_home();
-		struct talk talk = {};
-		if (by && host && !(skb->mark & VOUCHED)
-		    && (read_talk(skb, &talk) < 0 || (talk.kind == PACKET && !may_go_on(skb, host, &talk, by))))
-			return drop(DROP_POLICY);
-		follow(skb);
-		skb->mark &= ~(FOLLOWED | VOUCHED);
-	}
+	if (!may_leave_stack(skb))
+		return drop(DROP_POLICY);
 	struct place *place = is_group(&to) ? 0 : bpf_map_lookup_elem(&macs, &to);
 	__u32 peer = place ? place->peer : is_group(&to) ? whom_to_ask(skb) : EVERYBODY;
 	if (!peer)
@@ -945,6 +955,23 @@ SEC("tc/from_names") int from_names(struct __sk_buff *skb)
 		return TC_ACT_SHOT;
 	bpf_skb_change_type(skb, PACKET_HOST);
 	return bpf_redirect_peer(place->ifindex, 0);
+}
+
+// The migration gateway's port leads to hosts that still run Weave Net, so it treats translated connections as the overlay
+// port does.
+SEC("tc/to_gateway") int to_gateway(struct __sk_buff *skb)
+{
+	return may_leave_stack(skb) ? TC_ACT_OK : drop(DROP_POLICY);
+}
+
+SEC("tc/from_gateway") int from_gateway(struct __sk_buff *skb)
+{
+	struct talk talk = {};
+	struct home *host = my_home();
+	skb->tc_index = 0;
+	if (host && read_talk(skb, &talk) >= 0 && turn_to_host(skb, host, &talk))
+		return enter_stack(skb, host, 0);
+	return TC_ACT_OK;
 }
 
 char LICENSE[] SEC("license") = "GPL";

@@ -6,6 +6,10 @@ of `datapath.devices.bridge_link`: loop detection watches it, and `weave reset` 
 
 from __future__ import annotations
 
+import errno
+from collections.abc import Callable, Mapping
+
+from datapath.bpf import tc_filters
 from datapath.devices import bridge_link, checksum_offload
 from datapath.devices.host_devices import delete, find_bridge, find_created
 from datapath.devices.interfaces import find
@@ -14,16 +18,24 @@ from datapath.netns import opened, run_in
 
 OUTER, INNER = "vethwe-gateway", "weavenet"
 GATEWAY_BRIDGE = "weave"
+PROGRAMS = ((tc_filters.INGRESS, "from_gateway"), (tc_filters.EGRESS, "to_gateway"))
+"""Without them, a container's connections to services on the old side would evade its egress policies."""
 MTU = 65_535
 """That of Weave Net's bridge without the fast datapath; the link must never be the narrowest."""
 
 
-def ensure(bridge: str, netns: str) -> bool:
-    """Connect the bridge to the gateway in `netns`; return whether the link was missing. Raises: OSError."""
-    master, link = find_bridge(bridge), find(OUTER)
+def ensure(programs: Callable[[], Mapping[str, int]], bridge: str, netns: str) -> bool:
+    """Connect the bridge to the gateway in `netns`; return whether the link was missing.
+
+    `programs` returns the descriptors of the eBPF programs that are loaded so far. Raises: OSError.
+    """
+    master, link, fds = find_bridge(bridge), find(OUTER), programs()
+    if not all(name in fds for _, name in PROGRAMS):
+        raise OSError(errno.EAGAIN, "the eBPF programs are not loaded yet")
     if link is not None and link.is_up and link.master == master.index:
         inner = run_in(netns, lambda: find(INNER))
         if inner is not None and inner.peer == link.index:
+            _attach(link.index, fds)
             return False
     if link is not None:
         delete(link.index)
@@ -31,9 +43,15 @@ def ensure(bridge: str, netns: str) -> bool:
         changes.add_veth(OUTER, INNER, fd, mtu=MTU)
     checksum_offload.disable(OUTER)
     changes.set_link(find_created(OUTER).index, ifalias=bridge_link.ALIAS)
+    _attach(find_created(OUTER).index, fds)
     run_in(netns, lambda: _plug(INNER, GATEWAY_BRIDGE))
     _plug(OUTER, bridge)
     return True
+
+
+def _attach(index: int, fds: Mapping[str, int]) -> None:
+    for hook, name in PROGRAMS:
+        changes.attach_program(index, hook, name, fds[name])
 
 
 def _plug(ifname: str, bridge: str) -> None:
