@@ -10,11 +10,12 @@ import contextlib
 import os
 from pathlib import Path
 
-from adapters.command.migration.host import log, run
+from adapters.command.migration.host import log
 from adapters.command.migration.router import Router
 from adapters.command.migration.state import State
 from adapters.shared import systemd_unit
 from adapters.shared.systemd_unit import UNIT
+from adapters.shared.weave_net.programs import run
 
 OLD_UNIT = Path("/etc/systemd/system", UNIT)
 OVERRIDE = Path(f"{OLD_UNIT}.d", "zz-weave-import.conf")

@@ -11,12 +11,13 @@ import shlex
 
 from adapters.command.common import container_of, request_or_fail
 from adapters.command.migration import autostart, interfaces
-from adapters.command.migration.host import cidrs_of, docker, is_agent_running, links, log, run
+from adapters.command.migration.host import cidrs_of, docker, is_agent_running, links, log
 from adapters.command.migration.report_files import HOST, OldContainer, options_of
 from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State, load
 from adapters.shared.command_line import Failure, show
 from adapters.shared.options.values import MTU_MAX, MTU_MIN
+from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import OldReport, parse_report
 from core.kernel.desired import mac_of
 from core.types import PeerName

@@ -7,7 +7,6 @@ firewall has to change. The agent links it to the bridge (`adapters/agent/migrat
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import shutil
 
 from adapters.command.migration.host import docker, log, remove_container, wait_until_empty
@@ -16,7 +15,8 @@ from adapters.command.migration.state import data_directory
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import Missing
 from adapters.shared.weave_net.api import RouterApi
-from adapters.shared.weave_net.paths import gateway_socket
+from adapters.shared.weave_net.paths import gateway_socket, node_state_file
+from adapters.shared.weave_net.preflight import gateway_name, gateway_obstacle
 from adapters.shared.weave_net.report import GATEWAY_NICKNAME, OldReport
 from core.types import PORT_MAX
 
@@ -36,17 +36,6 @@ def api() -> RouterApi:
 def is_here() -> bool:
     """Return whether this host runs a gateway, or should."""
     return gateway_socket(data_directory()).parent.exists()
-
-
-def peer_name(report: OldReport) -> str:
-    """Return the peer name of this host's gateway, which is the same at every attempt."""
-    return "02:" + hashlib.blake2b(report.name.encode(), digest_size=5).digest().hex(":")
-
-
-def first_host(report: OldReport) -> str:
-    """Return the address of the host that runs the gateway, as this host or another sees it; empty if there is none."""
-    seen = [one for one in report.connections if one.target in report.gateways]
-    return min(seen, key=lambda one: one.source != report.name).host if seen else ""
 
 
 def addresses_of_others(report: OldReport) -> list[str]:
@@ -69,29 +58,31 @@ def start(router: Router, report: OldReport) -> None:
     host_config = {"NetworkMode": NAME, "Binds": [f"{directory}:{MOUNT}"], "RestartPolicy": {"Name": "always"}}
     router.sibling(NAME, _arguments(report), host_config)
     await_api(api(), NAME)
-    if why := wait_until_empty(lambda: _obstacle(report), CONNECT_TIMEOUT_S):
+    if why := wait_until_empty(lambda: gateway_obstacle(api().report(), report), CONNECT_TIMEOUT_S):
         raise Failure(f"{why}; see 'docker logs {NAME}', or begin on a host that can connect to all others")
 
 
 def hold_records(report: OldReport) -> None:
     """Give the gateway copies of all DNS records, so that this host's outlive its router. Raises: RouterError."""
     live = [entry for entry in report.entries if not entry.is_deleted]
-    held = {(entry.name, entry.address) for entry in live if entry.origin == peer_name(report)}
-    api().copy_records({(entry.name, entry.address) for entry in live if entry.origin != peer_name(report)}, held)
+    held = {(entry.name, entry.address) for entry in live if entry.origin == gateway_name(report)}
+    api().copy_records({(entry.name, entry.address) for entry in live if entry.origin != gateway_name(report)}, held)
 
 
 def remove() -> None:
     """Remove the gateway, if there is one. Raises: DockerError, OSError."""
     if is_here():
-        remove_container(NAME)
-        with contextlib.suppress(Missing):
-            docker("DELETE", f"/networks/{NAME}")
+        # On a Kubernetes node the gateway is a pod, which `migrate.py` deletes.
+        if not node_state_file(data_directory()).exists():
+            remove_container(NAME)
+            with contextlib.suppress(Missing):
+                docker("DELETE", f"/networks/{NAME}")
         shutil.rmtree(gateway_socket(data_directory()).parent)
 
 
 def _arguments(report: OldReport) -> list[str]:
     port = report.port + (PORT_OFFSET if report.port + PORT_OFFSET < PORT_MAX else -PORT_OFFSET)
-    words = [f"--name={peer_name(report)}", f"--nickname={GATEWAY_NICKNAME}", f"--port={port}", "--conn-limit=0"]
+    words = [f"--name={gateway_name(report)}", f"--nickname={GATEWAY_NICKNAME}", f"--port={port}", "--conn-limit=0"]
     words += ["--no-fastdp", "--docker-api=", f"--http-addr={MOUNT}/{gateway_socket(data_directory()).name}"]
     if report.universe:
         words += [f"--ipalloc-range={report.universe}", "--ipalloc-init=observer"]
@@ -100,16 +91,3 @@ def _arguments(report: OldReport) -> list[str]:
     words += [] if report.domain else ["--no-dns"]
     words += [] if report.has_discovery else ["--no-discovery"]
     return [*words, *addresses_of_others(report)]
-
-
-def _obstacle(before: OldReport) -> str:
-    """Return why the gateway cannot stand in for the router yet. Raises: Failure if another host has one, too."""
-    seen = api().report()
-    if len(seen.gateways) > 1:
-        raise Failure("another host has started a gateway at the same time; use --first on one host only")
-    cut_off = {peer.name for peer in seen.cut_off_from(seen.name, without=before.name)}
-    reached = {peer.name for peer in seen.peers if peer.is_connected} - cut_off
-    others = [peer for peer in before.peers if peer.is_connected and peer.name != before.name]
-    if missing := [peer.label for peer in others if peer.name not in reached]:
-        return f"the gateway has no connection to {', '.join(missing)}"
-    return "the gateway has not received the IPAM ring" if others and before.has_ring and not seen.has_ring else ""

@@ -5,8 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shlex
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -15,8 +13,9 @@ from typing import Any
 from adapters.command import docker_queries
 from adapters.command.common import runtime_directory
 from adapters.shared.agent_process import running_pid
-from adapters.shared.command_line import COMMAND, Failure, sanitize_for_terminal
+from adapters.shared.command_line import COMMAND, sanitize_for_terminal
 from adapters.shared.docker.client import Missing
+from adapters.shared.weave_net.programs import run
 
 WEAVE = (sys.executable, "-P", "-m", COMMAND)
 POLL_S = 0.1
@@ -24,17 +23,6 @@ PROGRESS_EVERY_S = 10.0
 
 Description = Mapping[str, Any]
 """A JSON object of Docker or of `ip`."""
-
-
-def run(*command: str, stdin: str = "") -> str:
-    """Return the output of a program. Raises: Failure."""
-    try:
-        done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False, start_new_session=True)
-    except OSError as error:
-        raise Failure(f"cannot run {command[0]}: {error.strerror}") from error
-    if done.returncode:
-        raise Failure(f"{shlex.join(command)}: {done.stderr.strip()}")
-    return done.stdout
 
 
 def ip(*words: str, netns: str = "") -> str:

@@ -14,9 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from adapters.command.common import container_of
-from adapters.command.migration.host import Description, cidrs_of, docker, ip, links, run
+from adapters.command.migration.host import Description, cidrs_of, docker, ip, links
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
+from adapters.shared.weave_net.programs import run
 from core.kernel.desired import host_ifname, inner_ifname
 
 DEVICE = "ethwe"

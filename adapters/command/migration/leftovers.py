@@ -11,13 +11,15 @@ from functools import partial
 from pathlib import Path
 
 from adapters.command.common import request_or_fail
-from adapters.command.migration import iptables_rules, state
-from adapters.command.migration.host import docker, inspect, links, log, remove_container, run
+from adapters.command.migration import state
+from adapters.command.migration.host import docker, inspect, links, log, remove_container
 from adapters.command.migration.router import Router
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.proxy import MOUNT, SHIM, WAIT, WAIT_NO_MULTICAST
 from adapters.shared.launch_options import last_settings
 from adapters.shared.options.settings import Settings
+from adapters.shared.weave_net import firewall
+from adapters.shared.weave_net.programs import run
 
 VOLUMES_LABEL = "weavevolumes"
 """Weave Net gives it to its containers `weavedb` and `weavevolumes-VERSION`."""
@@ -50,8 +52,8 @@ def clean(*, is_dry: bool) -> None:
 def rule_steps(settings: Settings) -> Iterator[Step]:
     """Yield the removal of each of Weave Net's iptables rules. Raises: Failure."""
     bridge, docker_bridge, port = settings.config.bridge, settings.name_server.docker_bridge, settings.config.port
-    for program, saved in iptables_rules.saved_rules().items():
-        for words in iptables_rules.removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
+    for program, saved in firewall.saved_rules().items():
+        for words in firewall.removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
             yield f"rules: {program} {shlex.join(words)}", partial(run, program, "-w", *words)
 
 

@@ -10,14 +10,12 @@ from __future__ import annotations
 
 import json
 import shlex
-import socket
 from collections.abc import Callable, Sequence
 
 from adapters.command.common import request_or_fail
 from adapters.command.migration import autostart, gateway, interfaces, leftovers, revert, state, switch
 from adapters.command.migration.host import cidrs_of, is_agent_running, links, log, wait_until_empty
 from adapters.command.migration.router import Router
-from adapters.command.migration.router_options import identity_options
 from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError
@@ -25,15 +23,19 @@ from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.launch_options import settings_of
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.api import RouterError
+from adapters.shared.weave_net.preflight import check_first_host, first_host, gateway_name
 from adapters.shared.weave_net.report import OldReport
+from adapters.shared.weave_net.router_options import identity_options
 
-DIAL_TIMEOUT_S = 10.0
 CONNECT_TIMEOUT_S = 90.0
 ATTEMPTS_MAX = 5
 """A switch is tried again when Weave Net has moved a range while the agent was loading."""
 NO_ROUTER = (
     "there is no container 'weave' with Weave Net's router; set WEAVE_CONTAINER_NAME if it has another name. "
     "Weave Net must be running for a live migration"
+)
+NO_GATEWAY = (
+    "begin with 'weave import --first' on one host. If you have, check that this host and that one are up and connected"
 )
 ERRORS = (Failure, DockerError, RouterError, OSError)
 
@@ -73,10 +75,10 @@ def _plan(router: Router, *, is_first: bool, is_dry: bool) -> State:
     report = router.api.report()
     if report.is_encrypted and not router.password:
         raise Failure(f"Weave Net is encrypted, but its container {router.name} has no password that can be read")
-    if is_first and (set(report.gateways) - {gateway.peer_name(report)}):
-        raise Failure(f"the migration has begun on {gateway.first_host(report)}; run 'weave import' without --first")
+    if is_first and (set(report.gateways) - {gateway_name(report)}):
+        raise Failure(f"the migration has begun on {first_host(report)}; run 'weave import' without --first")
     if not is_first:
-        _check_first_host(report)
+        check_first_host(report, NO_GATEWAY)
     if report.universe and not report.has_ring and not is_dry:
         log("Weave Net has not divided its address range yet; asking it to")
         router.api.request("GET", "/ring")
@@ -84,23 +86,6 @@ def _plan(router: Router, *, is_first: bool, is_dry: bool) -> State:
     new.launch = _launch_options(router, new.old, is_first=is_first)
     settings_of(new.launch)
     return new
-
-
-def _check_first_host(report: OldReport) -> None:
-    first = gateway.first_host(report)
-    if not first or report.gateways == (gateway.peer_name(report),):
-        raise Failure(
-            "Weave Net has no connection to a migration gateway: begin with 'weave import --first' on one host. If you "
-            "have, check that this host and that one are up and connected"
-        )
-    if cut_off := report.cut_off_from(report.gateways[0], without=report.name):
-        hosts = ", ".join(peer.label for peer in cut_off)
-        raise Failure(f"{hosts} can reach the gateway only through this host; migrate that first")
-    try:
-        socket.create_connection((first.strip("[]"), report.port), DIAL_TIMEOUT_S).close()
-    except OSError as error:
-        text = f"cannot connect to the first host at {first}:{report.port}: {error.strerror or 'timed out'}"
-        raise Failure(f"{text}; nothing was changed") from error
 
 
 def _launch_options(router: Router, report: OldReport, *, is_first: bool) -> list[str]:
@@ -114,7 +99,7 @@ def _launch_options(router: Router, report: OldReport, *, is_first: bool) -> lis
     words = [*identity_options(report), "--mtu", str(min(int(bridge["mtu"]), MTU_MAX))]
     words += router.options.translated(router.host_path, default_dns)
     # An agent waits for its peers before it allocates, so Weave Net's are added only once it runs.
-    return words if is_first else [*words, gateway.first_host(report)]
+    return words if is_first else [*words, first_host(report)]
 
 
 def _describe(router: Router, plan: State, *, is_first: bool) -> None:

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from adapters.command.files import FileError, read_json, read_text
-from adapters.command.migration.router_options import identity_options
 from adapters.shared.command_line import Failure
 from adapters.shared.weave_net.report import MALFORMED, OldReport, parse_report
+from adapters.shared.weave_net.router_options import identity_options
 
 SIZE_MAX = 64 * 1024 * 1024
 """Bytes of a report: it lists the flows of the data path, too."""

@@ -24,7 +24,6 @@ from adapters.command.migration.host import (
     links,
     log,
     remove_container,
-    run,
     wait_until_empty,
 )
 from adapters.command.migration.router import Router, await_api
@@ -35,6 +34,7 @@ from adapters.shared.dns.container_resolv_conf import pointed
 from adapters.shared.docker.hosts import BEGIN, HostsError, change_file
 from adapters.shared.launch_options import settings_of
 from adapters.shared.weave_net.api import RouterApi, RouterError, parse_leases
+from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import parse_entries
 from core.config import WEAVE_NET
 from core.defaults import COPIED_RECORDS, DOCKER_IDENT_PREFIX

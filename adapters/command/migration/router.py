@@ -6,10 +6,10 @@ import os
 from collections.abc import Sequence
 
 from adapters.command.migration.host import Description, docker, inspect, remove_container, wait_until_empty
-from adapters.command.migration.router_options import RouterOptions
 from adapters.shared.command_line import Failure
 from adapters.shared.password import VARIABLE
 from adapters.shared.weave_net.api import RouterApi, RouterError
+from adapters.shared.weave_net.router_options import RouterOptions
 
 START_TIMEOUT_S = 300.0
 STOP_TIMEOUT_S = 10

@@ -20,25 +20,18 @@ import time
 from collections.abc import Iterator
 
 from adapters.command.common import runtime_directory
-from adapters.command.migration import gateway, interfaces, iptables_rules, state
-from adapters.command.migration.host import POLL_S, WEAVE, cidrs_of, inspect, links, log, run
+from adapters.command.migration import gateway, interfaces, state
+from adapters.command.migration.host import POLL_S, WEAVE, cidrs_of, inspect, links, log
 from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
-from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.launch_options import settings_of
 from adapters.shared.password import VARIABLE
-from adapters.shared.saved_config import CONFIG, KEY, TOKEN
-from adapters.shared.weave_net import handover
+from adapters.shared.weave_net import firewall, handover, preflight
 from adapters.shared.weave_net.report import parse_report
 from core.kernel.plan import EXPOSED
 from core.persistence.kept_for_restart import DOCKER_ID
-
-TABLE = "inet weave-import"
-BLOCK = "table %s { chain input { type filter hook input priority -30; tcp dport %d drop; tcp sport %d drop; }; }"
-DRAIN_S = 0.2
-"""For the router to handle the requests that had arrived before its connections were blocked."""
 
 
 def switch(router: Router, saved: State) -> bool:
@@ -46,12 +39,12 @@ def switch(router: Router, saved: State) -> bool:
 
     Raises: Failure, DockerError, RouterError, OSError.
     """
-    _set_earlier_trial_aside()
+    preflight.set_earlier_trial_aside(state.data_directory())
     log("Loading the agent")
     with _Launch(saved.launch, router.password) as launch, uninterrupted():
         known = _prepare(router, saved)
         with _blocked(saved.old.port):
-            time.sleep(DRAIN_S)
+            time.sleep(firewall.DRAIN_S)
             report = router.api.report_text()
             if parse_report(json.loads(report)).ranges != saved.old.ranges:
                 return False
@@ -144,7 +137,7 @@ def _prepare(router: Router, saved: State) -> list[interfaces.Interface]:
         if interface.outer not in marked:
             interfaces.mark(interface)
     networks = {cidr: str(ipaddress.ip_interface(cidr).network) for cidr in cidrs_of(links()[bridge])}
-    saved.exposed = {cidr: iptables_rules.is_masqueraded(network) for cidr, network in networks.items()}
+    saved.exposed = {cidr: firewall.is_masqueraded(network) for cidr, network in networks.items()}
     interfaces.mark_exposed(bridge)
     if gateway.is_here() and saved.old.domain:
         gateway.hold_records(router.api.report())
@@ -184,15 +177,7 @@ def _hand_over(launch: _Launch, saved: State) -> None:
 @contextlib.contextmanager
 def _blocked(port: int) -> Iterator[None]:
     """Drop the router's control traffic. A child process lifts the block, so it ends even if this one is killed."""
-    command = ("sh", "-c", f"read line; nft delete table {TABLE}")
+    command = ("sh", "-c", f"read line; nft delete table {firewall.TABLE}")
     with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True):
-        run("nft", "-f", "-", stdin=BLOCK % (TABLE, port, port))
+        firewall.block(port)
         yield
-
-
-def _set_earlier_trial_aside() -> None:
-    """The files of an earlier trial of weavenet would keep the agent in that trial's ring, or with its password."""
-    data = state.data_directory()
-    for pattern in (f"{JOURNAL_FILE}*", CONFIG, KEY, TOKEN):
-        for path in data.glob(pattern):
-            path.replace(path.with_name(f"before-import.{path.name}"))

@@ -8,6 +8,7 @@ agent that can connect to it waits for one byte. If the command dies instead, th
 from __future__ import annotations
 
 import socket
+from collections.abc import Callable
 from pathlib import Path
 
 SOCKET = "import.sock"
@@ -15,13 +16,17 @@ SOCKET = "import.sock"
 PROCEED = b"1"
 
 
-def await_turn(runtime: Path) -> bool:
-    """Return whether the agent may start; at once unless `weave import` is launching it."""
+def await_turn(runtime: Path, preload: Callable[[], None] = lambda: None) -> bool:
+    """Return whether the agent may start; at once unless `weave import` is launching it.
+
+    `preload` is called before a wait.
+    """
     with socket.socket(socket.AF_UNIX) as connection:
         try:
             connection.connect(str(runtime / SOCKET))
         except OSError:
             return True
+        preload()
         try:
             return connection.recv(1) == PROCEED
         except ConnectionError:

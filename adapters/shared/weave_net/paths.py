@@ -13,3 +13,8 @@ def migration_directory(data: Path) -> Path:
 def gateway_socket(data: Path) -> Path:
     """Return the socket of the gateway's HTTP API. Its directory exists only on the host that runs the gateway."""
     return migration_directory(data) / "gateway" / "api.sock"
+
+
+def node_state_file(data: Path) -> Path:
+    """Return the file with the state of a Kubernetes node's migration."""
+    return migration_directory(data) / "node.json"

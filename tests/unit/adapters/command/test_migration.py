@@ -9,11 +9,12 @@ from pathlib import Path
 import pytest
 
 from adapters.command.common import UsageError
-from adapters.command.migration import command, finish, gateway, iptables_rules
-from adapters.command.migration.router_options import RouterOptions, identity_options
+from adapters.command.migration import command, finish, gateway
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import parse
+from adapters.shared.weave_net import firewall
 from adapters.shared.weave_net.report import parse_report
+from adapters.shared.weave_net.router_options import RouterOptions, identity_options
 from core.membership.migration import RETAIN_MS, OldPeer, RetainedRecords, conflicting_routers, remaining
 from core.types import address_of
 
@@ -87,7 +88,7 @@ def test_only_the_rules_of_weave_net_are_removed() -> None:
     recorded_rules = (RECORDED / "iptables-save.txt").read_text()
     saved = recorded_rules.replace("-A DOCKER-USER", "\n".join((":WEAVE-AUDIT - [0:0]", *users, "-A DOCKER-USER")))
     removals, without_users = (
-        list(iptables_rules.removals(text, bridge="weave", docker_bridge="docker0", port=6783))
+        list(firewall.removals(text, bridge="weave", docker_bridge="docker0", port=6783))
         for text in (saved, recorded_rules)
     )
     assert removals == without_users

@@ -24,7 +24,7 @@ FLAGS = (
 UNSUPPORTED = {
     "awsvpc": "weavenet does not write the routes of an AWS VPC",
     "no-bridged-fastdp": "its containers are attached to Open vSwitch directly, and cannot be adopted",
-    "expect-npc": "it is the add-on of a Kubernetes cluster",
+    "expect-npc": "it is the add-on of a Kubernetes cluster, which packaging/kubernetes/migrate.py migrates",
     "plugin-v2": "it is the managed plugin of a swarm",
 }
 DROPPED = (
@@ -67,10 +67,10 @@ class RouterOptions:
         """Return the options for another router."""
         return [_option(name, value) for name, value in self.pairs]
 
-    def check(self) -> None:
-        """Refuse a router that cannot be migrated. Raises: Failure."""
+    def check(self, allowed: str = "") -> None:
+        """Refuse a router that cannot be migrated, apart from the flag `allowed`. Raises: Failure."""
         for flag, why in UNSUPPORTED.items():
-            if self.is_set(flag):
+            if flag != allowed and self.is_set(flag):
                 raise Failure(f"Weave Net runs with --{flag} and cannot be migrated live: {why}. Nothing was changed")
 
     def of_proxy(self, host_path: Callable[[str], str]) -> list[str]:

@@ -1,7 +1,9 @@
-"""Finds and removes exactly the iptables rules of Weave Net. Users' own rules that mention `weave` stay.
+"""Blocks the control port of Weave Net's router, and removes exactly its iptables rules and those of weave-npc.
 
-The router writes them with the iptables of its image, so either backend may hold them. A router that starts writes
-them again. Source: Weave Net's `net/bridge.go`, `net/ipsec/ipsec.go` and `net/expose.go`.
+Users' own rules that mention `weave` stay. The router writes its rules with the iptables of its image, so either
+backend may hold them. A router that starts writes them again.
+
+Source: Weave Net's `net/bridge.go`, `net/ipsec/ipsec.go`, `net/expose.go` and `common/chains`.
 """
 
 from __future__ import annotations
@@ -12,13 +14,40 @@ import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
-from adapters.command.migration.host import run
+from adapters.shared.weave_net.programs import run
 
 CHAINS = (
     *("WEAVE", "WEAVE-EXPOSE", "WEAVE-CANARY"),
     *("WEAVE-IPSEC-IN", "WEAVE-IPSEC-IN-MARK", "WEAVE-IPSEC-OUT", "WEAVE-IPSEC-OUT-MARK"),
+    *("WEAVE-NPC", "WEAVE-NPC-DEFAULT", "WEAVE-NPC-INGRESS", "WEAVE-NPC-EGRESS"),
+    *("WEAVE-NPC-EGRESS-ACCEPT", "WEAVE-NPC-EGRESS-CUSTOM", "WEAVE-NPC-EGRESS-DEFAULT"),
 )
 LEGACY_TABLES = Path("/proc/self/net/ip_tables_names")
+TABLE = "inet weave-import"
+BLOCK = "table %s { chain input { type filter hook input priority -30; tcp dport %d drop; tcp sport %d drop; }; }"
+DRAIN_S = 0.2
+"""For the router to handle the requests that had arrived before its connections were blocked."""
+
+
+def block(port: int) -> None:
+    """Drop the router's control traffic, so that it can grant no address range. Frames go on. Raises: Failure."""
+    run("nft", "-f", "-", stdin=BLOCK % (TABLE, port, port))
+
+
+def unblock() -> None:
+    """Undo `block`, if it is in effect. Raises: Failure."""
+    run("nft", "-f", "-", stdin=f"table {TABLE}\ndelete table {TABLE}\n")
+
+
+def remove_rules(*, bridge: str, docker_bridge: str, port: int) -> None:
+    """Remove Weave Net's rules, in one transaction per table. Raises: Failure."""
+    for program, saved in saved_rules().items():
+        tables: dict[str, str] = {}
+        for _, table, *words in removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
+            tables[table] = tables.get(table, "") + " ".join(f'"{one}"' if " " in one else one for one in words) + "\n"
+        if tables:
+            script = "".join(f"*{table}\n{lines}COMMIT\n" for table, lines in tables.items())
+            run(f"{program}-restore", "--wait", "--noflush", stdin=script)
 
 
 def removals(saved: str, *, bridge: str, docker_bridge: str, port: int) -> Iterator[list[str]]:
@@ -39,6 +68,12 @@ def removals(saved: str, *, bridge: str, docker_bridge: str, port: int) -> Itera
             )
         )
     )
+    # With weave-npc, these two follow the jump to its chain. Elsewhere they would be the user's.
+    with_npc = (
+        f"-A FORWARD -o {bridge} -m state --state NEW -j NFLOG --nflog-group 86",
+        f"-A FORWARD -o {bridge} -j DROP",
+    )
+    last_resort = with_npc if "\n:WEAVE-NPC " in saved else ()
     table, chains = "", list[list[str]]()
     for line in saved.splitlines():
         words = line.split()
@@ -46,7 +81,7 @@ def removals(saved: str, *, bridge: str, docker_bridge: str, port: int) -> Itera
             table = line[1:]
         elif line.startswith(":") and words[0][1:] in CHAINS:
             chains.append([table, words[0][1:]])
-        elif ours.fullmatch(line) and words[1] not in CHAINS:
+        elif (ours.fullmatch(line) or line in last_resort) and words[1] not in CHAINS:
             yield ["-t", table, "-D", *shlex.split(line)[1:]]
     yield from (["-t", table, verb, chain] for verb in ("-F", "-X") for table, chain in chains)
 

@@ -1,0 +1,19 @@
+"""Runs the external programs that a migration needs."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+
+from adapters.shared.command_line import Failure
+
+
+def run(*command: str, stdin: str = "") -> str:
+    """Return the output of a program. Raises: Failure."""
+    try:
+        done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False, start_new_session=True)
+    except OSError as error:
+        raise Failure(f"cannot run {command[0]}: {error.strerror}") from error
+    if done.returncode:
+        raise Failure(f"{shlex.join(command)}: {done.stderr.strip()}")
+    return done.stdout
