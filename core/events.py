@@ -312,6 +312,27 @@ class PoliciesListed:
     is_whole: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class RemotePod:
+    """A pod on another node, as the API server describes it. Labels and ports are as in `SetWorkload`."""
+
+    address: str
+    namespace: str
+    labels: tuple[str, ...] = ()
+    ports: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RemotePodsListed:
+    """Pods on other nodes have changed. Reported only while some nodes run Weave Net, which publishes no labels."""
+
+    cluster: str
+    pods: tuple[RemotePod, ...]
+    """Each replaces the pod that had its address."""
+    removed: tuple[str, ...] = ()
+    """Addresses that no pod has any more."""
+
+
 # Commands: what people and scripts ask of the agent.
 
 
@@ -645,5 +666,6 @@ Event = (
     | UnderlayChanged
     | NodesListed
     | PoliciesListed
+    | RemotePodsListed
     | CommandReceived
 )

@@ -128,6 +128,7 @@ from core.events import (
     Prime,
     ProtocolViolated,
     Received,
+    RemotePodsListed,
     RemovePeers,
     RequestCancelled,
     RestoreNames,
@@ -358,6 +359,7 @@ class Replica:
             DnsServerStarted: (self.zone.asked,),
             NodesListed: (self.cluster_nodes.listed,),
             PoliciesListed: (self.policy.registry.listed,),
+            RemotePodsListed: (self.policy.remote_pods_listed,),
         }
 
     def _list_command_handlers(self) -> CommandHandlers:

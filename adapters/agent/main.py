@@ -26,6 +26,7 @@ from adapters.agent.children.docker_plugin import docker_plugin
 from adapters.agent.children.docker_process import DisabledProcess
 from adapters.agent.children.docker_proxy import docker_proxy
 from adapters.agent.children.handover import NAMES, SLEEVE, ChildProcess, module_command, stop_processes
+from adapters.agent.children.preloaded import PreloadedProcess
 from adapters.agent.dns.listeners import Listeners
 from adapters.agent.dns.process import DnsServerProcess, check_address
 from adapters.agent.health_checks.checker import Checker
@@ -42,6 +43,9 @@ from adapters.agent.http.status_routes import StatusRoutes
 from adapters.agent.kernel.address_prober import AddressProber
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.kubernetes.cluster_change import prepare_node
+from adapters.agent.kubernetes.migration.kernel import Kernel
+from adapters.agent.kubernetes.migration.parts import migration_parts
+from adapters.agent.kubernetes.migration.switch import Switch, await_switch
 from adapters.agent.kubernetes.node_agent import node_agent
 from adapters.agent.kubernetes.parts import node_parts
 from adapters.agent.lifecycle.configuration import Configuration
@@ -102,6 +106,7 @@ from datapath.firewall.dns_redirect import RedirectTable
 from datapath.firewall.iptables_accept import legacy_fingerprint
 from datapath.firewall.overlay_firewall import unsupported_reason as why_no_guard
 from datapath.firewall.published_ports import PortsTable
+from datapath.migration import adopted_connections, gateway_uplink, pod_adoption
 from datapath.netlink.events import Monitor
 from datapath.sleeve.process import Sleeve
 
@@ -112,6 +117,7 @@ RETRY_S = 5.0
 COLLECT_AFTER = 10_000
 """New objects between two garbage collections. The facts of a large network are a million objects without cycles, which
 Python's default of 700 has searched again and again."""
+MIGRATION_KERNEL = Kernel(pod_adoption, gateway_uplink, adopted_connections.adopt)
 
 
 def run(start: Start, ready_fd: int | None = None) -> int:
@@ -125,12 +131,14 @@ def run(start: Start, ready_fd: int | None = None) -> int:
         warning = _check_host(start.settings)
         settings, moved = prepare_node(start.settings, _has_containers, partial(_discard_cluster, start.settings))
         warning = "; ".join(filter(None, (warning, moved)))
-        start = replace(start, settings=_adapted_to_host(settings))
-        if not await_turn(start.settings.runtime):
+        sleeve = PreloadedProcess(module_command("datapath.sleeve"))
+        settings, switch = await_switch(_adapted_to_host(settings), MIGRATION_KERNEL, sleeve.preload)
+        start = replace(start, settings=settings)
+        if not await_turn(start.settings.runtime, sleeve.preload):
             raise StartError("'weave import' has ended before it stopped Weave Net")
         if start.settings.config.dns:
             check_address(start.settings.name_server, start.settings.runtime, host_addresses)
-        asyncio.run(_serve(start, warning, lambda text: report_to_launcher(ready_fd, text)))
+        asyncio.run(_serve(start, warning, lambda text: report_to_launcher(ready_fd, text), sleeve, switch))
     except StartError as error:
         print(f"FATA: {error}", file=sys.stderr, flush=True)
         report_to_launcher(ready_fd, str(error))
@@ -184,7 +192,9 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
     yield from host_findings(settings)
 
 
-async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> None:
+async def _serve(
+    start: Start, warning: str, tell: Callable[[str], None], worker: ChildProcess, switch: Switch | None
+) -> None:
     """Start all parts, run until the agent is told to stop, then close them. `tell` is for who launches it.
 
     Raises: StartError.
@@ -211,7 +221,7 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
         recorder = Recorder(asked.file, size_max=asked.size_max, note=log.write)
         state_machine = RecordedReplica(replica, recorder)
         recording = [Recording(recorder, config, recovered, entropy)]
-    keyring, sleeve = Keyring(), Sleeve(ChildProcess(module_command("datapath.sleeve")), settings.runtime)
+    keyring, sleeve = Keyring(), Sleeve(worker, settings.runtime)
     driver = KernelDriver(
         config.bridge,
         config.port + 1,
@@ -246,7 +256,7 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
         Checker(loop.report),
         Housekeeping(replica, log, loop.report),
         UnderlayWatch(replica, read_underlay, loop.report),
-        *user_facing_parts(settings, replica, journal, loop, driver, log, *upkeep, configuration),
+        *user_facing_parts(settings, replica, journal, loop, driver, log, *upkeep, configuration, switch=switch),
         *recording,
     ]
     try:
@@ -260,7 +270,14 @@ async def _serve(start: Start, warning: str, tell: Callable[[str], None]) -> Non
 
 
 def user_facing_parts(
-    settings: Settings, replica: Replica, journal: Journal, loop: Loop, driver: KernelDriver, log: Log, *more: AgentPart
+    settings: Settings,
+    replica: Replica,
+    journal: Journal,
+    loop: Loop,
+    driver: KernelDriver,
+    log: Log,
+    *more: AgentPart,
+    switch: Switch | None = None,
 ) -> list[AgentPart]:
     """Return the parts that people and programs of this host talk to. They stop to answer before the others end.
 
@@ -279,12 +296,14 @@ def user_facing_parts(
         name_server = DnsServerProcess(options, settings.runtime, listeners, report=report, note=note)
     others = [docker_proxy(settings, note), docker_plugin(settings, note), Alarm(redirect.alarm), Alarm(ports.alarm)]
     others += more
-    others.append(MigrationPart(settings, replica, requests, gateway_link.ensure, note))
+    others.append(MigrationPart(settings, replica, requests, partial(gateway_link.ensure, driver.program_fds), note))
     node = None
     cluster = settings.of(KubernetesOptions)
     if cluster is not None:
         node = node_agent(cluster, replica, requests.command, report, note)
         others += node_parts(node, settings, requests.command, connector, note)
+        if switch is not None:
+            others += migration_parts(switch, node, settings, replica, ask=requests.command, report=report, note=note)
     status = StatusReader(replica, journal, name_server, others)
     history = HistoryRoutes(settings, replica)
     served = [

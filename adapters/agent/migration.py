@@ -82,7 +82,8 @@ class MigrationPart(AgentPart):
         host = self._replica.facts.get(PeerName(peer), peer_key(), PeerRecord)
         gateway = peer if host is None else host.nickname
         hosts = ", ".join((*record.remaining, *(["..."] * (record.count > len(record.remaining)))))
-        left = f"{record.count} ({hosts})" if record.count else f"none; run 'weave import --finish' on {gateway}"
+        finish = "'migrate.py finish'" if self._config.is_node else f"'weave import --finish' on {gateway}"
+        left = f"{record.count} ({hosts})" if record.count else f"none; run {finish}"
         lines = (("Service", "migration"), ("Gateway", gateway), ("OnWeaveNet", left))
         return Entry(lines, "Migration", {"Gateway": gateway, "Remaining": record.remaining, "Count": record.count})
 
@@ -91,9 +92,14 @@ class MigrationPart(AgentPart):
         if not self._is_active:
             return ""
         if self._failure:
+            log = (
+                "kubectl -n kube-system logs ds/weave-net-gateway"
+                if self._config.is_node
+                else "docker logs weave-gateway"
+            )
             return (
                 f"the migration gateway is not working, so hosts on Weave Net are unreachable: {self._failure}; "
-                "see 'docker logs weave-gateway'"
+                f"see '{log}'"
             )
         ring = self._replica.allocator.ring
         if (
@@ -128,7 +134,7 @@ class MigrationPart(AgentPart):
 
     async def _synchronise(self) -> None:
         """Raises: OSError, RouterError."""
-        if await asyncio.to_thread(lambda: self._link(self._config.bridge, self._netns())):
+        if await asyncio.to_thread(lambda: self._link(self._config.bridge, gateway_netns(self._api))):
             self._note(LogLevel.INFO, "the migration gateway is linked to the bridge")
         is_due = time.monotonic() >= self._report_due_s
         if self._report is None or is_due:
@@ -168,12 +174,6 @@ class MigrationPart(AgentPart):
         if isinstance(reply, Refusal):
             self._note(LogLevel.DEBUG, f"migration gateway: {reply.why}")
 
-    def _netns(self) -> str:
-        """Return the network namespace of the process that serves the gateway's API. Raises: OSError."""
-        with connected(self._api.address, TIMEOUT_S) as connection:
-            credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, PEER_CREDENTIALS.size)
-        return f"/proc/{PEER_CREDENTIALS.unpack(credentials)[0]}/ns/net"
-
     async def _show(self, _request: web.Request) -> web.Response:
         await self._requests.command(Prime())
         entry = self.entry()
@@ -187,3 +187,10 @@ class MigrationPart(AgentPart):
                 self._is_active = False
                 await self._command(NameRemove(COPIED_RECORDS, "", ()))
         return answer(reply)
+
+
+def gateway_netns(api: RouterApi) -> str:
+    """Return the network namespace of the process that serves the gateway's API. Raises: OSError."""
+    with connected(api.address, TIMEOUT_S) as connection:
+        credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, PEER_CREDENTIALS.size)
+    return f"/proc/{PEER_CREDENTIALS.unpack(credentials)[0]}/ns/net"

@@ -50,6 +50,20 @@ class OldPeer:
         return self.nickname or self.name
 
 
+@dataclass(frozen=True, slots=True)
+class OldInterface:
+    """A veth pair that Weave Net has created for a pod."""
+
+    port: int
+    """The index of its host end."""
+    netns: str
+    ifname: str
+    mac: str
+    cidrs: tuple[str, ...]
+    is_filtered: bool = False
+    """Its host end has tc filters, beside which our programs cannot be attached."""
+
+
 class Migration:
     """Carries out the commands of a migration."""
 
@@ -79,6 +93,11 @@ class Migration:
 def progress(facts: FactIndex) -> tuple[str, MigrationRecord] | None:
     """Return the peer that runs the gateway and what it has published; None if there is no such peer."""
     return next(((peer, record) for peer, _, record in facts.all(MigrationRecord)), None)
+
+
+def is_finished(facts: FactIndex, ring: Ring | None) -> bool:
+    """Return whether nothing is left of Weave Net: no gateway, and no ranges."""
+    return ring is not None and not unclaimed(ring) and progress(facts) is None
 
 
 def unclaimed(ring: Ring | None) -> tuple[Range, ...]:

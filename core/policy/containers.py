@@ -7,7 +7,9 @@ changed.
 
 from __future__ import annotations
 
+from core.config import WEAVE_NET
 from core.context import Context
+from core.events import RemotePod, RemotePodsListed
 from core.facts.keys import ATTACHMENT_PREFIX, node_key, read_attachment_key, read_turn_key, underlay_key
 from core.facts.types import AttachmentRecord, NodeRecord, TurnRecord, UnderlayRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED, AttachmentId
@@ -18,7 +20,7 @@ from core.policy.parse import DEFAULT_NAMESPACE
 from core.policy.tables import Tables
 from core.policy.verdicts import NamedPort
 from core.policy.workloads import container_of, workload_of
-from core.types import PeerName, cidr_of
+from core.types import Address, PeerName, address_of, cidr_of
 
 
 class Containers:
@@ -84,10 +86,26 @@ class Containers:
         cluster = "" if node is None else node.cluster
         if record is None:
             return Workload(DEFAULT_NAMESPACE, addresses=ascending, cluster=cluster)
-        labels = (text.partition("=") for text in record.labels)
-        ports = tuple(sorted(dict.fromkeys(port for text in record.ports if (port := _port_of(text)) is not None)))
-        pairs = tuple(sorted({key: value for key, _, value in labels}.items()))
-        return Workload(record.namespace or DEFAULT_NAMESPACE, pairs, ports, ascending, cluster)
+        return _labelled(record, ascending, cluster)
+
+
+def set_remote_pods(tables: Tables, event: RemotePodsListed) -> None:
+    """Add and remove pods that no host publishes.
+
+    Their host is the placeholder `WEAVE_NET`. It sorts after every peer name, so a published container with the same
+    address takes precedence (`Tables.holder`).
+    """
+    for address in event.removed:
+        tables.set_workload((WEAVE_NET, address), None)
+    for pod in event.pods:
+        tables.set_workload((WEAVE_NET, pod.address), _labelled(pod, (address_of(pod.address),), event.cluster))
+
+
+def _labelled(record: WorkloadRecord | RemotePod, addresses: tuple[Address, ...], cluster: str) -> Workload:
+    labels = (text.partition("=") for text in record.labels)
+    ports = tuple(sorted(dict.fromkeys(port for text in record.ports if (port := _port_of(text)) is not None)))
+    pairs = tuple(sorted({key: value for key, _, value in labels}.items()))
+    return Workload(record.namespace or DEFAULT_NAMESPACE, pairs, ports, addresses, cluster)
 
 
 def _port_of(text: str) -> NamedPort | None:

@@ -22,14 +22,22 @@ from collections.abc import Iterable, Iterator
 
 from core.component import Component
 from core.context import Context
-from core.events import KernelDumped, OpsDone, PolicyDropsExplain, PolicyExplain, PolicyRemove, PolicySet
+from core.events import (
+    KernelDumped,
+    OpsDone,
+    PolicyDropsExplain,
+    PolicyExplain,
+    PolicyRemove,
+    PolicySet,
+    RemotePodsListed,
+)
 from core.facts.keys import attachment_key, enforced_key, node_key
 from core.facts.types import AttachmentRecord, EnforcedRecord, NodeRecord, gone, put
 from core.kernel.objects import Endpoint, KernelObject, LibnetworkVeth
 from core.kernel.plan import EXPOSED
 from core.kernel.policy_objects import NO_SET, EgressFirewall, PolicyChange, PolicyPort, PolicyTables
 from core.kernel.reconciler import Reconciler
-from core.policy.containers import Containers
+from core.policy.containers import Containers, set_remote_pods
 from core.policy.drops import drops_text
 from core.policy.explain import AmbiguousTarget, explain
 from core.policy.model import Policy
@@ -102,6 +110,11 @@ class Enforcement(Component):
         if self._enforced() != self._reported() and not self._is_report_due:
             self._is_report_due = True
             self._context.timer(REPORT_TIMER, REPORT_MS)
+
+    def remote_pods_listed(self, event: RemotePodsListed) -> None:
+        """Apply the labels of pods on nodes that still run Weave Net."""
+        set_remote_pods(self.tables, event)
+        self._settle()
 
     def _take_in(self, changed: tuple[PolicyId, ...], containers: Containers) -> None:
         """Take in changed policies and containers."""

@@ -235,6 +235,11 @@ class PolicyRegistry:
         self._to_copy.update(keys)
 
     @property
+    def is_listed(self) -> bool:
+        """Whether the API server has listed its policies since this agent started."""
+        return self._listed is not None
+
+    @property
     def has_pending_copies(self) -> bool:
         """Whether the API server has said something that one node must write."""
         return bool(self._to_copy)

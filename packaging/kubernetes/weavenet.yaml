@@ -127,6 +127,10 @@ items:
                     fieldRef: {fieldPath: spec.nodeName}
                 - name: WEAVE_DAEMONSET
                   value: kube-system/weave-net
+                # This ConfigMap exists only while migrate.py replaces Weave Net.
+                - name: WEAVE_MIGRATION
+                  valueFrom:
+                    configMapKeyRef: {name: weave-net-migration, key: id, optional: true}
               readinessProbe:
                 httpGet: {host: 127.0.0.1, port: 6784, path: /readyz}
                 timeoutSeconds: 5

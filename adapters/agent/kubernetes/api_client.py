@@ -14,7 +14,7 @@ import json
 import os
 import random
 import socket
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 from urllib.parse import urlsplit
@@ -95,7 +95,7 @@ class ApiClient:
             query = {**query, "continue": str(following)}
         raise ApiError(f"{path} has more than {PAGES_MAX * PAGE_SIZE} objects")
 
-    async def watch(self, path: str, version: str, selector: str = "") -> AsyncIterator[tuple[str, Json]]:
+    async def watch(self, path: str, version: str, selector: str = "") -> AsyncGenerator[tuple[str, Json], None]:
         """Yield type and object of each change after a version; end when the server does. Raises: ApiError.
 
         The status of the error is `GONE` if the server does not know that version any more: then list anew.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from ipaddress import IPv4Address
 
 from adapters.agent.kubernetes.api_client import Json, metadata_of
 from core.events import ClusterNode, SetWorkload
@@ -13,6 +14,8 @@ CONFIG_HASH, CONFIG_MIRROR = "kubernetes.io/config.hash", "kubernetes.io/config.
 prove nothing: everybody who may create pods can write them."""
 NETWORK = "NetworkUnavailable"
 """The condition that keeps pods away from a node while it is True."""
+MIGRATION_LABEL, PENDING, REQUESTED = "weavenet/migration", "pending", "requested"
+"""The label of a node during a migration from Weave Net, and its values while the node still runs Weave Net."""
 ADDRESSES_MAX = 16
 TEXT_SIZE_MAX = 253
 
@@ -38,6 +41,9 @@ def node_of(item: Json) -> Node | None:
         return None
     status, labels = _part(item, "status"), _part(about, "labels")
     addresses = _list(status, "addresses")[:ADDRESSES_MAX]
+    if labels.get(MIGRATION_LABEL) in (PENDING, REQUESTED):
+        # Its port belongs to Weave Net's router, and a starting agent would wait for it.
+        addresses = []
     inside = tuple(_text(one.get("address")) for one in addresses if one.get("type") == "InternalIP")
     outside = tuple(_text(one.get("address")) for one in addresses if one.get("type") == "ExternalIP")
     conditions = _list(status, "conditions")
@@ -66,6 +72,17 @@ def pod_of(item: Json) -> SetWorkload | None:
     if is_static(item):
         uid = _text(_part(about, "annotations").get(CONFIG_HASH)) or uid
     return SetWorkload("", namespace, name, uid, tuple(sorted(labels)), tuple(sorted(dict.fromkeys(ports))))
+
+
+def pod_address(item: Json, *, except_on: str) -> str:
+    """Return the IPv4 address that a pod has on the pod network; empty if it has none, or is on the given node."""
+    spec, status = _part(item, "spec"), _part(item, "status")
+    if spec.get("hostNetwork") or spec.get("nodeName") == except_on or status.get("phase") in ("Succeeded", "Failed"):
+        return ""
+    try:
+        return str(IPv4Address(_text(status.get("podIP"))))
+    except ValueError:
+        return ""
 
 
 def has_host_port(item: Json) -> bool:

@@ -18,6 +18,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from adapters.agent.kubernetes.api_client import MISSING, ApiClient, ApiError, Json, pause
+from core.config import WEAVE_NET
 from core.ipam.bootstrap import NAMES_MAX
 from core.log_level import LogLevel, WriteLog
 
@@ -31,7 +32,7 @@ CHECK_S = 0.5
 """Between two looks whether this node can say how to divide the range. Pods of a new cluster wait for that."""
 RETRY_S, RETRY_MAX_S = 2.5, 60.0
 """The least and the longest wait after a failure; it doubles each time."""
-PEER = re.compile(r"[0-9a-f:]{1,64}")
+PEER = re.compile(rf"[0-9a-f:]{{1,64}}|{WEAVE_NET}")
 
 
 class RangeDivision:

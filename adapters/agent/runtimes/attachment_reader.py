@@ -15,6 +15,8 @@ from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.replica import Replica
 from core.types import cidr_of
 
+USUAL_NETWORK = "weave"
+
 
 class AttachmentReader:
     """A view of the replica and the kernel. All methods must be called on the replica's thread."""
@@ -74,7 +76,11 @@ class AttachmentReader:
         for key, _ in facts.of(me, AttachmentRecord):
             attachment = read_attachment_key(key)
             settings = facts.get(me, interface_key(*attachment), InterfaceRecord)
-            if settings is not None and settings.network == network:
+            if settings is None:
+                continue
+            # The kernel does not record the network of an adopted pod, so it is taken to be the usual one.
+            is_adopted_pod = not settings.network and self.is_pod(attachment[0])
+            if network == (USUAL_NETWORK if is_adopted_pod else settings.network):
                 yield attachment
 
     async def lacks(self, attachment: AttachmentId) -> str:

@@ -1,0 +1,33 @@
+"""Starts a child process before its options are known, so that a migration's pause does not include its imports."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from collections.abc import Collection
+
+from adapters.agent.children.handover import ChildProcess
+
+
+class PreloadedProcess(ChildProcess):
+    """A process that, if started without options, reads them from the first packet of its control socket."""
+
+    _waiting: socket.socket | None = None
+
+    def preload(self) -> None:
+        """Start the process now. If that fails, `spawn` tries again and reports the error."""
+        if self._waiting is None:
+            with contextlib.suppress(OSError):
+                self._waiting = super().spawn(kind=socket.SOCK_SEQPACKET)
+
+    def spawn(self, *options: str, kind: int = socket.SOCK_STREAM, inherited: Collection[int] = ()) -> socket.socket:
+        """Pass the options to the waiting process, or start a new one. Raises: OSError."""
+        waiting, self._waiting = self._waiting, None
+        if waiting is not None:
+            try:
+                waiting.send("\0".join(options).encode())
+                return waiting
+            except OSError:
+                waiting.close()
+                self.reap()
+        return super().spawn(*options, kind=kind, inherited=inherited)

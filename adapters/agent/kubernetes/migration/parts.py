@@ -1,0 +1,65 @@
+"""Creates the parts that a node's agent has while its cluster is being migrated from Weave Net."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+
+from adapters.agent.kubernetes.api_client import ApiClient
+from adapters.agent.kubernetes.migration.adoption import Adoption
+from adapters.agent.kubernetes.migration.kernel import Uplink
+from adapters.agent.kubernetes.migration.remote_pods import RemotePods
+from adapters.agent.kubernetes.migration.switch import Switch
+from adapters.agent.kubernetes.node_agent import Ask, NodeAgent
+from adapters.agent.migration import POLL_S, gateway_netns
+from adapters.agent.part import AgentPart
+from adapters.shared.options.settings import Settings
+from adapters.shared.weave_net.api import RouterApi
+from adapters.shared.weave_net.paths import gateway_socket
+from core.events import Event
+from core.log_level import WriteLog
+from core.membership.migration import is_finished
+from core.replica import Replica
+
+
+def migration_parts(
+    switch: Switch,
+    node: NodeAgent,
+    settings: Settings,
+    replica: Replica,
+    *,
+    ask: Ask,
+    report: Callable[[Event], None],
+    note: WriteLog,
+) -> list[AgentPart]:
+    """Return all of them."""
+    remote_pods = RemotePods(
+        ApiClient(node.access),
+        switch.cluster.node,
+        report,
+        cluster=node.cluster_identity,
+        is_finished=lambda: is_finished(replica.facts, replica.allocator.ring),
+        listed=switch.pods,
+    )
+    parts = [Adoption(switch, settings, replica, ask=ask, note=note), remote_pods]
+    return [*parts, GatewayUplink(switch.kernel.uplink, settings)] if switch.state.is_gateway else parts
+
+
+class GatewayUplink(AgentPart):
+    """Reconnects a gateway that has restarted, and removes its uplink once the migration is finished."""
+
+    def __init__(self, uplink: Uplink, settings: Settings) -> None:
+        self._uplink = uplink
+        self._bridge = settings.config.bridge
+        self._socket = gateway_socket(settings.data)
+
+    async def run(self) -> None:
+        """Work until `weave import --finish` has removed the gateway's directory. Raises: OSError."""
+        while self._socket.parent.exists():
+            # `MigrationPart` raises the alarm for a gateway that does not respond.
+            with contextlib.suppress(ConnectionError, FileNotFoundError):
+                netns = await asyncio.to_thread(gateway_netns, RouterApi(f"unix://{self._socket}"))
+                await asyncio.to_thread(self._uplink.ensure, netns, self._bridge)
+            await asyncio.sleep(POLL_S)
+        await asyncio.to_thread(self._uplink.remove)

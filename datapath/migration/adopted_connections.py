@@ -1,0 +1,93 @@
+"""Copies the open connections of adopted pods from conntrack into the eBPF map `flows` (`bpf/flows.h`).
+
+The programs have not seen these connections begin. Without an entry they would guess which end is the client, so a
+policy could stall an allowed connection. They would also deliver a packet from a service's endpoint without reversing
+kube-proxy's DNAT, and the pod would answer it with a TCP reset.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import struct
+import time
+from collections.abc import Collection, Iterator
+
+from pyroute2.netlink import NETLINK_NETFILTER
+from pyroute2.netlink.nfnetlink.nfctsocket import IPS_SEEN_REPLY, nfct_msg
+
+from datapath.bpf import syscall, tc_filters
+from datapath.bpf.policy_maps import HOME_SIZE
+from datapath.bpf.translated_connections import NAME, SECONDS_SHIFT
+from datapath.devices.host_devices import find_created
+from datapath.firewall import conntrack
+from datapath.netlink import client, iproute
+from datapath.netlink.client import attributes
+
+ORIGINAL, REPLY, STATUS = 1, 2, 3
+TUPLE_IP, TUPLE_PROTOCOL = 1, 2
+IP_SOURCE, IP_TARGET = 1, 2
+PROTOCOL_NUMBER, SOURCE_PORT, TARGET_PORT = 1, 2, 3
+"""Attributes of linux/netfilter/nfnetlink_conntrack.h. They are decoded here because traffic is paused meanwhile, and
+pyroute2 takes 0.3 ms for each entry."""
+HEAD_SIZE = 4
+END_A, END_B = 1, 2
+HAS_FLOWS_AT = 4
+"""In `struct home`."""
+MAPPED = bytes(10) + b"\xff\xff"
+
+End = tuple[bytes, bytes]
+"""An IPv4 address and a port, in network byte order."""
+
+
+def adopt(overlay_port: str, addresses: Collection[str]) -> None:
+    """Record the answered TCP, UDP and SCTP connections of these IPv4 addresses. Raises: OSError."""
+    maps = tc_filters.attached_maps(find_created(overlay_port).index)
+    try:
+        if NAME not in maps:
+            raise OSError(errno.EAGAIN, f"{overlay_port} has no eBPF programs yet")
+        for key, flow in _entries(frozenset(map(socket.inet_aton, addresses))):
+            syscall.map_update(maps[NAME], key, flow)
+        home = bytearray(syscall.map_lookup(maps["home"], bytes(4), HOME_SIZE) or bytes(HOME_SIZE))
+        struct.pack_into("<I", home, HAS_FLOWS_AT, 1)
+        syscall.map_update(maps["home"], bytes(4), bytes(home))
+    finally:
+        for fd in maps.values():
+            os.close(fd)
+
+
+def _entries(local: frozenset[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    if not conntrack.may_track():
+        return
+    now = time.clock_gettime_ns(time.CLOCK_MONOTONIC) >> SECONDS_SHIFT
+    request = iproute.encode(iproute.message(nfct_msg, nfgen_family=socket.AF_INET))
+    for body in client.dump(NETLINK_NETFILTER, conntrack.CT_GET, request).bodies:
+        entry = attributes(body[HEAD_SIZE:], STATUS)
+        if not int.from_bytes(entry.get(STATUS, b""), "big") & IPS_SEEN_REPLY:
+            continue
+        protocol, source, dialled = _ends(entry[ORIGINAL])
+        _, server, seen_source = _ends(entry[REPLY])
+        if not source[1] or not local.intersection((source[0], server[0])):
+            continue
+        if (source, dialled) != (seen_source, server):
+            yield _entry(protocol, source, dialled, now, is_translated=False)
+        yield _entry(protocol, seen_source, server, now, is_translated=dialled != server and seen_source[0] in local)
+
+
+def _ends(attribute: bytes) -> tuple[int, End, End]:
+    """Return the protocol, source and destination of a conntrack tuple. The ports are empty if it has none."""
+    parts = attributes(attribute)
+    ip, transport = attributes(parts[TUPLE_IP]), attributes(parts[TUPLE_PROTOCOL])
+    source = ip[IP_SOURCE], transport.get(SOURCE_PORT, b"")
+    destination = ip[IP_TARGET], transport.get(TARGET_PORT, b"")
+    return transport[PROTOCOL_NUMBER][0], source, destination
+
+
+def _entry(protocol: int, source: End, server: End, now: int, *, is_translated: bool) -> tuple[bytes, bytes]:
+    """Return a `struct flow_key` and a `struct flow`. Its epoch is 0, so policies judge the next packet."""
+    # The programs compare addresses as little-endian numbers.
+    opener = END_B if source[0][::-1] > server[0][::-1] else END_A
+    a, b = (source, server) if opener == END_A else (server, source)
+    key = MAPPED + a[0] + MAPPED + b[0] + a[1] + b[1] + struct.pack("<I", protocol)
+    return key, struct.pack("<4I", opener if is_translated else 0, now, opener, 0)

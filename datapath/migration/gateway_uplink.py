@@ -1,0 +1,63 @@
+"""Connects the migration gateway of a Kubernetes node to the other nodes: a veth pair with masquerading.
+
+On a Docker host, a Docker network does this. The gateway's pod has an empty network namespace instead, because the pod
+network itself has too small an MTU to carry the gateway's tunnels. Only connections that the gateway opens pass.
+"""
+
+from __future__ import annotations
+
+from datapath.devices.host_devices import delete, find_created
+from datapath.devices.interfaces import find
+from datapath.devices.routes import underlay_mtu
+from datapath.firewall import iptables_accept, nftables
+from datapath.netlink import changes
+from datapath.netns import opened, run_in
+
+OUTER, INNER = "vethwe-uplink", "uplink"
+HOST, GATEWAY, PREFIX = "169.254.67.81", "169.254.67.82", 30
+TABLE = "weave-gateway"
+SCRIPT = f"""\
+table inet {TABLE}
+delete table inet {TABLE}
+table inet {TABLE} {{
+chain forward {{ type filter hook forward priority -5; oifname "{OUTER}" ct state new drop; }}
+chain postrouting {{ type nat hook postrouting priority 95; ip saddr {GATEWAY} masquerade; }}
+}}
+"""
+RULES = (
+    iptables_accept.Rule(("-i", OUTER), "weave: from the migration gateway"),
+    iptables_accept.Rule(("-o", OUTER), "weave: to the migration gateway"),
+)
+
+
+def ensure(netns: str, bridge: str) -> None:
+    """Connect the gateway in `netns`, unless it is connected. Raises: OSError."""
+    link = find(OUTER)
+    if link is not None and link.is_up and run_in(netns, lambda: find(INNER)) is not None:
+        return
+    if link is not None:
+        delete(link.index)
+    nftables.define_table(TABLE, SCRIPT)
+    iptables_accept.ensure((4,), *RULES)
+    with opened(netns) as fd:
+        changes.add_veth(OUTER, INNER, fd, mtu=underlay_mtu((), ignore_device=bridge))
+    run_in(netns, _configure_inner_end)
+    index = find_created(OUTER).index
+    changes.add_address(index, f"{HOST}/{PREFIX}")
+    changes.set_link(index, state="up")
+
+
+def remove() -> None:
+    """Remove the link and its rules. Raises: OSError."""
+    if (link := find(OUTER)) is not None:
+        delete(link.index)
+    if nftables.list_table("inet", TABLE) is not None:
+        iptables_accept.ensure((4,), obsolete=RULES)
+        nftables.remove_table("inet", TABLE)
+
+
+def _configure_inner_end() -> None:
+    index = find_created(INNER).index
+    changes.add_address(index, f"{GATEWAY}/{PREFIX}")
+    changes.set_link(index, state="up")
+    changes.add_gateway_route(index, "0.0.0.0/0", HOST)

@@ -1,0 +1,217 @@
+"""Prepares the interfaces that Weave Net has created on a Kubernetes node for adoption by the agent.
+
+The agent's image has no `ip`, so this does by netlink what `weave import` does on a Docker host. Every function can be
+repeated, and ignores pods that have exited meanwhile.
+
+Between the end of Weave Net's policy enforcement and the start of ours, `hold` blocks a pod's traffic. Its filters are
+on the inner end of the veth pair, which no redirect bypasses, and they outlive the agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+import struct
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+from pyroute2.netlink import NETLINK_NETFILTER
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_IPSET, ipset
+
+from core.kernel.desired import host_ifname
+from core.membership.migration import OldInterface
+from datapath.bpf import syscall, tc_filters
+from datapath.devices.container_interfaces import GSO_SIZE_MAX, alias_of, set_ipv4_sysctl
+from datapath.devices.exposed_addresses import label_of
+from datapath.devices.host_devices import delete, find_bridge
+from datapath.devices.interfaces import (
+    SCOPE_UNIVERSE,
+    TABLE_MAIN,
+    Interface,
+    addresses,
+    default_routes,
+    find,
+    interfaces,
+)
+from datapath.netlink import changes, iproute
+from datapath.netns import run_in
+
+ROUTER_PORT = "vethwe-bridge"
+NAMED_NAMESPACES = Path("/var/run/netns")
+"""As containerd and CRI-O spell it; CNI's CHECK compares the path."""
+HOOKS = (tc_filters.INGRESS, tc_filters.EGRESS)
+HOLD_HANDLE = 0x77
+ARP = socket.htons(0x0806)
+DROP_ALL_BUT_ARP = b"".join(
+    struct.pack("<BBhi", *instruction)
+    for instruction in (
+        (0x61, 0x12, 16, 0),  # r2 = skb->protocol
+        (0xB7, 0, 0, -1),  # r0 = TC_ACT_UNSPEC
+        (0x15, 2, 1, ARP),  # if r2 == ARP: skip one
+        (0xB7, 0, 0, 2),  # r0 = TC_ACT_SHOT
+        (0x95, 0, 0, 0),  # exit
+    )
+)
+IPSET_PROTOCOL, IPSET_NAMES_ONLY = 6, 2
+IPSET_PREFIXES = ("weave-", "weaver-no-masq-local")
+
+
+def has_router_port() -> bool:
+    """Return whether Weave Net has run on this host since it booted. Raises: OSError."""
+    return find(ROUTER_PORT) is not None
+
+
+def bridge_mtu(bridge: str) -> int:
+    """Return the MTU of the bridge. Raises: OSError."""
+    return find_bridge(bridge).mtu
+
+
+def find_interfaces(bridge: str) -> list[OldInterface]:
+    """Return the veth pairs that connect other network namespaces to the bridge. Raises: OSError."""
+    ports = {port.index: port for port in interfaces(master=find_bridge(bridge).index) if port.name != ROUTER_PORT}
+    found = list[OldInterface]()
+    for netns in _namespaces():
+        if not ports:
+            break
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+            for inner, cidrs in run_in(netns, _veth_ends):
+                if inner.peer in ports and ports[inner.peer].peer == inner.index:
+                    is_filtered = tc_filters.has_filters(ports.pop(inner.peer).index)
+                    found.append(OldInterface(inner.peer, netns, inner.name, inner.mac, cidrs, is_filtered))
+    return found
+
+
+def exists(interface: OldInterface) -> bool:
+    """Return whether an interface is still there. Raises: OSError."""
+    return _in_pod(interface, lambda _: None)
+
+
+def mark(interface: OldInterface, container: str) -> None:
+    """Give an interface the name, alias and routes by which the agent recognises it. Raises: OSError."""
+    if not _in_pod(interface, _mark_inner_end):
+        return
+    rename = partial(changes.set_link, interface.port, ifname=host_ifname(container, interface.ifname))
+    try:
+        rename()
+    except OSError as error:
+        if error.errno != errno.EBUSY:
+            raise
+        # Before Linux 6.2, an interface that is up cannot be renamed.
+        changes.set_link(interface.port, state="down")
+        rename()
+    changes.set_link(interface.port, state="up", ifalias=alias_of(container, interface.ifname, interface.netns))
+
+
+def mark_exposed(bridge: str) -> None:
+    """Give the bridge's addresses our label. A /32 copy keeps each one alive meanwhile. Raises: OSError."""
+    index, label = find_bridge(bridge).index, label_of(bridge)
+    set_ipv4_sysctl(bridge, "promote_secondaries", "1")
+    present = [one for one in addresses(index) if one.label is not None]
+    for one in present:
+        if one.label != label and not one.cidr.endswith("/32"):
+            copy = f"{one.cidr.partition('/')[0]}/32"
+            with contextlib.suppress(FileExistsError):
+                changes.add_address(index, copy)
+            changes.remove_address(index, one.cidr)
+            changes.add_address(index, one.cidr, label=label)
+            changes.remove_address(index, copy)
+
+
+def hold(interface: OldInterface) -> None:
+    """Drop all traffic of a pod except ARP. Raises: OSError."""
+    program = syscall.prog_load(DROP_ALL_BUT_ARP, "hold")
+
+    def attach(link: Interface) -> None:
+        for hook in HOOKS:
+            changes.replace_bpf_filter(link.index, hook, HOLD_HANDLE, tc_filters.PRIORITY, "weave-migration", program)
+
+    try:
+        _in_pod(interface, attach)
+    finally:
+        os.close(program)
+
+
+def release(interface: OldInterface) -> None:
+    """Undo `hold`. Raises: OSError."""
+
+    def detach(link: Interface) -> None:
+        for hook in HOOKS:
+            changes.remove_bpf_filter(link.index, hook, HOLD_HANDLE, tc_filters.PRIORITY)
+
+    _in_pod(interface, detach)
+
+
+def remove_router_devices(port: int) -> None:
+    """Remove the two devices of a stopped router that are in an agent's way. Raises: OSError."""
+    for link in filter(None, map(find, (f"vxlan-{port + 1}", ROUTER_PORT))):
+        delete(link.index)
+
+
+def remove_ipsets() -> None:
+    """Remove Weave Net's IP sets, which no rule may use any more. Raises: OSError."""
+
+    def request(name: str, value: object) -> iproute.Message:
+        attributes = [("IPSET_ATTR_PROTOCOL", IPSET_PROTOCOL), (name, value)]
+        return iproute.message(ipset.ipset_msg, attributes, nfgen_family=socket.AF_INET)
+
+    subsystem = NFNL_SUBSYS_IPSET << 8
+    try:
+        listing = request("IPSET_ATTR_FLAGS", IPSET_NAMES_ONLY)
+        sets = iproute.dump(subsystem | ipset.IPSET_CMD_LIST, listing, NETLINK_NETFILTER)
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+        # This kernel has no IP sets.
+        return
+    names = dict.fromkeys(one.get_attr("IPSET_ATTR_SETNAME") for one in sets)
+    # Sets contain each other, so all are flushed first.
+    for command in (ipset.IPSET_CMD_FLUSH, ipset.IPSET_CMD_DESTROY):
+        for name in (name for name in names if name.startswith(IPSET_PREFIXES)):
+            iproute.execute(subsystem | command, request("IPSET_ATTR_SETNAME", name), NETLINK_NETFILTER)
+
+
+def _namespaces() -> Iterator[str]:
+    """Yield a path of each other network namespace: its name if it has one, else that of its first process."""
+    pids = sorted(int(name) for name in os.listdir("/proc") if name.isdigit())
+    seen = {os.stat("/proc/self/ns/net").st_ino}
+    for path in (*map(str, sorted(NAMED_NAMESPACES.glob("*"))), *(f"/proc/{pid}/ns/net" for pid in pids)):
+        try:
+            inode = os.stat(path).st_ino
+        except OSError:
+            continue
+        if inode not in seen:
+            seen.add(inode)
+            yield path
+
+
+def _veth_ends() -> list[tuple[Interface, tuple[str, ...]]]:
+    return [
+        (link, tuple(one.cidr for one in addresses(link.index) if one.scope == SCOPE_UNIVERSE))
+        for link in interfaces(kind="veth")
+    ]
+
+
+def _mark_inner_end(link: Interface) -> None:
+    changes.set_link(link.index, gso_max_size=GSO_SIZE_MAX)
+    for route in default_routes(socket.AF_INET):
+        if route.index == link.index and route.gateway and route.table == TABLE_MAIN:
+            changes.replace_gateway_route(link.index, str(route.destination), route.gateway)
+
+
+def _in_pod(interface: OldInterface, action: Callable[[Interface], None]) -> bool:
+    """Apply an action to the inner end, in its namespace; return False if it is gone. Raises: OSError."""
+
+    def act() -> bool:
+        link = find(interface.ifname)
+        if link is None or (link.peer, link.mac) != (interface.port, interface.mac):
+            return False
+        action(link)
+        return True
+
+    try:
+        return run_in(interface.netns, act)
+    except (FileNotFoundError, ProcessLookupError):
+        return False
