@@ -14,7 +14,10 @@ from pathlib import Path
 OBJECT = Path(__file__).with_name("weave.bpf.o")
 MAPS = "maps"
 MAP_SIZE = 20
-PROGRAMS = ("vxlan_out", "vxlan_in", "tap_in", "underlay_in", "from_container", "to_container", "from_names")
+PROGRAMS = (
+    *("vxlan_out", "vxlan_in", "tap_in", "underlay_in", "from_container", "to_container", "from_names"),
+    *("to_gateway", "from_gateway"),
+)
 SECTION_SYMBOLS, SECTION_RELOCATIONS = 2, 9
 RELOCATE_MAP = 1
 """R_BPF_64_64: a 64-bit immediate load."""
