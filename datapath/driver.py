@@ -1,11 +1,11 @@
-"""The kernel driver: observes and changes weavenet's objects in this host's kernel.
+"""The kernel driver: reads and changes weavenet's objects in this host's kernel.
 
-The reconciler calls `observe` or `observe_scope` to learn what is there, and `execute` with one operation at a time.
-Both use the types of `core.kernel.objects`, so observed and desired objects can be compared directly. The other
-modules of this package do the work, one for each kind of kernel object; this one calls them.
+The reconciler calls `observe` or `observe_scope` to dump the current state, and `execute` for one operation at a time.
+Both use the types in `core.kernel.objects`, so observed and desired state can be compared directly. One table maps each
+kind of object to the functions in the subpackages that create and remove it.
 
-A driver works in the network namespace of the process that creates it, and is used from one thread. `execute` never
-raises an error that a kernel may return: its result says whether another try can help.
+A driver works in its process's network namespace and is not thread-safe, except where noted. `execute` never raises a
+kernel error: its result tells whether a retry can help.
 """
 
 from __future__ import annotations
@@ -164,84 +164,86 @@ class KernelDriver:
     def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
         """Return the objects of a part that exist.
 
-        nftables rules that cannot be read count as missing: creating them will fail for the same reason, and that
-        failure tells the user what to do. Every other object is left out only if it is certainly gone, because its
-        addresses are then given to others.
+        Unreadable nftables rules count as missing: creating them fails for the same reason, which reports the problem.
+        Any other object is omitted only if it is certainly gone, because its addresses are then reallocated.
 
         Raises: OSError, if something cannot be read after several tries.
         """
         if part.has_policy:
             return (_with_retries(lambda: PolicyTables(tuple(self._programs.policy.entries()))),)
-        found: list[KernelObject] = []
+        objects: list[KernelObject] = []
         if part.has_host:
             for read in (self._observe_devices, self._observe_maps, self._observe_firewall):
-                found.extend(_with_retries(read))
+                objects.extend(_with_retries(read))
             for read_nft in (self._observe_nat, self._observe_services, self._observe_agent_ports):
-                found.extend(_if_readable(read_nft, ()))
+                objects.extend(_if_readable(read_nft, ()))
             _if_readable(lambda: self._programs.refresh_direct(self._port, self._nftables_cache), None)
         if part.is_everything:
             _with_retries(lambda: self._programs.forget_removed_interfaces())
-            seen: Iterable[Interface | None] = _with_retries(interfaces.interfaces)
+            links: Iterable[Interface | None] = _with_retries(interfaces.interfaces)
         else:
-            seen = [_with_retries(functools.partial(interfaces.find, name)) for name in part.interfaces]
+            links = [_with_retries(functools.partial(interfaces.find, name)) for name in part.interfaces]
         bridge = _with_retries(lambda: interfaces.find(self._bridge))
         bridge_index = bridge.index if bridge is not None and host_devices.is_bridge(bridge) else None
-        for link in seen:
+        for link in links:
             if link is not None and link.kind == "veth" and link.alias:
-                found.extend(_with_retries(functools.partial(self._observe_endpoint, link, bridge_index)))
-        return tuple(found)
+                objects.extend(_with_retries(functools.partial(self._observe_endpoint, link, bridge_index)))
+        return tuple(objects)
 
     def _observe_endpoint(self, link: Interface, bridge_index: int | None) -> tuple[KernelObject, ...]:
         pair = libnetwork_veth.observe(link, bridge_index, self._programs)
         try:
-            found = tuple(container_interfaces.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
+            objects = (
+                tuple(container_interfaces.observe(link, bridge_index, self._programs)) if pair is None else (pair,)
+            )
         except OPERATING_ERRORS as error:
             if is_transient(error):
                 raise
-            # Its namespace cannot be entered by anybody, so it counts as gone. All others would wait for it.
+            # The namespace cannot be entered, so treat the container as gone; failing would block all others.
             return ()
-        return (*found, *network_policy.observe_port(found, link.index, self._programs.policy))
+        return (*objects, *network_policy.observe_port(objects, link.index, self._programs.policy))
 
     def _observe_devices(self) -> list[KernelObject]:
-        found: list[KernelObject] = []
+        objects: list[KernelObject] = []
         bridge = interfaces.find(self._bridge)
-        seen = host_devices.observe_bridge(bridge)
-        if bridge is not None and seen is not None:
-            found.append(
+        observed = host_devices.observe_bridge(bridge)
+        if bridge is not None and observed is not None:
+            objects.append(
                 replace(
-                    seen, is_open=_if_readable(lambda: bridge_accept.passes(self._bridge, self._nftables_cache), True)
+                    observed,
+                    is_open=_if_readable(lambda: bridge_accept.passes(self._bridge, self._nftables_cache), True),
                 )
             )
-            found.extend(exposed_addresses.observe(bridge))
+            objects.extend(exposed_addresses.observe(bridge))
         programs = self._programs
         port = host_devices.observe_port(interfaces.find(self._port_name), programs)
-        to_names = dns_port.observe(interfaces.find(DNS_SERVER_DEVICE), self.name_server_namespace, programs)
-        found.extend(filter(None, (port, to_names)))
-        to_sleeve = tap.observe(interfaces.find(tap.NAME), programs)
-        if to_sleeve is not None and (self._sleeve is None or self._sleeve.is_running(tap.NAME, to_sleeve.port)):
-            found.append(to_sleeve)
+        dns = dns_port.observe(interfaces.find(DNS_SERVER_DEVICE), self.name_server_namespace, programs)
+        objects.extend(filter(None, (port, dns)))
+        sleeve_tap = tap.observe(interfaces.find(tap.NAME), programs)
+        if sleeve_tap is not None and (self._sleeve is None or self._sleeve.is_running(tap.NAME, sleeve_tap.port)):
+            objects.append(sleeve_tap)
         if self._sleeve is not None:
-            found.extend(self._sleeve.tunnels())
-        return found
+            objects.extend(self._sleeve.tunnels())
+        return objects
 
     def _observe_maps(self) -> list[KernelObject]:
-        found: list[KernelObject] = []
+        objects: list[KernelObject] = []
         programs = self._programs
         number = programs.identity()
         if number is not None:
-            found.append(Identity(number))
+            objects.append(Identity(number))
         hops = [NextHop(peer, hop.number, hop.address, self._port, hop.by) for peer, hop in programs.hops()]
         self.untracked_vxlan.neighbours = {hop.address: None for hop in hops if hop.by == FASTDP}
-        found.extend(hops)
-        found.extend(_tree(source, value) for source, value in programs.trees())
+        objects.extend(hops)
+        objects.extend(_tree(source, value) for source, value in programs.trees())
         if programs.directs_arp():
-            found.append(DirectedArp())
-        found.extend(map(IsolatedSubnet, programs.subnets()))
-        found.extend(programs.mac_owners.taken())
-        return found
+            objects.append(DirectedArp())
+        objects.extend(map(IsolatedSubnet, programs.subnets()))
+        objects.extend(programs.mac_owners.taken())
+        return objects
 
     def execute(self, op: Op) -> OpResult:
-        """Carry out one operation; the result says whether it worked, and if not, whether another try can help."""
+        """Execute one operation. After a failure, the result tells whether a retry can help."""
         name = " ".join(op.object.key)
         operations = self.operations[type(op.object)]
         try:
@@ -251,7 +253,7 @@ class KernelDriver:
         except OPERATING_ERRORS as error:
             result = result_of(name, error)
             if isinstance(result, Refused) and has_ended(getattr(op.object, "netns", "")):
-                return Refused(f"{name}: its container has ended", HINTS[errno.ENOENT], is_over=True)
+                return Refused(f"{name}: the container has exited", HINTS[errno.ENOENT], is_over=True)
             return result
         return Unchanged() if changed is False else Done()
 
@@ -268,13 +270,13 @@ class KernelDriver:
         self._container_bridges = replace(self._container_bridges, reported=names)
 
     def catch_up(self) -> None:
-        """Do what no operation has to wait for."""
+        """Do deferred work that no operation has to wait for."""
         if self._opened_programs is not None:
             _if_readable(self._opened_programs.direct.add_pending, None)
 
     def announce(self, mac: str, addresses: tuple[str, ...]) -> None:
-        """Send gratuitous ARP for the addresses of a container on this host. Errors are ignored: without a bridge
-        there is nobody to tell."""
+        """Send gratuitous ARP for the addresses of a container on this host. Errors are ignored: without a bridge,
+        there are no receivers."""
         with contextlib.suppress(*OPERATING_ERRORS):
             announce(self._bridge, mac, addresses)
 
@@ -294,7 +296,7 @@ class KernelDriver:
         )
         for name, is_ours in devices:
             with contextlib.suppress(ObjectConflict):
-                # A device of this name that somebody else created stays.
+                # Keep a foreign device with the same name.
                 host_devices.remove(name, is_ours)
         self._esp.remove_all()
         overlay_firewall.remove()
@@ -326,15 +328,16 @@ class KernelDriver:
         return {} if opened is None else _if_readable(lambda: opened.traffic(peers), {})
 
     def take_active_destinations(self) -> tuple[int, ...]:
-        """Return the short ids to which this host has sent frames since the last call. Any thread may ask. Raises:
+        """Return the short ids to which this host has sent frames since the last call. Thread-safe. Raises:
         OSError."""
         return () if self._opened_programs is None else self._opened_programs.take_active_destinations()
 
     def try_join(self, other: str) -> str:
-        """Join our bridge with another one; return why that cannot be done, empty if it is."""
+        """Connect our bridge to another one; return an error message, or an empty string on success."""
         why = bridge_link.try_join(self._bridge, other)
         if not why:
-            # At once, so that the new port is blocked and not the one in use. The next check reports any failure.
+            # Check immediately, so that a loop blocks the new port and not the one in use. The next check reports
+            # errors.
             _if_readable(lambda: self.loops.check(has_new_port=True), "")
         return why
 
@@ -342,17 +345,17 @@ class KernelDriver:
         """Return what the programs, the overlay firewall and the sleeve have dropped, by reason; takes some 10 ms."""
         programs: dict[str, int] = {}
         firewall_drops: dict[str, int] = {}
-        trouble = ""
+        failure = ""
         try:
             programs = self.drops()
             firewall_drops = self.overlay_firewall_drops()
         except OPERATING_ERRORS as error:
-            trouble = str(error)
+            failure = str(error)
         translated = _if_readable(lambda: self._programs.translated_connections().count, 0)
         sleeve = self._sleeve
         sleeve_counters, deaths = ({}, 0) if sleeve is None else (sleeve.counters, sleeve.deaths)
         refused: tuple[PolicyDrop, ...] = _if_readable(lambda: self._programs.policy.drops(), ())
-        return Counters(programs, firewall_drops, sleeve_counters, deaths, trouble, translated, refused)
+        return Counters(programs, firewall_drops, sleeve_counters, deaths, failure, translated, refused)
 
     @property
     def _port_name(self) -> str:
@@ -375,7 +378,7 @@ class KernelDriver:
         """Return how each kind of object is created or changed, and how it is removed."""
         bridge, esp, trusted = self._bridge, self._esp, overlay_firewall.TRUSTED
         return (
-            # Devices of the host.
+            # Host devices.
             _row(Bridge, self._ensure_bridge, self._remove_bridge),
             _row(
                 VxlanPort,
@@ -390,7 +393,7 @@ class KernelDriver:
             _row(Tap, self._ensure_tap, self._remove_tap),
             _row(Tunnel, self._set_tunnel, self._remove_tunnel),
             _row(BridgeAddress, exposed_addresses.ensure, exposed_addresses.remove),
-            # Entries of eBPF maps.
+            # eBPF map entries.
             _row(Identity, lambda item: self._programs.set_identity(item.short_id), self._remove_identity),
             _row(NextHop, self._set_hop, lambda item: self._programs.remove_hop(item.destination)),
             _row(BroadcastTree, self._set_tree, lambda item: self._programs.remove_tree(item.source)),
@@ -409,7 +412,7 @@ class KernelDriver:
                 lambda item: self._programs.add_subnet(item.subnet),
                 lambda item: self._programs.remove_subnet(item.subnet),
             ),
-            # Interfaces of containers.
+            # Container interfaces.
             _row(
                 Endpoint,
                 lambda item: container_interfaces.ensure(item, bridge, self._programs),
@@ -471,10 +474,10 @@ class KernelDriver:
 
     def _set_tunnel(self, item: Tunnel) -> None:
         if self._sleeve is None:
-            raise ObjectConflict("this driver was made without a sleeve")
+            raise ObjectConflict("this driver has no sleeve")
         secret = self._secret_of(item.session)
         if secret is None:
-            raise OSError(errno.EKEYREVOKED, "the session has ended")
+            raise OSError(errno.EKEYREVOKED, "the session has closed")
         self._programs.accept(item.peer, item.address if item.tries_fastdp else None)
         self._sleeve.set_tunnel(item, secret)
 
@@ -508,28 +511,28 @@ class KernelDriver:
     def _observe_firewall(self) -> list[KernelObject]:
         table = _if_readable(lambda: overlay_firewall.observe(self._nftables_cache), None)
         sealed = () if table is None else table.sealed
-        found: list[KernelObject] = [*self._esp.observe_esp_policies(sealed), *self._esp.observe_associations()]
+        objects: list[KernelObject] = [*self._esp.observe_esp_policies(sealed), *self._esp.observe_associations()]
         if table is not None:
-            found.append(OverlayFirewall(table.port or self._port, table.is_whole))
-            found.extend(PlaintextPeer(address) for address in table.trusted)
-        return found
+            objects.append(OverlayFirewall(table.port or self._port, table.is_whole))
+            objects.extend(PlaintextPeer(address) for address in table.trusted)
+        return objects
 
     def _observe_services(self) -> tuple[Services | EgressFirewall, ...]:
-        found = (module.observe(self._bridge, self._nftables_cache) for module in (services, policy_gate))
-        return tuple(item for item in found if item is not None)
+        objects = (module.observe(self._bridge, self._nftables_cache) for module in (services, policy_gate))
+        return tuple(item for item in objects if item is not None)
 
     def _observe_agent_ports(self) -> tuple[AgentPortFirewall, ...]:
         return agent_ports.observe(self._container_bridges, self._nftables_cache)
 
     def _observe_nat(self) -> tuple[NatRules, ...]:
-        found = nat.observe(self._nftables_cache, self._docker_bridge)
-        self.has_nat_rules = found is not None
-        return () if found is None else (found,)
+        rules = nat.observe(self._nftables_cache, self._docker_bridge)
+        self.has_nat_rules = rules is not None
+        return () if rules is None else (rules,)
 
     def _set_hop(self, item: NextHop) -> bool:
         if item.port != self._port:
-            ours = f"and we {self._port}; all hosts must use one --port"
-            raise ObjectConflict(f"{item.address} uses UDP port {item.port} {ours}")
+            ports = f"{item.address} uses UDP port {item.port}, but this host uses {self._port}"
+            raise ObjectConflict(f"{ports}; set the same --port on all hosts")
         self._programs.set_hop(item.destination, Neighbour(item.via, item.address, item.by))
         self._programs.direct.note(item.address, is_reached=item.by == FASTDP)
         if item.by == FASTDP:
@@ -559,7 +562,7 @@ def _tree(source: ShortId, value: TreeValue) -> BroadcastTree:
 
 
 def _with_retries(read: Callable[[], T]) -> T:
-    """Read something, again if others changed it during the read. Raises: OSError after several tries."""
+    """Call `read`, retrying after transient errors. Raises: OSError."""
     until = time.monotonic() + RETRY_S
     for _ in range(READS_MAX - 1):
         try:

@@ -1,8 +1,7 @@
-"""Translates errors of the kernel and its tools into the result of an operation: try again, or refused with a hint.
+"""Classifies errors from the kernel and external tools as transient, or as permanent with a hint for the operator.
 
-The driver calls `result_of` when an operation fails. Any error of the kernel or a tool, however strange, affects only
-that operation, which is tried again. It never ends the agent. Errors that can only be bugs of ours (AssertionError,
-TypeError and the like) are not caught.
+The driver calls `result_of` when an operation fails. Such an error affects only that operation, which is retried; it
+never terminates the agent. Errors that can only be our own bugs, such as AssertionError or TypeError, are not caught.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from datapath.firewall.nftables import ToolError
 OPERATING_ERRORS = (
     OSError,
     subprocess.SubprocessError,
-    # Answers in an unknown form: text that is not UTF-8, JSON without a field, a structure that is cut short.
+    # Malformed responses: invalid UTF-8, a missing JSON field, a truncated struct.
     ValueError,
     LookupError,
     struct.error,
@@ -27,27 +26,27 @@ OPERATING_ERRORS = (
 )
 """All errors that are not bugs."""
 RETRY_MS = 100
-PASSING: tuple[int, ...] = (errno.EBUSY, errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM, errno.ENODEV, errno.EINTR)
-PASSING += (errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EMFILE, errno.ENFILE, errno.ETIMEDOUT)
-PASSING += (errno.ENXIO, errno.ESTALE)
-"""Errors that may disappear when the operation is tried again."""
+TRANSIENT: tuple[int, ...] = (errno.EBUSY, errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM, errno.ENODEV, errno.EINTR)
+TRANSIENT += (errno.ENETDOWN, errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EMFILE, errno.ENFILE, errno.ETIMEDOUT)
+TRANSIENT += (errno.ENXIO, errno.ESTALE)
+"""Errors that may not recur on a retry."""
 HINTS = {
     errno.EPERM: "run the agent as root",
     errno.EACCES: "run the agent as root",
-    errno.EOPNOTSUPP: "this kernel lacks the feature; 'weave doctor' says what is needed",
-    errno.EAFNOSUPPORT: "use a kernel with IPv6 that is not switched off at boot, and an MTU of 1280 or more",
+    errno.EOPNOTSUPP: "this kernel lacks the feature; run 'weave doctor' to see what is missing",
+    errno.EAFNOSUPPORT: "enable IPv6 in the kernel, and use an MTU of at least 1280",
     errno.ENOENT: "start the container, or attach it again",
-    errno.EADDRINUSE: "find out what uses the UDP port with 'ss -ulnp', or choose another with --port",
-    errno.EEXIST: "remove or rename what has that name",
-    errno.ENOSYS: "load the modules esp4 and gcm (CONFIG_INET_ESP, CONFIG_CRYPTO_GCM); the sleeve is used meanwhile",
+    errno.EADDRINUSE: "find the process that uses the UDP port with 'ss -ulnp', or set another port with --port",
+    errno.EEXIST: "remove or rename the conflicting object",
+    errno.ENOSYS: "load the modules esp4 and gcm (CONFIG_INET_ESP, CONFIG_CRYPTO_GCM); the sleeve is used for now",
     errno.EPROTONOSUPPORT: "load the modules nf_tables (CONFIG_NF_TABLES_INET), xfrm_user and esp4 (CONFIG_INET_ESP)",
-    errno.ENOPKG: "install the package nftables, built with JSON",
-    errno.ENOEXEC: "upgrade the package nftables: old versions crash on sets that newer ones have created",
-    errno.EKEYREVOKED: "nothing: the next keys are agreed on in time",
-    errno.ENOSPC: "a table of the kernel is full: remove what is not needed, or raise its limit",
-    errno.EPROTO: "this looks like a version that weave does not know; report it with the output of 'weave doctor'",
+    errno.ENOPKG: "install the nftables package, built with JSON support",
+    errno.ENOEXEC: "upgrade the nftables package: old versions crash on sets that newer ones have created",
+    errno.EKEYREVOKED: "no action needed: new keys are negotiated automatically",
+    errno.ENOSPC: "a kernel table is full: remove unused entries, or raise its limit",
+    errno.EPROTO: "this kernel or tool version may be unsupported; report a bug with the output of 'weave doctor'",
 }
-HINT = "see the kernel's log with 'dmesg'"
+HINT = "check the kernel log with 'dmesg'"
 
 
 def number_of(error: Exception) -> int:
@@ -58,8 +57,8 @@ def number_of(error: Exception) -> int:
 
 
 def is_transient(error: Exception) -> bool:
-    """Say whether trying again soon may help."""
-    return number_of(error) in PASSING
+    """Return whether trying again soon may help."""
+    return number_of(error) in TRANSIENT
 
 
 def result_of(name: str, error: Exception) -> OpResult:
@@ -68,6 +67,6 @@ def result_of(name: str, error: Exception) -> OpResult:
     text = (error.strerror or str(error)) if isinstance(error, OSError) else str(error) or repr(error)
     what = os.strerror(number).lower()
     why = text if isinstance(error, ToolError) else what if what in text.lower() else f"{what} ({text})"
-    if number in PASSING:
+    if number in TRANSIENT:
         return RetryLater(RETRY_MS, f"{name}: {why}")
     return Refused(f"{name}: {why}", HINTS.get(number, HINT))

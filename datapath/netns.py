@@ -1,7 +1,7 @@
-"""Runs functions inside another network namespace, for example that of a container.
+"""Runs functions in another network namespace, such as a container's.
 
-`run_in` takes the calling thread there and back. A thread of its own for each call would take milliseconds on a busy
-machine. Sockets that are opened inside belong to that namespace for ever.
+`run_in` switches the calling thread with setns(2) and back, because starting a thread for each call would take
+milliseconds on a busy machine. A socket stays in the namespace in which it was opened.
 """
 
 from __future__ import annotations
@@ -27,20 +27,20 @@ T = TypeVar("T")
 def opened(path: str) -> Iterator[int]:
     """Open the network namespace at a path and yield its descriptor. Raises: OSError.
 
-    The error is FileNotFoundError also if there is only an ordinary file, which Docker leaves for a while after the
-    namespace has ended.
+    The error is FileNotFoundError also for a regular file, which Docker leaves behind briefly after it unmounts the
+    namespace.
     """
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         if not _is_namespace(fd):
-            raise FileNotFoundError(errno.ENOENT, "no network namespace", path)
+            raise FileNotFoundError(errno.ENOENT, "not a network namespace", path)
         yield fd
     finally:
         os.close(fd)
 
 
 def is_namespace(path: str) -> bool:
-    """Say whether there is a network namespace at a path; True also if that cannot be found out now."""
+    """Return whether there is a network namespace at a path; also True if that cannot be determined."""
     try:
         with opened(path):
             return True
@@ -51,7 +51,7 @@ def is_namespace(path: str) -> bool:
 
 
 def is_own(fd: int) -> bool:
-    """Say whether a descriptor belongs to this thread's own network namespace. Raises: OSError."""
+    """Return whether a descriptor belongs to this thread's own network namespace. Raises: OSError."""
     return os.path.samestat(os.fstat(fd), os.stat("/proc/thread-self/ns/net"))
 
 
@@ -61,7 +61,7 @@ def run_in(path: str, action: Callable[[], T]) -> T:
     Raises: OSError if it cannot be entered, as `opened`, and whatever `action` raises.
     """
     if threading.current_thread() is threading.main_thread():
-        # The namespace of this thread is that of the whole process to everybody who looks at /proc.
+        # /proc/PID/ns/net shows the main thread's namespace, so other programs would see the whole agent move.
         with ThreadPoolExecutor(1, "netns") as helper:
             return helper.submit(lambda: run_in(path, action)).result()
     own = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
@@ -80,7 +80,7 @@ def _return_to(own: int) -> None:
     try:
         syscall.setns(own)
     except OSError as error:
-        # Whatever this thread did next for the host would happen in a container.
+        # Any later change meant for the host would be applied to the container.
         raise AssertionError("this thread cannot leave a container's network namespace") from error
 
 
@@ -88,10 +88,10 @@ def _is_namespace(fd: int) -> bool:
     try:
         return fcntl.ioctl(fd, NS_GET_NSTYPE) == CLONE_NEWNET
     except OSError:
-        # An ordinary file does not support this request.
+        # A regular file does not support this ioctl.
         return False
 
 
 def has_ended(path: str) -> bool:
-    """Say whether the container with a network namespace has ended; False if there is no path."""
+    """Return whether the container with a network namespace has exited; False if there is no path."""
     return bool(path) and not is_namespace(path)

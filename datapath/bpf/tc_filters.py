@@ -19,12 +19,12 @@ from datapath.netlink import client
 from datapath.netlink.client import attributes
 
 INGRESS, EGRESS = 0xFFFFFFF2, 0xFFFFFFF3
-"""Parents of filters at the two clsact hooks."""
+"""The parent handles of the two clsact hooks."""
 PRIORITY = 1
 HANDLE = 1
 NAME_PREFIX = "weave:"
 CONTAINER_PROGRAMS = ((INGRESS, "from_container"), (EGRESS, "to_container"))
-"""Hooks and programs on the outer end of a container's veth pair."""
+"""Hooks and programs on the host end of a container's veth pair."""
 RTM_GETTFILTER = 46
 TCA_OPTIONS, TCA_BPF_NAME, TCA_BPF_ID = 2, 7, 11
 TCMSG = struct.Struct("=BxxxiIII")
@@ -33,7 +33,7 @@ TCMSG = struct.Struct("=BxxxiIII")
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """A program of ours that is attached to a hook."""
+    """One of our programs, attached to a hook."""
 
     name: str
     """The program's name in the source."""
@@ -42,42 +42,42 @@ class Filter:
 
 
 def has_container_programs(ifindex: int, programs: Mapping[str, int]) -> bool:
-    """Say whether the outer end of a container's veth pair runs exactly these programs. Raises: OSError."""
+    """Return whether the host end of a container's veth pair runs exactly these programs. Raises: OSError."""
     return all(runs(ifindex, parent, name, programs[name]) for parent, name in CONTAINER_PROGRAMS)
 
 
 def runs(ifindex: int, parent: int, name: str, prog_fd: int) -> bool:
-    """Say whether a hook runs exactly this program with the same maps. Raises: OSError."""
-    present = attached(ifindex, parent)
-    return present is not None and _is_same(present, name, prog_fd)
+    """Return whether a hook runs exactly this program with the same maps. Raises: OSError."""
+    current = attached(ifindex, parent)
+    return current is not None and _is_same(current, name, prog_fd)
 
 
 def attached(ifindex: int, parent: int) -> Filter | None:
     """Return our program on a hook; None when there is none. Raises: OSError."""
-    found = _filters(ifindex, parent)
-    ours = [item for item in (_ours(body[TCMSG.size :]) for body in found) if item is not None]
+    messages = _filters(ifindex, parent)
+    ours = [item for item in (_ours(body[TCMSG.size :]) for body in messages) if item is not None]
     return ours[-1] if ours else None
 
 
 def has_filters(ifindex: int) -> bool:
-    """Say whether anybody has filters on what comes in at an interface. Raises: OSError."""
+    """Return whether an interface has any ingress filters. Raises: OSError."""
     return bool(_filters(ifindex, INGRESS))
 
 
 def attached_maps(ifindex: int) -> dict[str, int]:
-    """Return descriptors of the maps of all programs of ours on an interface, by name; the caller closes them. Raises:
+    """Return descriptors of the maps of all our programs on an interface, by name; the caller closes them. Raises:
     OSError."""
-    found: dict[str, int] = {}
+    maps: dict[str, int] = {}
     try:
         for parent in (EGRESS, INGRESS):
             program = attached(ifindex, parent)
             if program is not None:
-                _add_maps(program, found)
+                _add_maps(program, maps)
     except BaseException:
-        for fd in found.values():
+        for fd in maps.values():
             os.close(fd)
         raise
-    return found
+    return maps
 
 
 def _filters(ifindex: int, parent: int) -> tuple[bytes, ...]:
@@ -92,26 +92,26 @@ def _filters(ifindex: int, parent: int) -> tuple[bytes, ...]:
         raise
 
 
-def _add_maps(program: Filter, found: dict[str, int]) -> None:
-    """Add descriptors of the maps of a program that are not in `found` yet. Raises: OSError."""
+def _add_maps(program: Filter, maps: dict[str, int]) -> None:
+    """Add descriptors of the maps of a program that are not in `maps` yet. Raises: OSError."""
     fd = syscall.prog_by_id(program.program)
     try:
         for number in syscall.prog_info(fd)[1]:
             map_fd = syscall.map_by_id(number)
             name = syscall.map_name(map_fd)
-            if name in found:
+            if name in maps:
                 os.close(map_fd)
             else:
-                found[name] = map_fd
+                maps[name] = map_fd
     finally:
         os.close(fd)
 
 
-def _is_same(present: Filter, name: str, prog_fd: int) -> bool:
-    """Say whether an attached program has the same name, instructions and maps as a loaded one."""
-    if present.name != name:
+def _is_same(current: Filter, name: str, prog_fd: int) -> bool:
+    """Return whether an attached program has the same name, instructions and maps as a loaded one."""
+    if current.name != name:
         return False
-    fd = syscall.prog_by_id(present.program)
+    fd = syscall.prog_by_id(current.program)
     try:
         return syscall.prog_info(fd) == syscall.prog_info(prog_fd)
     finally:

@@ -1,19 +1,19 @@
-"""Decides with which neighbours VXLAN passes this host without the VXLAN device, which costs a third of each packet.
+"""Selects the neighbours whose VXLAN packets bypass the VXLAN device, which accounts for a third of per-packet CPU
+time.
 
-`bpf/underlay.h` says what the programs do. This module fills their map `direct`, and attaches the program that
-receives. The driver calls `refresh` whenever it looks at the host, `note` for each next hop, `add_pending` soon after
-that, and `stop` before it creates the overlay firewall. Neighbours that are not in the map take the VXLAN device.
+`underlay.h` describes the eBPF programs. This module fills their map `direct` and attaches the receive program. The
+driver calls `refresh` on every dump of the host, `note` for each next hop, `add_pending` shortly afterwards, and `stop`
+before it creates the overlay firewall. Neighbours that are not in the map use the VXLAN device.
 
-Such packets pass neither the IP stack of this host nor its firewall. So a neighbour is in the map only if
+Bypassed packets also skip the host's IP stack and firewall, so a neighbour is added only if:
 
-- the sleeve is there. Its probes take the VXLAN device, and so pass the firewalls of both hosts. If one of them drops
-  the probes, the neighbour is reached by the sleeve some seconds later;
-- there is no overlay firewall, and no IPsec policy of anybody;
-- the way leads through an Ethernet device, and no rule of this host writes another source into the packets.
+- The sleeve is running. Its probes use the VXLAN device and traverse both hosts' firewalls. If either drops them,
+  traffic falls back to the sleeve within seconds.
+- There is no overlay firewall and no IPsec policy.
+- The route uses an Ethernet device, and no SNAT rule changes the source address.
 
-The program that receives is attached by a link of this process, so it is gone when the agent is. It runs after the
-programs of others (tcx, since Linux 6.6). It is not attached to devices with filters of traffic control, which run
-later and would miss packets.
+The receive program is attached with a tcx link (Linux 6.6), so it is detached when the agent exits, and runs after
+other tcx programs. It is not attached to devices with tc filters, which run later and would miss packets.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ DIRECT = struct.Struct("=I4s2s2x")
 NETLINK_XFRM, GET_POLICY = 6, 0x15
 """Source: linux/netlink.h, linux/xfrm.h."""
 ETHERNET_SIZE = len("02:00:00:00:00:01")
-"""Of a MAC address as text. Addresses of other links have another length, or there is none."""
+"""The length of a MAC address as text. Other link types have a different length, or no address."""
 FORWARDING = "/proc/sys/net/ipv4/conf/vxlan-{}/forwarding"
-"""The programs may look up routes only for a device that forwards. A port of a bridge has no other use for this."""
+"""bpf_fib_lookup() requires forwarding on the device. The setting has no other effect on a bridge port."""
 SENDS_SINCE = (5, 13)
-"""In kernels before this version, programs cannot wrap a packet into one with an inner Ethernet header."""
+"""Earlier kernels cannot encapsulate a packet with an inner Ethernet header from eBPF."""
 NEIGHBOURS_MAX = 4_096
-"""As many as the map holds; `PEERS_MAX` in the C source."""
+"""The size of the map; `PEERS_MAX` in the C source."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,33 +60,32 @@ class Route:
 
 
 class DirectNeighbours:
-    """The map `direct` and the programs on the devices that lead to its neighbours."""
+    """The map `direct`, and the receive programs on the egress devices of its neighbours."""
 
     def __init__(self, maps: Mapping[str, int], load_receiver: Callable[[], int]) -> None:
-        """`maps` are descriptors by name. `load_receiver` returns that of the program that receives."""
+        """`maps` are descriptors by name. `load_receiver` returns the receive program's descriptor."""
         self._maps = maps
         self._load_receiver = load_receiver
         self._links: dict[int, int] = {}
         """By index of the device."""
-        self._noted: dict[str, None] = {}
+        self._pending: dict[str, None] = {}
         self._port = 0
-        """UDP port of the overlay; 0 while all neighbours take the VXLAN device."""
+        """UDP port of the overlay; 0 while all neighbours use the VXLAN device."""
         self._is_stopped = syscall.is_release_before(os.uname().release, SENDS_SINCE)
 
     def close(self) -> None:
-        """Detach the program that receives. Packets are still sent past the VXLAN device."""
+        """Detach the receive program. Outgoing packets still bypass the VXLAN device."""
         while self._links:
             os.close(self._links.popitem()[1])
 
     def stop(self) -> None:
-        """Let all neighbours take the VXLAN device from now on, as long as this process lives. Raises: OSError."""
+        """Disable the bypass until this process exits. Raises: OSError."""
         self._is_stopped = True
         self.refresh(0, (), None)
 
     def refresh(self, port: int, addresses: Iterable[str], rules: NftablesCache | None) -> None:
-        """Look at the host again. `addresses` are those of neighbours that are reached by VXLAN; a `port` of 0 is for a
-        host without the sleeve. Raises: OSError."""
-        self._port = 0 if self._is_stopped or not port or _is_guarded(rules) else port
+        """Re-evaluate all VXLAN neighbours, given by `addresses`. `port` is 0 without the sleeve. Raises: OSError."""
+        self._port = 0 if self._is_stopped or not port or _may_need_encryption(rules) else port
         wanted = {address: route for address in addresses if (route := self._route_to(address)) is not None}
         for address in self._known():
             if address not in wanted:
@@ -99,50 +98,54 @@ class DirectNeighbours:
                 os.close(self._links.pop(index))
 
     def note(self, address: str, *, is_reached: bool) -> None:
-        """Note that a neighbour is reached by VXLAN, or not any more. Raises: OSError."""
+        """Record whether a neighbour uses VXLAN. Raises: OSError."""
         if is_reached:
-            self._noted[address] = None
+            self._pending[address] = None
         else:
             self.remove(address)
 
     def add_pending(self) -> None:
-        """Add the neighbours that were noted. Containers must not wait for it: it may take 100 ms. Raises: OSError."""
-        while self._noted:
-            self._add(self._noted.popitem()[0])
+        """Add the recorded neighbours. This may take 100 ms, so containers must not wait for it. Raises: OSError."""
+        while self._pending:
+            self._add(self._pending.popitem()[0])
 
     def _add(self, address: str) -> None:
-        """Add a neighbour, if the host was in order at the last look."""
+        """Add a neighbour, if the last refresh found the host eligible."""
         if self._port and syscall.map_lookup(self._maps["direct"], _key(address), DIRECT.size) is None:
             route = self._route_to(address)
             if route is not None:
                 self._set(address, route)
 
     def remove(self, address: str) -> None:
-        """Let a neighbour take the VXLAN device. Raises: OSError."""
-        self._noted.pop(address, None)
+        """Disable the bypass for a neighbour. Raises: OSError."""
+        self._pending.pop(address, None)
         if ":" not in address:
             syscall.map_delete(self._maps["direct"], _key(address))
 
     def _known(self) -> tuple[str, ...]:
         """Return the addresses in the map, which only this process changes."""
-        found: list[str] = []
+        addresses: list[str] = []
         key: bytes | None = None
         for _ in range(NEIGHBOURS_MAX):
             key = syscall.map_next_key(self._maps["direct"], key, 4)
             if key is None:
                 break
-            found.append(socket.inet_ntoa(key[::-1]))
-        return tuple(found)
+            addresses.append(socket.inet_ntoa(key[::-1]))
+        return tuple(addresses)
 
     def _route_to(self, address: str) -> Route | None:
-        """Return the route to a neighbour; None if it has to take the VXLAN device."""
+        """Return the route to a neighbour; None if it has to use the VXLAN device."""
         if not self._port or ":" in address:
             return None
         try:
             route = _kernel_route(address)
             link = None if route is None else interfaces.find_by_index(route.index)
-            is_fit = link is not None and len(link.mac) == ETHERNET_SIZE
-            return route if route is not None and is_fit and _is_sent_from(route.source, address, self._port) else None
+            is_ethernet = link is not None and len(link.mac) == ETHERNET_SIZE
+            return (
+                route
+                if route is not None and is_ethernet and _is_sent_from(route.source, address, self._port)
+                else None
+            )
         except OPERATING_ERRORS:
             return None
 
@@ -152,7 +155,7 @@ class DirectNeighbours:
         if syscall.map_lookup(self._maps["direct"], _key(address), DIRECT.size) != value:
             syscall.map_update(self._maps["direct"], _key(address), value)
         if route.index not in self._links and not tc_filters.has_filters(route.index):
-            # Without the program, packets from this neighbour take the VXLAN device. So do they in kernels before 6.6.
+            # If this fails, as before Linux 6.6, packets from this neighbour use the VXLAN device.
             with contextlib.suppress(OSError):
                 self._links[route.index] = syscall.attach_to_ingress(self._load_receiver(), route.index)
 
@@ -161,8 +164,8 @@ def _key(address: str) -> bytes:
     return socket.inet_aton(address)[::-1]
 
 
-def _is_guarded(rules: NftablesCache | None) -> bool:
-    """Say whether packets have to be encrypted, or may have to be."""
+def _may_need_encryption(rules: NftablesCache | None) -> bool:
+    """Return whether packets have to be encrypted, or may have to be."""
     try:
         return overlay_firewall.observe(rules) is not None or bool(client.dump(NETLINK_XFRM, GET_POLICY, b"").bodies)
     except OSError as error:
@@ -172,7 +175,7 @@ def _is_guarded(rules: NftablesCache | None) -> bool:
 
 def _allow_lookups(port: int) -> None:
     setting = Path(FORWARDING.format(port))
-    # Where it is read-only, all packets take the VXLAN device.
+    # If the setting is read-only, all packets use the VXLAN device.
     with contextlib.suppress(OSError):
         if setting.read_text(encoding="ascii").strip() == "0":
             setting.write_text("1", encoding="ascii")
@@ -185,9 +188,8 @@ def _kernel_route(address: str) -> Route | None:
 
 
 def _is_sent_from(source: str, address: str, port: int) -> bool:
-    """Send something to a neighbour; say whether it leaves from this address. Raises: OSError; EPERM if a rule drops
-    it."""
+    """Send a test packet; return whether it leaves from `source`. Raises: OSError; EPERM if a rule drops it."""
     if not conntrack.may_track():
         return True
-    _, ends = conntrack.trace(address, port, MARK)
-    return ends is None or ends == (address, source)
+    _, reply = conntrack.trace(address, port, MARK)
+    return reply is None or reply == (address, source)

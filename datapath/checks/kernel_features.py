@@ -1,7 +1,6 @@
-"""Checks that this kernel has all features that weavenet needs, by trying them.
+"""Probes the kernel for the features that weavenet needs.
 
-The agent calls this at its start, and `weave doctor` on demand. For each missing feature there is one line that says
-what to do about it.
+The agent runs the probes at startup, and `weave doctor` on demand. Each missing feature yields one line with a remedy.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from datapath.ipsec.xfrm import KEY_SIZE, SALT_SIZE, SecurityAssociation, Select
 from datapath.netlink import changes
 
 TRIAL_PREFIX = "weave-p"
-"""Prefix for the names of trial devices. The process id follows, so that several processes can try at once."""
+"""Prefix for the names of trial devices. The process id follows, so that several processes can probe concurrently."""
 TRIAL_MTU = 1_500
 TRIAL_PORT = 65_399
 """UDP port of the trial device; never opened, because the device stays down."""
@@ -31,36 +30,38 @@ TRIAL_SPI = 0xFFFF_FEED
 def missing_features() -> tuple[str, ...]:
     """Return one line for each missing feature, with what to do; empty when nothing is missing."""
     if os.geteuid() != 0:
-        return ("weave makes network devices and loads eBPF programs: run it as root",)
+        return ("weave must run as root to create network devices and load eBPF programs",)
     missing = []
     syscall.raise_memory_limit()
     try:
         os.close(syscall.map_create(2, 4, 4, 1, 0, "probe"))
     except OSError as error:
         why = os.strerror(error.errno or errno.EIO)
-        advice = "use a kernel of 5.10 or later with CONFIG_BPF_SYSCALL=y"
+        advice = "use Linux 5.10 or later with CONFIG_BPF_SYSCALL=y"
         if error.errno == errno.EPERM:
-            advice = "allow CAP_BPF and CAP_NET_ADMIN, or CAP_SYS_ADMIN"
+            advice = "grant CAP_BPF and CAP_NET_ADMIN, or CAP_SYS_ADMIN"
             if syscall.maps_count_as_locked_memory(os.uname().release):
-                advice = f"let it lock more memory ('ulimit -l unlimited'), or allow CAP_SYS_RESOURCE; else {advice}"
+                advice = (
+                    f"raise the memlock limit ('ulimit -l unlimited') or grant CAP_SYS_RESOURCE; otherwise {advice}"
+                )
         missing.append(f"eBPF cannot be used ({why}): {advice}")
     if not os.access(tap.DEVICE, os.R_OK | os.W_OK):
-        missing.append(f"there is no {tap.DEVICE}: load the module tun (CONFIG_TUN), and let the container have it")
+        missing.append(f"cannot open {tap.DEVICE}: load the tun module (CONFIG_TUN); in a container, add the device")
     return (*missing, *_missing_devices())
 
 
 def has_ipv6() -> bool:
-    """Say whether this kernel has IPv6; it may still be disabled on an interface."""
+    """Return whether this kernel has IPv6; it may still be disabled on an interface."""
     return os.path.exists(IPV6_FILE)
 
 
 def has_esp() -> bool:
-    """Say whether this kernel can encrypt VXLAN."""
+    """Return whether this kernel can encrypt VXLAN."""
     return not why_no_esp()
 
 
 def has_esp_ipv6() -> bool:
-    """Say whether a kernel that can encrypt VXLAN can do so by IPv6, too (CONFIG_INET6_ESP)."""
+    """Return whether a kernel that can encrypt VXLAN can do so by IPv6, too (CONFIG_INET6_ESP)."""
     try:
         _try_association("::1", "::2")
     except OSError:
@@ -78,7 +79,7 @@ def why_no_esp() -> str:
             "or enable CONFIG_XFRM_USER, CONFIG_INET_ESP and CONFIG_CRYPTO_GCM"
         )
     if not overlay_firewall.can_match_esp(TRIAL_PORT):
-        return "nftables cannot tell ESP from plain packets here: load the module nft_xfrm (CONFIG_NFT_XFRM)"
+        return "nftables cannot match IPsec packets: load the module nft_xfrm (CONFIG_NFT_XFRM)"
     return ""
 
 
@@ -102,9 +103,9 @@ def _missing_devices() -> list[str]:
     for create, what, option in devices:
         problem = _try_device(name, create, with_clsact=option == "CONFIG_VETH")
         if problem == "clsact":
-            missing.append("traffic control has no clsact: load the module sch_ingress (CONFIG_NET_SCH_INGRESS)")
+            missing.append("the clsact qdisc is unavailable: load the module sch_ingress (CONFIG_NET_SCH_INGRESS)")
         elif problem:
-            missing.append(f"this kernel cannot make {what} ({problem}): load the module, or enable {option}")
+            missing.append(f"this kernel cannot create {what} ({problem}): load the module, or enable {option}")
     return missing
 
 

@@ -1,7 +1,7 @@
-"""Finds routing rules that divert this host's packets for containers away from the bridge, for `weave doctor`.
+"""Detects policy routing rules that divert traffic for containers away from the bridge, for `weave doctor`.
 
-A VPN that carries all traffic, such as a Tailscale exit node, has a routing table that is consulted before the main
-one. Rules can be of many kinds, so the kernel is asked which route a packet takes.
+A full-tunnel VPN, such as a Tailscale exit node, adds a routing table that takes precedence over the main table. Rules
+have many selectors, so this module queries the kernel for the resulting routes instead of interpreting the rules.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from datapath.devices import exposed_addresses, interfaces
 from datapath.devices.interfaces import TABLE_LOCAL, Interface
 
 PRIORITY_MAX = 2_500
-"""Of the rule that is suggested: before those that VPNs add later (Tailscale's begin at 5210)."""
+"""Priority of the suggested rule: before those that VPNs may add later (Tailscale's start at 5210)."""
 LOOKUPS_MAX = 1_024
 
 
 def routing_findings(bridge_name: str) -> Iterator[Finding]:
-    """Yield a finding for each exposed subnet that this host does not reach by the bridge. Raises: OSError."""
+    """Yield a finding for each exposed subnet that this host does not route through the bridge. Raises: OSError."""
     bridge = interfaces.find(bridge_name)
     if bridge is None or not bridge.is_up:
         return
@@ -41,16 +41,16 @@ def routing_findings(bridge_name: str) -> Iterator[Finding]:
         if detour:
             priority = min((PRIORITY_MAX, *(max(1, rule.priority - 1) for rule in rules if rule.priority)))
             command = f"ip{' -6' * (subnet.version == 6)} rule add to {subnet} lookup main priority {priority}"
-            advice = f"see 'ip rule' and 'ip route show table all'; if the rule of a VPN is the cause, run: {command}"
-            yield Finding(WRONG, "routing", f"this host does not reach containers in {subnet}: {detour}", advice)
+            advice = f"see 'ip rule' and 'ip route show table all'; if a VPN's rule is the cause, run: {command}"
+            yield Finding(WRONG, "routing", f"this host cannot reach containers in {subnet}: {detour}", advice)
 
 
 def _detour(address: str, bridge: Interface) -> str:
-    """Return what happens to packets for an address; empty if they take the bridge or are for this host."""
+    """Return what happens to packets for an address; empty if they use the bridge or are for this host."""
     try:
         link = interfaces.find_by_index(interfaces.route_to(address)[0])
     except OSError as error:
         return f"packets to {address} are rejected ({error.strerror})"
     if link is None or link.index == bridge.index or link.is_loopback:
         return ""
-    return f"packets to {address} leave by {link.name} instead of {bridge.name}"
+    return f"packets to {address} are routed via {link.name} instead of {bridge.name}"

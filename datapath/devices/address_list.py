@@ -1,8 +1,8 @@
-"""Tells our addresses on a container's interface from those that the container has added, as keepalived does.
+"""Distinguishes our addresses on a container's interface from those that the container adds, as keepalived does.
 
-The alias of the inner end lists ours, so the list lasts as long as the interface, whatever happens to the journal. An
-address is listed before it is added, and until it is removed. Labels would not do: IPv6 has none. `IFA_PROTO` needs
-Linux 5.18. `datapath.devices.container_interfaces` calls this in the container's namespace.
+Ours are listed in the interface's alias, so the list lives as long as the interface, even if the journal is lost. An
+address is listed before it is added and until it is removed. Address labels do not exist for IPv6, and IFA_PROTO needs
+Linux 5.18. All functions must be called in the container's namespace.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from datapath.devices.interfaces import SCOPE_UNIVERSE, Interface, addresses
 from datapath.netlink import changes
 
 PREFIX = "by weave:"
-"""Does not begin like our other aliases: an agent may run inside a container, and use this interface as its link."""
+"""Differs from our other aliases, because an agent may run inside a container and use this interface as its uplink."""
 ALL = f"{PREFIX}all"
-"""Stands for a list that is too long, with more than 49 addresses."""
+"""Replaces a list of more than 49 addresses, which would not fit."""
 ALIAS_SIZE_MAX = 254
 """The kernel's limit, minus the terminating zero that pyroute2 sends."""
 
 
 def is_there(link: Interface) -> bool:
-    """Say whether an interface has a list. Versions up to 0.4.0 write none."""
+    """Return whether an interface has a list. Versions up to 0.4.0 write none."""
     return link.alias.startswith(PREFIX)
 
 
 def ours(link: Interface) -> tuple[str, ...]:
-    """Return our CIDRs on an interface; all that it has if there is no list. Raises: OSError."""
-    found = tuple(item.cidr for item in addresses(link.index) if item.scope == SCOPE_UNIVERSE)
+    """Return our CIDRs on an interface; all its CIDRs if there is no list. Raises: OSError."""
+    cidrs = tuple(item.cidr for item in addresses(link.index) if item.scope == SCOPE_UNIVERSE)
     if not is_there(link) or link.alias == ALL:
-        return found
+        return cidrs
     listed = link.alias.removeprefix(PREFIX).split(",")
-    return tuple(cidr for cidr in found if _digest(cidr) in listed)
+    return tuple(cidr for cidr in cidrs if _digest(cidr) in listed)
 
 
 def write(link: Interface, cidrs: Iterable[str]) -> None:
@@ -45,5 +45,5 @@ def write(link: Interface, cidrs: Iterable[str]) -> None:
 
 
 def _digest(cidr: str) -> str:
-    """Return four characters for an address: an alias has room for only five IPv6 addresses in full."""
+    """Return a four-character hash of an address. An alias can hold only five full IPv6 addresses."""
     return b64encode(blake2b(ipaddress.ip_interface(cidr).exploded.encode(), digest_size=3).digest()).decode()

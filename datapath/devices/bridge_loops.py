@@ -1,12 +1,12 @@
-"""Finds and cuts loops: if two hosts join the network to one LAN, every broadcast goes round for ever.
+"""Detects and breaks layer 2 loops, which form when two hosts bridge the network to the same LAN.
 
-The agent calls `LoopDetector.check` once a second. It sends a broadcast probe out of each port that `weave
-attach-bridge` or a person has put into the bridge. A probe that arrives at the bridge again has come in by another
-port, on any host: its own port closes a loop, and is blocked. A blocked port goes on probing, and is opened when its
-probes stay away.
+The agent calls `LoopDetector.check` once a second. It broadcasts a probe from each external port, that is, each port
+added by `weave attach-bridge` or by hand. If the probe returns to the bridge, it has entered the network through
+another port on some host, so the sending port is blocked. A blocked port keeps probing, and is unblocked when its
+probes stop returning.
 
-Hosts agree on nothing, so the other host needs no running agent. If two block at once, each waits for a random time;
-the first to open keeps the other blocked. The kernel holds the state of a port, so it survives the agent.
+Hosts do not coordinate, so the other host needs no running agent. If two block at once, each waits for a random time,
+and the first to unblock keeps the other blocked. Port states are in the kernel and survive an agent restart.
 """
 
 from __future__ import annotations
@@ -27,26 +27,27 @@ from datapath.devices.interfaces import Interface, find, find_by_index, interfac
 from datapath.netlink import changes
 
 BLOCKED = 1
-"""`BR_STATE_LISTENING`. Without a spanning tree, the kernel undoes `BLOCKING` at once and never sets this one."""
+"""`BR_STATE_LISTENING`. Without STP, the kernel immediately reverts `BR_STATE_BLOCKING`, and never sets this state
+itself."""
 ETHERTYPE = 0x9000
 """Ethernet's loopback test."""
 FRAME_SIZE = 60
 WAIT_S = 0.2
-"""For probes to return. Slower ones count at the next check."""
+"""How long to wait for probes. Later ones count in the next check."""
 LOST_MIN, LOST_MAX = 3, 8
-"""Probes in a row that must stay away before a blocked port is opened."""
+"""Consecutive probes that must be lost before a port is unblocked."""
 LIST_EVERY = 5
-"""Checks from one search for ports to the next; a host may have thousands of interfaces."""
+"""Checks between scans for external ports; a host may have thousands of interfaces."""
 
 
 @dataclass(slots=True)
 class _Port:
     mac: bytes = field(default_factory=lambda: b"\2" + os.urandom(5))
-    """Sender of its probes. The bridge logs a warning for each frame that has the address of a port."""
+    """Source address of the probes. The bridge logs a warning for each frame from a port's own address."""
     token: bytes = field(default_factory=lambda: os.urandom(16))
     """Payload of its probes. Containers do not see it unless there is a loop."""
-    patience: int = LOST_MAX
-    """Probes that may still get lost while it is blocked."""
+    losses_left: int = LOST_MAX
+    """Lost probes remaining until the port is unblocked."""
 
     @property
     def probe(self) -> bytes:
@@ -54,7 +55,7 @@ class _Port:
 
 
 class LoopDetector:
-    """Watches the ports of one bridge. Any thread may call it."""
+    """Watches the ports of one bridge. Thread-safe."""
 
     def __init__(self, bridge: str) -> None:
         self._bridge = bridge
@@ -64,16 +65,16 @@ class LoopDetector:
         self._socket: socket.socket | None = None
 
     def close(self) -> None:
-        """Close the socket. Blocked ports stay so."""
+        """Close the socket. Blocked ports stay blocked."""
         with self._lock:
             if self._socket is not None:
                 self._socket.close()
 
     def check(self, *, has_new_port: bool = False) -> str:
-        """Probe all ports, and block or open them; say which are blocked, empty if none is. Raises: OSError."""
+        """Probe all ports and block or unblock them; return a warning if any is blocked. Raises: OSError."""
         with self._lock:
             if has_new_port or self._checks % LIST_EVERY == 0:
-                self._ports = {index: self._ports.get(index) or _Port() for index in self._outer_ports()}
+                self._ports = {index: self._ports.get(index) or _Port() for index in self._external_ports()}
             self._checks += 1
             if links := self._links():
                 self._probe(links)
@@ -81,23 +82,27 @@ class LoopDetector:
         if not names:
             return ""
         return (
-            f"the link to {', '.join(names)} makes a loop, because another host or link joins the network to the same "
-            "LAN; it is blocked, and takes over if the other one fails"
+            f"the link to {', '.join(names)} creates a loop, because another host or link connects the network to the "
+            "same LAN; it is blocked, and takes over if the other one fails"
         )
 
-    def _outer_ports(self) -> Iterator[int]:
+    def _external_ports(self) -> Iterator[int]:
         bridge = find(self._bridge)
         for link in interfaces():
-            is_inner = is_overlay(link) or link.name.startswith(("vethwe", "weave"))
-            if bridge is not None and link.master == bridge.index and (link.alias == bridge_link.ALIAS or not is_inner):
+            is_internal = is_overlay(link) or link.name.startswith(("vethwe", "weave"))
+            if (
+                bridge is not None
+                and link.master == bridge.index
+                and (link.alias == bridge_link.ALIAS or not is_internal)
+            ):
                 yield link.index
 
     def _links(self) -> list[Interface]:
-        found = map(find_by_index, self._ports)
-        return [link for link in found if link is not None and link.port_state in (FORWARDING, BLOCKED)]
+        links = map(find_by_index, self._ports)
+        return [link for link in links if link is not None and link.port_state in (FORWARDING, BLOCKED)]
 
     def _probe(self, links: list[Interface]) -> None:
-        """Send a probe by each port, and change at most one port: that outdates what the other probes say."""
+        """Probe each port, and change at most one, because a change invalidates the other results."""
         self._socket = self._socket or socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
         self._socket.bind((self._bridge, ETHERTYPE))
         self._socket.settimeout(WAIT_S)
@@ -106,14 +111,14 @@ class LoopDetector:
             # In a loop the port's queue may be full. The next check tries again.
             with contextlib.suppress(OSError):
                 self._socket.sendto(probe, (link.name, ETHERTYPE))
-                self._ports[link.index].patience -= 1
+                self._ports[link.index].losses_left -= 1
         for link in filter(None, map(sent.get, _frames(self._socket))):
-            self._ports[link.index].patience = random.randint(LOST_MIN, LOST_MAX)
+            self._ports[link.index].losses_left = random.randint(LOST_MIN, LOST_MAX)
             if link.port_state == FORWARDING:
                 self._set_state(link, BLOCKED)
                 return
         for link in links:
-            if link.port_state == BLOCKED and self._ports[link.index].patience <= 0:
+            if link.port_state == BLOCKED and self._ports[link.index].losses_left <= 0:
                 self._set_state(link, FORWARDING)
                 return
 
@@ -123,10 +128,10 @@ class LoopDetector:
             port.token = os.urandom(len(port.token))
 
 
-def _frames(source: socket.socket) -> Iterator[bytes]:
+def _frames(sock: socket.socket) -> Iterator[bytes]:
     """Yield the frames that arrive within `WAIT_S`. Raises: OSError."""
     until = time.monotonic() + WAIT_S
     with contextlib.suppress(TimeoutError):
         while (left_s := until - time.monotonic()) > 0:
-            source.settimeout(left_s)
-            yield source.recv(FRAME_SIZE)
+            sock.settimeout(left_s)
+            yield sock.recv(FRAME_SIZE)

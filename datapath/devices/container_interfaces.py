@@ -1,17 +1,16 @@
-"""Containers' interfaces: veth pairs with the outer end in the bridge and the inner end in the container's namespace.
+"""Container interfaces: veth pairs with the host end on the bridge and the container end in the container's namespace.
 
-The driver calls `observe` for each outer end, and `ensure` and `remove` for whole pairs. Addresses, routes and the
-state "up" of the inner end are objects of their own, so each has functions of its own.
+The driver calls `observe` for each host end, and `ensure` and `remove` for whole pairs. The container end's addresses,
+routes and link state are separate kernel objects with their own functions.
 
-Setting up a pair goes in this order: create the pair (`_make_pair`), write the alias, set the subnets that the
-interface belongs to, attach the eBPF programs, put the outer end into the bridge, bring it up; then come the addresses,
-and last the inner end comes up and its addresses are announced.
+Setup order: create the pair, set its alias, record its subnets, attach the eBPF programs, add the host end to the
+bridge and bring it up. Addresses follow; finally, the container end is brought up and sends gratuitous ARP.
 
-The alias of the outer end contains container, interface name and namespace. By this alias a later agent recognises the
-pair as ours; a pair with another alias is never touched. A pair without any alias is left from an agent that died while
-it created it, and is created again.
+The host end's alias holds the container ID, interface name and namespace path, which is how a later agent recognises
+the pair. A pair with a foreign alias is never touched. A pair without an alias was left by an agent that crashed while
+creating it, and is recreated.
 
-Containers may add addresses and routes of their own. Only ours are observed, so only ours are ever removed.
+Containers may add their own addresses and routes. Only ours are observed, so only ours are ever removed.
 """
 
 from __future__ import annotations
@@ -38,42 +37,42 @@ from datapath.netns import is_own, opened, run_in
 ALIAS_PREFIX = "weave:"
 MULTICAST = ipaddress.ip_network("224.0.0.0/4")
 GSO_SIZE_MAX = 59_700
-"""The largest super-frame that a container sends, in bytes. The sleeve can then send each in one call: 44 datagrams of
-1400 bytes by UDP segmentation offload. The default, 64 KB, would need 48 datagrams, and so two calls."""
+"""The largest GSO packet that a container may send, in bytes. The sleeve can send it with one UDP GSO call, as 44
+datagrams of 1400 bytes. The default of 64 KB would need 48 datagrams, and thus two calls."""
 PORT_WAIT_S = 0.5
 """How long to wait for the bridge to forward; usually it takes a millisecond."""
 PORT_POLL_S = 0.001
 FORWARDING = 3
-"""State of a port that passes frames. Source: linux/if_bridge.h."""
+"""`BR_STATE_FORWARDING`. Source: linux/if_bridge.h."""
 
 
 @dataclass(frozen=True, slots=True)
-class InnerEnd:
-    """The inner end of a pair, as observed in its namespace."""
+class ContainerEnd:
+    """The container end of a pair, as observed in its namespace."""
 
     mac: str
     mtu: int
     is_up: bool
-    """Whether it was set up; it may still lack a carrier."""
+    """The administrative state; the link may still have no carrier."""
     addresses: tuple[str, ...]
     """Ours, in CIDR notation."""
     has_address_list: bool
-    """Whether it says which addresses are ours (`datapath.devices.address_list`)."""
+    """Whether its alias lists our addresses (`datapath.devices.address_list`)."""
     has_multicast_route: bool
-    """Whether our route to 224.0.0.0/4 leads through it."""
+    """Whether it has our route to 224.0.0.0/4."""
     gateways: tuple[tuple[str, str], ...]
-    """Destination and gateway of each route of ours through it."""
+    """Destination and gateway of each of our routes."""
     limits: tuple[int, ...]
-    """Limits of its bandwidth."""
+    """Its bandwidth limits."""
 
 
 def alias_of(container: str, ifname: str, netns: str) -> str:
-    """Return the alias of the outer end, which identifies a pair."""
+    """Return the alias of the host end, which identifies a pair."""
     return f"{ALIAS_PREFIX}{container}/{ifname}@{netns}"
 
 
 def parse_alias(alias: str) -> tuple[str, str, str] | None:
-    """Return container, inner name and namespace; None when the alias is not ours."""
+    """Return container, interface name and namespace; None when the alias is not ours."""
     if not alias.startswith(ALIAS_PREFIX):
         return None
     container, slash, rest = alias.removeprefix(ALIAS_PREFIX).partition("/")
@@ -82,23 +81,23 @@ def parse_alias(alias: str) -> tuple[str, str, str] | None:
 
 
 def observe(link: Interface, bridge_index: int | None, programs: Programs) -> Iterator[KernelObject]:
-    """Yield the objects of a pair, given its outer end; nothing if it is not ours or was moved to another bridge.
+    """Yield the objects of a pair, given its host end; nothing if it is not ours or was moved to another bridge.
 
-    An incomplete pair is reported as well, because it may still have an address that another container is to get.
+    An incomplete pair is reported as well, because it may still have an address that is allocated to another container.
     """
     identity = parse_alias(link.alias)
     if identity is None or link.kind != "veth" or link.master not in (0, bridge_index):
         return
     container, ifname, netns = identity
     index = link.index
-    inner = _observe_inner_end(netns, ifname, index)
+    inner = _observe_container_end(netns, ifname, index)
     if inner is None:
         return
-    is_plugged = bool(link.master) and link.is_up
+    is_on_bridge = bool(link.master) and link.is_up
     is_set_up = inner.has_address_list and link.mtu == inner.mtu
-    is_whole = is_plugged and is_set_up and tc_filters.has_container_programs(index, programs.fds)
-    inside = programs.membership(index)
-    yield Endpoint(container, ifname, link.name, netns, inner.mac, inner.mtu, is_whole, inside, inner.limits)
+    is_whole = is_on_bridge and is_set_up and tc_filters.has_container_programs(index, programs.fds)
+    membership = programs.membership(index)
+    yield Endpoint(container, ifname, link.name, netns, inner.mac, inner.mtu, is_whole, membership, inner.limits)
     for cidr in inner.addresses:
         yield EndpointAddress(container, ifname, netns, cidr)
     if inner.is_up:
@@ -110,14 +109,14 @@ def observe(link: Interface, bridge_index: int | None, programs: Programs) -> It
 
 
 def ensure(wanted: Endpoint, bridge: str, programs: Programs) -> None:
-    """Create or repair a pair; its inner end stays down. Raises: ObjectConflict, OSError."""
+    """Create or repair a pair; its container end stays down. Raises: ObjectConflict, OSError."""
     alias = alias_of(wanted.container, wanted.ifname, wanted.netns)
     master = find_bridge(bridge)
     link, limits = find(wanted.host_ifname), tuple[int, ...]()
     if link is not None:
         if link.alias and parse_alias(link.alias) is None:
-            raise ObjectConflict(f"{wanted.host_ifname} exists and is not ours")
-        inner = _observe_inner_end(wanted.netns, wanted.ifname, link.index)
+            raise ObjectConflict(f"{wanted.host_ifname} exists but was not created by weave")
+        inner = _observe_container_end(wanted.netns, wanted.ifname, link.index)
         if link.alias != alias or inner is None or inner.mac != wanted.mac:
             programs.forget_interface(link.index)
             delete(link.index)
@@ -125,12 +124,12 @@ def ensure(wanted: Endpoint, bridge: str, programs: Programs) -> None:
         else:
             limits = inner.limits
     if link is None:
-        _make_pair(wanted)
+        _create_pair(wanted)
         # The namespace may be gone already, and the pair with it.
         link = find_created(wanted.host_ifname)
         changes.set_link(link.index, ifalias=alias)
     index = link.index
-    run_in(wanted.netns, lambda: _set_up_inner_end(wanted))
+    run_in(wanted.netns, lambda: _configure_container_end(wanted))
     if link.mtu != wanted.mtu:
         changes.set_link(index, mtu=wanted.mtu)
     if limits != wanted.limits:
@@ -140,26 +139,26 @@ def ensure(wanted: Endpoint, bridge: str, programs: Programs) -> None:
     changes.attach_container_programs(index, programs.fds)
     if link.master != master.index:
         changes.set_link(index, master=master.index)
-    # Our programs redirect unicast past the bridge, so the bridge would forget where the container is.
+    # Our programs redirect unicast past the bridge, so a learned FDB entry would expire.
     changes.set_fdb_entry(index, wanted.mac)
     if not link.is_up:
         changes.set_link(index, state="up")
 
 
 def remove(host_ifname: str, programs: Programs) -> bool:
-    """Delete a pair; say whether it was there. Raises: ObjectConflict, OSError."""
+    """Delete a pair; return whether it existed. Raises: ObjectConflict, OSError."""
     link = find(host_ifname)
     if link is None:
         return False
     if parse_alias(link.alias) is None:
-        raise ObjectConflict(f"{host_ifname} exists and is not ours")
+        raise ObjectConflict(f"{host_ifname} exists but was not created by weave")
     programs.forget_interface(link.index)
     delete(link.index)
     return True
 
 
 def add_address(item: EndpointAddress) -> bool:
-    """Add an address to the inner end; say whether it was missing. Raises: OSError."""
+    """Add an address to the container end; return whether it was missing. Raises: OSError."""
 
     def add() -> bool:
         if not item.is_ipv4:
@@ -172,24 +171,24 @@ def add_address(item: EndpointAddress) -> bool:
 
 
 def remove_address(item: EndpointAddress) -> bool:
-    """Remove an address from the inner end; say whether it was there. Raises: OSError."""
+    """Remove an address from the container end; return whether it existed. Raises: OSError."""
 
-    def remove_it() -> bool:
+    def remove_inside() -> bool:
         link = find(item.ifname)
         if link is None:
             return False
         if item.is_ipv4 and sum(":" not in each.cidr for each in addresses(link.index)) > 1:
-            # Without this, the kernel removes the other addresses of the subnet and all routes with the first one.
+            # Otherwise, removing the primary address also removes the subnet's secondary addresses and all routes.
             set_ipv4_sysctl(item.ifname, "promote_secondaries", "1")
         was_there = _unless_error(errno.EADDRNOTAVAIL, lambda: changes.remove_address(link.index, item.cidr))
         address_list.write(link, address_list.ours(link))
         return was_there
 
-    return _in_namespace_if_there(item.netns, remove_it)
+    return _in_namespace_if_there(item.netns, remove_inside)
 
 
 def bring_up(item: EndpointUp) -> bool:
-    """Bring the inner end up and announce its addresses; say whether it was down. Raises: OSError."""
+    """Bring the container end up and announce its addresses; return whether it was down. Raises: OSError."""
 
     def bring() -> Interface:
         link = find_created(item.ifname)
@@ -204,9 +203,9 @@ def bring_up(item: EndpointUp) -> bool:
 
 
 def wait_for_forwarding(index: int) -> None:
-    """Wait until the bridge forwards frames from an outer end.
+    """Wait until the bridge forwards frames from a host end.
 
-    The bridge learns a moment late that the other end is up. Frames sent before that, such as gratuitous ARP, are lost.
+    The bridge sees the carrier change with a delay. Frames sent before that, such as gratuitous ARP, are lost.
     """
     until = time.monotonic() + PORT_WAIT_S
     while time.monotonic() < until:
@@ -217,7 +216,7 @@ def wait_for_forwarding(index: int) -> None:
 
 
 def bring_down(item: EndpointUp) -> bool:
-    """Bring the inner end down; say whether it was up. Raises: OSError."""
+    """Bring the container end down; return whether it was up. Raises: OSError."""
 
     def bring() -> bool:
         link = find(item.ifname)
@@ -230,7 +229,7 @@ def bring_down(item: EndpointUp) -> bool:
 
 
 def add_route(item: EndpointRoute) -> bool:
-    """Add a route through the inner end; say whether it was missing. Raises: OSError."""
+    """Add a route through the container end; return whether it was missing. Raises: OSError."""
 
     def add() -> bool:
         index = index_of(item.ifname)
@@ -243,57 +242,57 @@ def add_route(item: EndpointRoute) -> bool:
 
 
 def remove_route(item: EndpointRoute) -> bool:
-    """Remove a route; say whether it was there. Raises: OSError."""
+    """Remove a route; return whether it existed. Raises: OSError."""
 
-    def remove_it() -> bool:
+    def remove_inside() -> bool:
         link = find(item.ifname)
         if link is None:
             return False
         return _unless_error(errno.ESRCH, lambda: changes.remove_route(link.index, item.destination))
 
-    return _in_namespace_if_there(item.netns, remove_it)
+    return _in_namespace_if_there(item.netns, remove_inside)
 
 
-def _make_pair(wanted: Endpoint) -> None:
+def _create_pair(wanted: Endpoint) -> None:
     with opened(wanted.netns) as fd:
         if is_own(fd):
-            # No container lives here, whoever asks for it and whatever a peer says.
-            raise ObjectConflict(f"{wanted.netns} is the network namespace of this host itself")
+            # Never attach the host's own namespace, regardless of where the request came from.
+            raise ObjectConflict(f"{wanted.netns} is the host's own network namespace")
         changes.add_veth(
             wanted.host_ifname, wanted.ifname, fd, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX
         )
 
 
-def _set_up_inner_end(wanted: Endpoint) -> None:
-    """Set what the inner end needs beside addresses and routes. Runs in its namespace."""
+def _configure_container_end(wanted: Endpoint) -> None:
+    """Configure the container end, except for addresses and routes. Runs in its namespace."""
     link = find_created(wanted.ifname)
     address_list.write(link, address_list.ours(link))
     if link.mtu != wanted.mtu:
         changes.set_link(link.index, mtu=wanted.mtu)
     if not link.is_up or link.mtu != wanted.mtu:
-        # IPv6 may be enabled in a container that never asked for it. Below an MTU of 1280 it loses its settings.
+        # IPv6 may be enabled even if the container does not use it. An MTU below 1280 resets its IPv6 settings.
         ipv6.refuse_router_advertisements(wanted.ifname)
 
 
-def _observe_inner_end(netns: str, ifname: str, outer_index: int) -> InnerEnd | None:
-    """Return the inner end of a pair; None when it is gone. Raises: OSError."""
+def _observe_container_end(netns: str, ifname: str, host_index: int) -> ContainerEnd | None:
+    """Return the container end of a pair; None when it is gone. Raises: OSError."""
 
-    def look() -> InnerEnd | None:
+    def read() -> ContainerEnd | None:
         link = find(ifname)
-        if link is None or link.peer != outer_index:
+        if link is None or link.peer != host_index:
             return None
         cidrs, has_list = address_list.ours(link), address_list.is_there(link)
         families = (socket.AF_INET, socket.AF_INET6) if any(":" in cidr for cidr in cidrs) else (socket.AF_INET,)
-        found = [route for family in families for route in routes(family, link.index)]
-        ours = tuple((str(route.destination), route.gateway) for route in found if route.protocol == RTPROT_WEAVE)
-        has_route = any(route.destination == MULTICAST and route.protocol == RTPROT_STATIC for route in found)
-        return InnerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits_of(link))
+        all_routes = [route for family in families for route in routes(family, link.index)]
+        ours = tuple((str(route.destination), route.gateway) for route in all_routes if route.protocol == RTPROT_WEAVE)
+        has_route = any(route.destination == MULTICAST and route.protocol == RTPROT_STATIC for route in all_routes)
+        return ContainerEnd(link.mac, link.mtu, link.is_up, cidrs, has_list, has_route, ours, limits_of(link))
 
     try:
-        return run_in(netns, look)
+        return run_in(netns, read)
     except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
-        # The namespace is gone, or something else is at its path: the pair is gone, too. Any other error, such as too
-        # many open files, says nothing about the pair, and a working pair must not be taken for lost.
+        # The namespace is gone, and the pair with it. Other errors, such as EMFILE, must not make a working pair read
+        # deleted.
         return None
 
 

@@ -1,13 +1,13 @@
-"""The port at which containers reach the name server: a veth pair into a network namespace of its own.
+"""The bridge port through which containers reach the DNS server: a veth pair into a dedicated network namespace.
 
     container ── from_container ──▶ [ 169.254.53.53, sockets ] ── from_names ──▶ container
 
-Neither the host's firewall nor its port 53 nor Docker's bridge is on that way. The programs lead each packet for these
-addresses to the port of their own host, so all hosts can have the same addresses and the same MAC address. The port
-belongs to the bridge only for the server's own ARP requests, and to hear of addresses that have moved.
+This path avoids the host's firewall, its port 53 and Docker's bridge. The eBPF programs redirect packets for the DNS
+addresses to the local port, so all hosts can use the same IP and MAC addresses. The port is attached to the bridge only
+to send ARP requests and to receive gratuitous ARP.
 
-The name server's process lives in the host's namespace, from which it asks others. Only its sockets are made here. They
-keep the namespace alive, so it needs no file, and ends with the name server.
+The DNS server runs in the host's namespace, from which it queries upstream servers. Only its listening sockets are
+created in this namespace. They keep it alive, so it needs no bind mount and disappears when the server exits.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ SIOCGSKNS = 0x894C
 
 
 class Namespace:
-    """The name server's network namespace, created when it is first needed. Any thread may use it."""
+    """The DNS server's network namespace, created when it is first needed. Thread-safe."""
 
     def __init__(self) -> None:
         self._fd: int | None = None
         self._lock = threading.Lock()
 
     def adopt(self, inside: socket.socket) -> None:
-        """Use the namespace of an earlier name server's socket. Raises: OSError."""
+        """Use the namespace of an earlier DNS server's socket. Raises: OSError."""
         assert self._fd is None, "it was not needed yet"
         self._fd = fcntl.ioctl(inside, SIOCGSKNS)
 
@@ -53,7 +53,7 @@ class Namespace:
         """Return its descriptor. Raises: OSError."""
         with self._lock:
             if self._fd is None:
-                # This thread stays in the new namespace, and ends there.
+                # This thread stays in the new namespace, until it exits.
                 with ThreadPoolExecutor(1, "netns") as helper:
                     self._fd = helper.submit(_enter_new_namespace).result()
             return self._fd
@@ -63,14 +63,14 @@ class Namespace:
         return run_in(f"/proc/self/fd/{self.fileno()}", action)
 
     def close(self) -> None:
-        """Let go of it. It lasts as long as a socket in it."""
+        """Close the descriptor. The namespace lives on while it has sockets."""
         if self._fd is not None:
             os.close(self._fd)
             self._fd = None
 
 
 def observe(link: Interface | None, namespace: Namespace, programs: Programs) -> DnsPort | None:
-    """Return the port as it is; None if it lacks anything, or leads to another namespace. Raises: OSError."""
+    """Return the port's state; None if it is incomplete or connects to another namespace. Raises: OSError."""
     if link is None or not link.is_up or programs.name_server() != link.index:
         return None
     master = find_by_index(link.master) if link.master else None
@@ -84,7 +84,7 @@ def ensure(wanted: DnsPort, namespace: Namespace, programs: Programs) -> None:
     """Create or repair the port. Raises: ObjectConflict, OSError."""
     bridge, link = find_bridge(wanted.bridge), find(wanted.name)
     if link is not None and not is_port(link):
-        raise ObjectConflict(f"{wanted.name} exists and is not ours")
+        raise ObjectConflict(f"{wanted.name} exists but was not created by weave")
     if link is not None and (link.mtu != wanted.mtu or namespace.run(_addresses) != wanted.addresses):
         delete(link.index)
         link = None
@@ -101,13 +101,13 @@ def ensure(wanted: DnsPort, namespace: Namespace, programs: Programs) -> None:
 
 
 def is_port(link: Interface) -> bool:
-    """Say whether an interface with the port's name can be ours."""
+    """Return whether an interface with the port's name can be ours."""
     return link.kind == "veth"
 
 
 def _enter_new_namespace() -> int:
     syscall.unshare(CLONE_NEWNET)
-    # Without any local route, the kernel takes a socket's address for a broadcast one, and does not send from it.
+    # Without a local route, the kernel treats a socket's address as a broadcast address and does not send from it.
     changes.set_link(index_of("lo"), state="up")
     return os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
 
@@ -124,8 +124,7 @@ def _addresses() -> tuple[str, ...]:
 
 
 def _set_up(hosts: tuple[str, ...]) -> None:
-    """Set up the inner end, on whose link the containers of all subnets are. The addresses come last: they show that
-    it is complete."""
+    """Configure the namespace end, with all subnets on-link. Addresses come last, because they mark it as complete."""
     index, has_ipv6 = index_of(INNER), any(":" in host for host in hosts)
     if has_ipv6:
         ipv6.omit_link_local_address(INNER)
@@ -133,7 +132,7 @@ def _set_up(hosts: tuple[str, ...]) -> None:
     else:
         ipv6.disable(INNER)
     changes.set_link(index, state="up")
-    for everything in ("0.0.0.0/0", "::/0") if has_ipv6 else ("0.0.0.0/0",):
-        changes.add_route(index, everything)
+    for default in ("0.0.0.0/0", "::/0") if has_ipv6 else ("0.0.0.0/0",):
+        changes.add_route(index, default)
     for host in hosts:
         changes.add_address(index, host, ipv6.NO_DAD if ":" in host else 0)

@@ -1,10 +1,11 @@
-"""Duplicate address detection: asks the containers' network whether anybody uses an address, before it is assigned.
+"""Duplicate address detection: probes the container network for an address before it is assigned.
 
-The agent calls `Prober.ask`, waits on `fileno`, and gets the answers from `read`.
+The agent calls `Prober.ask`, polls `fileno`, and collects the replies with `read`.
 
-The requests leave from the bridge, in the host's network namespace. They have no sender address, so they change no
-caches, and Linux answers them only for its own addresses, never as a proxy. Answers go to the bridge's MAC address
-(ARP) or to all nodes (neighbour discovery). Source: RFC 5227 §2.1.1, RFC 4862 §5.4.2.
+Probes are sent from the bridge with an unspecified source address. They therefore update no neighbour caches, and Linux
+replies only for its own addresses, never as a proxy. Replies go to the bridge's MAC address (ARP) or to all nodes
+(NDP).
+Source: RFC 5227 §2.1.1, RFC 4862 §5.4.2.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from datapath.devices.gratuitous_arp import ETHERTYPE_ARP, ETHERTYPE_IPV6, HOP_L
 
 SOLICITATION, ADVERTISEMENT = 135, 136
 ARP_REPLY = 2
-"""The ARP operation of an answer."""
+"""The ARP operation of a reply."""
 RECEIVE_SIZE = 256
-"""Buffer size in bytes; both kinds of answers fit."""
+"""Buffer size in bytes; both kinds of replies fit."""
 READS_MAX = 512
-"""Answers read in one call; the others wait for the next."""
+"""Maximum replies read in one call."""
 SO_ATTACH_FILTER = 26
 ARP_REPLIES = ((0x28, 0, 0, 20), (0x15, 0, 1, ARP_REPLY), (0x06, 0, 0, RECEIVE_SIZE), (0x06, 0, 0, 0))
 """Socket filter in classic BPF: load two bytes, compare them, accept or drop. Without it, every ARP request on the
@@ -40,8 +41,8 @@ Ip = ipaddress.IPv4Address | ipaddress.IPv6Address
 
 
 class Prober:
-    """Sends requests from one bridge and reads the answers. Its sockets are opened at the first request, and again when
-    the bridge was created anew."""
+    """Sends probes from one bridge and reads the replies. Sockets are opened on first use, and reopened if the bridge
+    is recreated."""
 
     def __init__(self, bridge: str) -> None:
         self._bridge = bridge
@@ -51,7 +52,7 @@ class Prober:
         self._mac = b""
 
     def fileno(self) -> int:
-        """Return a descriptor that is readable when there are answers."""
+        """Return a descriptor that is readable when there are replies."""
         return self._epoll.fileno()
 
     def close(self) -> None:
@@ -69,41 +70,41 @@ class Prober:
             self._sockets[kind].send(probe(self._mac, address))
 
     def read(self) -> Iterator[tuple[Ip, str]]:
-        """Yield address and MAC address of each answer that has arrived; invalid answers are skipped."""
-        for kind, source in tuple(self._sockets.items()):
+        """Yield address and MAC address of each reply that has arrived; invalid replies are skipped."""
+        for kind, sock in tuple(self._sockets.items()):
             for _ in range(READS_MAX):
                 try:
-                    frame = source.recv(RECEIVE_SIZE)
+                    frame = sock.recv(RECEIVE_SIZE)
                 except OSError:
-                    # There are no more answers, or the bridge is gone.
+                    # There are no more replies, or the bridge is gone.
                     break
-                found = parse(kind, frame)
-                if found is not None:
-                    yield found
+                reply = parse(kind, frame)
+                if reply is not None:
+                    yield reply
 
     def _open(self) -> None:
         self._index = socket.if_nametoindex(self._bridge)
         for kind, program in ((ETHERTYPE_ARP, ARP_REPLIES), (ETHERTYPE_IPV6, ADVERTISEMENTS)):
-            one = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
-            self._sockets[kind] = one
-            _filter(one, program)
-            one.bind((self._bridge, kind))
-            self._mac = one.getsockname()[4]
-            self._epoll.register(one.fileno(), select.EPOLLIN)
+            sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW | socket.SOCK_NONBLOCK, 0)
+            self._sockets[kind] = sock
+            _filter(sock, program)
+            sock.bind((self._bridge, kind))
+            self._mac = sock.getsockname()[4]
+            self._epoll.register(sock.fileno(), select.EPOLLIN)
 
     def _close_sockets(self) -> None:
-        for one in self._sockets.values():
-            one.close()
+        for sock in self._sockets.values():
+            sock.close()
         self._sockets.clear()
         self._index = 0
 
 
 def probe(mac: bytes, address: Ip) -> bytes:
-    """Return the frame that asks who has an address."""
+    """Return an ARP probe or a neighbour solicitation for an address."""
     if isinstance(address, ipaddress.IPv4Address):
         ethernet = b"\xff" * 6 + mac + struct.pack("!H", ETHERTYPE_ARP)
         return ethernet + struct.pack("!HHBBH6s4s6s4s", 1, 0x0800, 6, 4, 1, mac, bytes(4), bytes(6), address.packed)
-    # Send to the multicast group of all nodes whose address has the same last 24 bits (RFC 4291 §2.7.1).
+    # The solicited-node multicast group (RFC 4291 §2.7.1).
     group = bytes.fromhex("ff0200000000000000000001ff") + address.packed[-3:]
     message = struct.pack("!BBHI", SOLICITATION, 0, 0, 0) + address.packed
     pseudo = bytes(16) + group + struct.pack("!II", len(message), ICMPV6)
@@ -113,7 +114,7 @@ def probe(mac: bytes, address: Ip) -> bytes:
 
 
 def parse(kind: int, frame: bytes) -> tuple[Ip, str] | None:
-    """Return address and MAC address of an answer; None for any other frame."""
+    """Return address and MAC address of a reply; None for any other frame."""
     mac = frame[6:12].hex(":")
     if kind == ETHERTYPE_ARP and len(frame) >= 42 and frame[20:22] == b"\x00\x02":
         return ipaddress.IPv4Address(frame[28:32]), mac
@@ -122,7 +123,7 @@ def parse(kind: int, frame: bytes) -> tuple[Ip, str] | None:
     return None
 
 
-def _filter(one: socket.socket, program: tuple[tuple[int, int, int, int], ...]) -> None:
+def _filter(sock: socket.socket, program: tuple[tuple[int, int, int, int], ...]) -> None:
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in program))
     # The kernel copies the program, so the buffer may be freed afterwards.
-    one.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", len(program), ctypes.addressof(code)))
+    sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", len(program), ctypes.addressof(code)))

@@ -1,10 +1,7 @@
-"""The exposed addresses of this host: addresses in the containers' network that the bridge has.
+"""The host's own addresses in the container network, which `weave expose` adds to the bridge and `weave hide` removes.
 
-The driver calls `ensure` and `remove` for `weave expose` and `weave hide`, and `observe` to read them back.
-
-Only our own addresses are reported. IPv4 addresses of ours have a label. IPv6 addresses have no labels, so ours are
-recognised by the flag that skips duplicate address detection, which people do not set by hand. Addresses that people
-have added themselves stay.
+Only our addresses are observed, so manually added ones are kept. Our IPv4 addresses have a label. IPv6 has no labels,
+so those are recognised by IFA_F_NODAD, which administrators rarely set.
 """
 
 from __future__ import annotations
@@ -27,7 +24,7 @@ LABEL_SIZE_MAX = 15
 
 
 def label_of(bridge: str) -> str:
-    """Return the label of our addresses. The kernel demands that it begins with the device's name."""
+    """Return the label of our addresses. The kernel requires it to begin with the device's name."""
     return f"{bridge}:expose"[:LABEL_SIZE_MAX]
 
 
@@ -43,11 +40,11 @@ def ensure(wanted: BridgeAddress) -> None:
     link = find_bridge(wanted.bridge)
     if not link.is_up:
         raise OSError(errno.ENETDOWN, f"bridge {wanted.bridge} is down")
-    # Without this, the kernel removes all addresses of a subnet together with the first one.
+    # Otherwise, removing the primary address also removes the subnet's secondary addresses.
     set_ipv4_sysctl(wanted.bridge, "promote_secondaries", "1")
     for item in addresses(link.index):
         if item.cidr == wanted.cidr and not _is_ours(item, wanted.bridge):
-            # Somebody has added this address by hand. Replace it by ours, so that `weave hide` can remove it.
+            # This address was added manually. Replace it with ours, so that `weave hide` can remove it.
             changes.remove_address(link.index, wanted.cidr)
     flags, label = 0, label_of(wanted.bridge)
     if ipaddress.ip_interface(wanted.cidr).version == 6:
@@ -59,7 +56,7 @@ def ensure(wanted: BridgeAddress) -> None:
 
 
 def remove(item: BridgeAddress) -> bool:
-    """Remove an address from the bridge; say whether it was there. Raises: OSError."""
+    """Remove an address from the bridge; return whether it existed. Raises: OSError."""
     link = find(item.bridge)
     if link is None:
         return False
@@ -73,7 +70,7 @@ def remove(item: BridgeAddress) -> bool:
 
 
 def _is_ours(item: IpAddress, bridge: str) -> bool:
-    """Say whether we have added an address."""
+    """Return whether we have added an address."""
     if item.scope != SCOPE_UNIVERSE:
         return False
     return bool(item.flags & ipv6.NO_DAD) if item.label is None else item.label == label_of(bridge)

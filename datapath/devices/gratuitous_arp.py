@@ -1,7 +1,7 @@
-"""Gratuitous ARP, and its IPv6 counterpart: tells all hosts on a network which MAC address an IP address has now.
+"""Sends gratuitous ARP and unsolicited neighbour advertisements.
 
-`announce` is called when a container gets an address or moves, so that others find it at once instead of using old
-entries in their caches.
+`announce` is called when a container gets an address or moves, so that stale neighbour cache entries are updated at
+once.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _closing = ThreadPoolExecutor(CLOSING_MAX, "announce")
 def announce(ifname: str, mac: str, addresses: tuple[str, ...]) -> None:
     """Announce addresses from an interface in the calling thread's network namespace. Raises: OSError."""
     own = bytes.fromhex(mac.replace(":", ""))
-    # With protocol 0 the socket receives nothing. Otherwise the kernel would wait for all processors to create it.
+    # With protocol 0 the socket receives nothing. Otherwise the kernel would wait for an RCU grace period to create it.
     sender = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     try:
         for cidr in addresses:
@@ -39,7 +39,7 @@ def announce(ifname: str, mac: str, addresses: tuple[str, ...]) -> None:
             for _ in range(ANNOUNCEMENTS):
                 sender.sendto(frame, (ifname, int.from_bytes(frame[12:14], "big")))
     finally:
-        # Closing always waits for all processors, some 15 ms, so do it in the background.
+        # Closing always waits for an RCU grace period, about 15 ms, so do it in the background.
         _closing.submit(sender.close)
 
 

@@ -1,7 +1,7 @@
-"""The host's two main devices: the bridge `weave`, and the VXLAN device (overlay port) that is a port of it.
+"""The host's two main devices: the bridge `weave`, and the VXLAN device attached to it (the overlay port).
 
-The driver calls `observe_…` to read a device, `ensure_…` to create or repair it, and `remove` to delete it. The helpers
-for new interfaces and for deletion serve the other modules of this package as well.
+The driver calls `observe_…` to read a device, `ensure_…` to create or repair it, and `remove` to delete it. Other
+modules share the helpers for finding and deleting links.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ IFLA_VXLAN_PORT, IFLA_VXLAN_COLLECT_METADATA, IFLA_BR_MCAST_SNOOPING = 15, 25, 2
 
 
 class ObjectConflict(Exception):
-    """An object cannot be created or removed because something that is not ours is in the way; the text says what."""
+    """A foreign object prevents creating or removing one of ours. The message names it."""
 
 
 def find_created(name: str) -> Interface:
-    """Return an interface that was just created. Raises: OSError; ENODEV when somebody has deleted it already."""
+    """Return an interface that was just created. Raises: OSError; ENODEV if it was already deleted."""
     link = find(name)
     if link is None:
-        raise OSError(errno.ENODEV, f"{name} was deleted by somebody else the moment after it was made")
+        raise OSError(errno.ENODEV, f"{name} was deleted by another program right after it was created")
     return link
 
 
@@ -36,12 +36,12 @@ def find_bridge(name: str) -> Interface:
     """Return our bridge. Raises: OSError; ENODEV when there is none."""
     link = find(name)
     if link is None or link.kind != "bridge":
-        raise OSError(errno.ENODEV, f"no bridge {name}")
+        raise OSError(errno.ENODEV, f"bridge {name} does not exist")
     return link
 
 
 def observe_bridge(link: Interface | None) -> Bridge | None:
-    """Return our bridge as it is; None while it is down or accepts router advertisements."""
+    """Return the state of our bridge; None while it is down or accepts router advertisements."""
     if link is None or not is_bridge(link) or not link.is_up or ipv6.accepts_router_advertisements(link.name):
         return None
     return Bridge(link.name, link.mac, link.mtu)
@@ -51,7 +51,7 @@ def ensure_bridge(wanted: Bridge, programs: Programs) -> None:
     """Create or repair the bridge. Raises: ObjectConflict, OSError."""
     link = find(wanted.name)
     if link is not None and not is_bridge(link):
-        raise ObjectConflict(f"{wanted.name} is a device of kind {link.kind or 'hardware'}, not a bridge")
+        raise ObjectConflict(f"{wanted.name} is a {link.kind or 'physical'} device, not a bridge")
     if link is None:
         changes.add_link(wanted.name, "bridge", br_mcast_snooping=0, br_stp_state=0, br_forward_delay=0)
         link = find_created(wanted.name)
@@ -70,7 +70,7 @@ def ensure_bridge(wanted: Bridge, programs: Programs) -> None:
 
 
 def observe_port(link: Interface | None, programs: Programs) -> VxlanPort | None:
-    """Return the overlay port as it is; None while it is down, or lacks a program or knowledge of its bridge."""
+    """Return the overlay port's state; None while it is down, or if a program is missing or has the wrong bridge."""
     if link is None or not is_overlay(link) or not link.is_up:
         return None
     index = link.index
@@ -90,7 +90,7 @@ def ensure_port(wanted: VxlanPort, programs: Programs) -> None:
     """
     link = find(wanted.name)
     if link is not None and (not is_overlay(link) or vxlan_port(link) != wanted.port):
-        raise ObjectConflict(f"{wanted.name} exists and is not our overlay device")
+        raise ObjectConflict(f"{wanted.name} exists and is not weave's VXLAN device")
     bridge = find_bridge(wanted.bridge)
     if link is None:
         create_overlay(wanted.name, wanted.port)
@@ -114,12 +114,12 @@ def create_overlay(name: str, port: int) -> None:
 
 
 def remove(name: str, is_ours: Callable[[Interface], bool]) -> bool:
-    """Delete a device of ours; say whether it was there. Raises: ObjectConflict, OSError."""
+    """Delete one of our devices; return whether it existed. Raises: ObjectConflict, OSError."""
     link = find(name)
     if link is None:
         return False
     if not is_ours(link):
-        raise ObjectConflict(f"{name} exists and is not ours")
+        raise ObjectConflict(f"{name} exists but was not created by weave")
     delete(link.index)
     return True
 
@@ -134,12 +134,13 @@ def delete(index: int) -> None:
 
 
 def is_bridge(link: Interface) -> bool:
-    """Say whether a link is a bridge."""
+    """Return whether a link is a bridge."""
     return link.kind == "bridge"
 
 
 def is_overlay(link: Interface) -> bool:
-    """Say whether a link is a VXLAN device such as ours, which takes the remote address from each packet's metadata."""
+    """Return whether a link is a VXLAN device such as ours, which takes the remote address from each packet's
+    metadata."""
     return link.kind == "vxlan" and bool(link.number(IFLA_VXLAN_COLLECT_METADATA))
 
 

@@ -38,17 +38,17 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 @dataclass(frozen=True, slots=True)
 class Interface:
-    """An interface as it was when it was read."""
+    """A snapshot of a link."""
 
     index: int
-    """Its number in its namespace."""
+    """The ifindex in its namespace."""
     name: str
     flags: int
     """`IFF_UP` and so on."""
     kind: str
-    """`veth`, `bridge` and so on; empty for hardware."""
+    """`veth`, `bridge` and so on; empty for a physical device."""
     alias: str
-    """A text that any program can set (`ifalias`); empty if there is none."""
+    """`ifalias`, which any program can set; may be empty."""
     mac: str
     """MAC address; empty if it has none."""
     mtu: int
@@ -57,15 +57,15 @@ class Interface:
     peer: int
     """Index of the other end of a veth pair, in that end's namespace; 0 if there is none."""
     queue: int
-    """Limit on the frames that wait to be sent."""
+    """The transmit queue length (`txqueuelen`)."""
     port_state: int | None
-    """Its state as a port of a bridge, see `linux/if_bridge.h`; None if it is none."""
+    """The STP state (`BR_STATE_*`); None if it is not a bridge port."""
     settings: Mapping[int, bytes]
-    """Settings that only its kind has, by attribute."""
+    """Kind-specific attributes (IFLA_INFO_DATA), by type."""
 
     @property
     def is_up(self) -> bool:
-        """Whether it was set up; it may still lack a carrier."""
+        """The administrative state; the link may still have no carrier."""
         return bool(self.flags & IFF_UP)
 
     @property
@@ -99,13 +99,13 @@ class Route:
 
     destination: Network
     index: int
-    """Index of the interface; 0 when it has several."""
+    """Index of the egress interface; 0 for a multipath route."""
     table: int
     """Number of the routing table."""
     gateway: str
     """Address of the gateway; empty if there is none, or one of the other family."""
     protocol: int
-    """Number of who made it, as in `/etc/iproute2/rt_protos`."""
+    """The routing protocol, as in `/etc/iproute2/rt_protos`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -138,11 +138,11 @@ def index_of(name: str) -> int:
         return socket.if_nametoindex(name)
     except OSError as error:
         # This exception has no errno.
-        raise OSError(errno.ENODEV, f"there is no interface {name}") from error
+        raise OSError(errno.ENODEV, f"interface {name} does not exist") from error
 
 
 def is_there(index: int) -> bool:
-    """Say whether there is an interface with this index."""
+    """Return whether there is an interface with this index."""
     try:
         return bool(socket.if_indextoname(index))
     except OSError as error:
@@ -158,10 +158,10 @@ def interfaces(*, master: int = 0, kind: str = "") -> tuple[Interface, ...]:
         head += attribute(IFLA_MASTER, struct.pack("=I", master))
     if kind:
         head += attribute(IFLA_LINKINFO, attribute(IFLA_INFO_KIND, kind.encode() + b"\0"))
-    found = client.dump(socket.NETLINK_ROUTE, RTM_GETLINK, head + WITHOUT_STATISTICS)
-    by_index = {link.index: link for link in map(parse, found.bodies)}
-    # A list of several attempts may contain deleted interfaces, which must not be taken for existing ones.
-    return tuple(link for link in by_index.values() if found.is_consistent or is_there(link.index))
+    dump = client.dump(socket.NETLINK_ROUTE, RTM_GETLINK, head + WITHOUT_STATISTICS)
+    by_index = {link.index: link for link in map(parse, dump.bodies)}
+    # An inconsistent dump may contain deleted interfaces.
+    return tuple(link for link in by_index.values() if dump.is_consistent or is_there(link.index))
 
 
 def addresses(index: int = 0) -> tuple[IpAddress, ...]:

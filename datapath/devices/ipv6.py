@@ -1,8 +1,7 @@
-"""IPv6 settings of one interface in this thread's network namespace.
+"""Per-interface IPv6 sysctls in the calling thread's network namespace.
 
-The modules that create interfaces call this: `enable` before an interface gets IPv6 addresses, `disable` where it must
-have none, and `refuse_router_advertisements` on all. Every function first checks whether the settings exist, because a
-kernel may have no IPv6, and a container may have it disabled.
+Call `enable` before adding IPv6 addresses, `disable` on interfaces that must have none, and
+`refuse_router_advertisements` on all. The sysctls are missing if the kernel has no IPv6 or the MTU is below 1280.
 """
 
 from __future__ import annotations
@@ -12,33 +11,32 @@ from pathlib import Path
 
 SETTINGS = Path("/proc/sys/net/ipv6/conf")
 NO_DAD = 0x02
-"""`IFA_F_NODAD`: skip the kernel's duplicate address detection, so that an address is usable at once. The ring gives it
-to one container only. Detection would not find a duplicate on the other side of a partition, and would delay every
-start by a second."""
+"""`IFA_F_NODAD`: skip duplicate address detection, so that an address is usable immediately. The ring allocates each
+address only once. DAD would miss a duplicate across a partition, and delay every container start by a second."""
 
 
 def refuse_router_advertisements(ifname: str) -> None:
-    """Ignore router advertisements, because any container could change the routes of all others and of the host by one.
+    """Ignore router advertisements, with which any container could hijack the routes of its neighbours.
 
-    Source: CVE-2020-10749 and CVE-2020-11091, of which Weave Net 2.6.3 says to set `accept_ra`. Raises: OSError.
+    Source: CVE-2020-10749 and CVE-2020-11091, which Weave Net 2.6.3 fixed the same way. Raises: OSError.
     """
     if accepts_router_advertisements(ifname):
         _set(ifname, "accept_ra", "0")
 
 
 def accepts_router_advertisements(ifname: str) -> bool:
-    """Say whether router advertisements can change addresses or routes. Raises: OSError."""
+    """Return whether router advertisements can change addresses or routes. Raises: OSError."""
     return (SETTINGS / ifname).exists() and _get(ifname, "accept_ra") != "0"
 
 
 def disable(ifname: str) -> None:
-    """Disable IPv6, so that the interface gives itself no address. Raises: OSError."""
+    """Disable IPv6, so that the interface gets no link-local address. Raises: OSError."""
     if (SETTINGS / ifname).exists():
         _set(ifname, "disable_ipv6", "1")
 
 
 def omit_link_local_address(ifname: str) -> None:
-    """Keep an interface from giving itself an address when it comes up. Raises: OSError."""
+    """Stop an interface from generating a link-local address when it comes up. Raises: OSError."""
     _set(ifname, "addr_gen_mode", "1")
 
 
@@ -49,7 +47,7 @@ def enable(ifname: str) -> None:
     whenever the interface goes down, unlike those of IPv4.
     """
     if not (SETTINGS / ifname).exists():
-        raise OSError(errno.EAFNOSUPPORT, f"there is no IPv6 on {ifname}")
+        raise OSError(errno.EAFNOSUPPORT, f"IPv6 is unavailable on {ifname}")
     refuse_router_advertisements(ifname)
     _set(ifname, "keep_addr_on_down", "1")
     if _get(ifname, "disable_ipv6") != "0":

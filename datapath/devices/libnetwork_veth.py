@@ -1,9 +1,8 @@
-"""Veth pairs for Docker networks: Docker's libnetwork moves the inner end into a container and sets its addresses.
+"""Veth pairs for Docker networks. Docker's libnetwork moves the container end into a container and configures it.
 
-The plugin asks for such pairs (`LibnetworkVeth`), and the driver calls `observe`, `ensure` and `remove` for them. Only
-the outer end, in the bridge, is ours. Its alias contains everything that must be known later, because nobody tells
-where the inner end is: it may be in any namespace, or on its way there. When that namespace ends, the kernel deletes
-the pair.
+The Docker plugin requests these pairs (`LibnetworkVeth`). We manage only the host end. Its alias records the whole
+configuration, because libnetwork does not report which namespace the container end is in. The kernel deletes the pair
+together with that namespace.
 """
 
 from __future__ import annotations
@@ -24,25 +23,25 @@ ALIAS = re.compile(r"weave-handed:([^/]+)/([^/@]+)>([^/@]+)@([0-9a-f:]{17})=(\S*
 
 
 def observe(link: Interface, bridge_index: int | None, programs: Programs) -> LibnetworkVeth | None:
-    """Return the pair of an outer end; None if it is not ours, or was moved to another bridge."""
-    found = ALIAS.fullmatch(link.alias)
-    if found is None or link.kind != "veth" or link.master not in (0, bridge_index):
+    """Return the pair of a host end; None if it is not ours, or was moved to another bridge."""
+    match = ALIAS.fullmatch(link.alias)
+    if match is None or link.kind != "veth" or link.master not in (0, bridge_index):
         return None
-    container, ifname, inner, mac, addresses = found.groups()
-    is_plugged = bool(link.master) and link.is_up
-    is_whole = is_plugged and tc_filters.has_container_programs(link.index, programs.fds)
+    container, ifname, inner, mac, addresses = match.groups()
+    is_on_bridge = bool(link.master) and link.is_up
+    is_whole = is_on_bridge and tc_filters.has_container_programs(link.index, programs.fds)
     cidrs = tuple(addresses.split(",")) if addresses else ()
-    inside = programs.membership(link.index)
-    return LibnetworkVeth(container, ifname, link.name, inner, mac, link.mtu, cidrs, is_whole, inside)
+    membership = programs.membership(link.index)
+    return LibnetworkVeth(container, ifname, link.name, inner, mac, link.mtu, cidrs, is_whole, membership)
 
 
 def is_ours(link: Interface) -> bool:
-    """Say whether an interface is the outer end of such a pair."""
+    """Return whether an interface is the host end of such a pair."""
     return link.kind == "veth" and ALIAS.fullmatch(link.alias) is not None
 
 
 def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
-    """Create a pair with both ends in this namespace and the inner one down, or repair its outer end.
+    """Create a pair with both ends in this namespace and the container end down, or repair its host end.
 
     Raises: ObjectConflict, OSError.
     """
@@ -50,8 +49,8 @@ def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
     link = find(wanted.host_ifname)
     if link is not None and not is_ours(link):
         if link.alias:
-            raise ObjectConflict(f"{wanted.host_ifname} exists and is not ours")
-        # An agent died while it created this pair, so nobody knows of it yet.
+            raise ObjectConflict(f"{wanted.host_ifname} exists but was not created by weave")
+        # An agent crashed while creating this pair, so Docker has not seen it yet.
         delete(link.index)
         link = None
     inner: int | None = None
@@ -67,7 +66,7 @@ def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
     changes.attach_container_programs(index, programs.fds)
     if link.master != master.index:
         changes.set_link(index, master=master.index)
-    # As in `endpoints`: our programs redirect unicast past the bridge, so it would forget where the container is.
+    # Our programs redirect unicast past the bridge, so a learned FDB entry would expire.
     changes.set_fdb_entry(index, wanted.mac)
     if not link.is_up:
         changes.set_link(index, state="up")
@@ -76,25 +75,25 @@ def ensure(wanted: LibnetworkVeth, bridge: str, programs: Programs) -> None:
 
 
 def remove(host_ifname: str, programs: Programs) -> bool:
-    """Delete a pair; say whether it was there. Raises: ObjectConflict, OSError."""
+    """Delete a pair; return whether it existed. Raises: ObjectConflict, OSError."""
     link = find(host_ifname)
     if link is None:
         return False
     if not is_ours(link):
-        raise ObjectConflict(f"{host_ifname} exists and is not ours")
+        raise ObjectConflict(f"{host_ifname} exists but was not created by weave")
     programs.forget_interface(link.index)
     delete(link.index)
     return True
 
 
 def _create(wanted: LibnetworkVeth) -> int:
-    """Create a pair; return the index of its inner end."""
+    """Create a pair; return the index of its container end."""
     changes.add_veth(wanted.host_ifname, wanted.inner_ifname, mac=wanted.mac, mtu=wanted.mtu, gso_size_max=GSO_SIZE_MAX)
     return find_created(wanted.inner_ifname).index
 
 
 def _announce(outer: int, inner: int, wanted: LibnetworkVeth) -> None:
-    """Announce the addresses from the inner end while it is still in this namespace."""
+    """Announce the addresses from the container end while it is still in this namespace."""
     # Disable IPv6 first, or the interface would send packets of its own when it comes up.
     ipv6.disable(wanted.inner_ifname)
     changes.set_link(inner, state="up")

@@ -1,6 +1,6 @@
-"""Reads the host's routes: finds overlaps with the containers' address range, and the MTU on the way to other hosts.
+"""Inspects the host's routes for overlaps with the container address range, and for the underlay's addresses and MTU.
 
-The agent calls this at its start and when its neighbours change, and `weave doctor` on demand.
+The agent does this at startup and when its neighbours change, and `weave doctor` on demand.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from datapath.devices.interfaces import (
 )
 
 ANYWHERE = "198.51.100.1"
-"""An address that nobody has (RFC 5737), so its route is the default route."""
+"""A documentation address (RFC 5737), which matches only the default route."""
 ETHERNET_MTU = 1500
 OUR_ALIASES = "weave"
 """Prefix of all our aliases: on containers' interfaces, on the sleeve's device, and on links to other bridges."""
@@ -43,13 +43,13 @@ def overlapping_route(subnet: str, *, ignore_device: str) -> str | None:
     names = {link.index: link.name for link in interfaces()}
     inside = {item.index for item in addresses() if ipaddress.ip_interface(item.cidr).ip in wanted}
     for route in routes(socket.AF_INET if wanted.version == 4 else socket.AF_INET6):
-        found, device = route.destination, names.get(route.index, "")
-        if route.table != TABLE_MAIN or device == ignore_device or not wanted.overlaps(found):
+        destination, device = route.destination, names.get(route.index, "")
+        if route.table != TABLE_MAIN or device == ignore_device or not wanted.overlaps(destination):
             continue
         if route.gateway and ipaddress.ip_address(route.gateway) in wanted:
             inside.add(route.index)
-        if found.prefixlen >= wanted.prefixlen or (found.prefixlen and route.index in inside):
-            return f"{found} dev {device}"
+        if destination.prefixlen >= wanted.prefixlen or (destination.prefixlen and route.index in inside):
+            return f"{destination} dev {device}"
     return None
 
 
@@ -62,27 +62,27 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
     outward = {*used, egress_ifindex(ANYWHERE)}
     own = [item for item in addresses() if item.scope == SCOPE_UNIVERSE]
     own = [item for item in own if not (":" in item.cidr and item.flags & IFA_F_TEMPORARY)]
-    found = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
-    links = [link for link in found if link is not None and _may_lead_to_hosts(link, bridge)]
+    candidates = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
+    links = [link for link in candidates if link is not None and _may_be_uplink(link, bridge)]
     known = [link for link in links if link.index in outward or link.kind not in LOCAL_KINDS]
     cidrs = tuple(item.cidr for link in known for item in own if item.index == link.index)
     return cidrs, min((link.mtu for link in links if link.index in used), default=0)
 
 
 def underlay_mtu(peers: Iterable[str], *, ignore_device: str = "weave") -> int:
-    """Return the smallest MTU on the way to peers, in bytes, as far as this host knows it.
+    """Return the smallest MTU on the routes to peers, in bytes, as far as this host knows it.
 
     For peers given by name, the default route counts. Without a route to any peer, it is the smallest MTU of all links
     that have an address, and 1500 if there is none yet. The bridge (`ignore_device`) and our other devices do not
     count, because their MTU is computed from this one. Raises: OSError.
     """
-    links = {link.index: link for link in interfaces() if _may_lead_to_hosts(link, ignore_device)}
+    links = {link.index: link for link in interfaces() if _may_be_uplink(link, ignore_device)}
     hosts = list(dict.fromkeys(map(_host_of, peers))) or [ANYWHERE]
-    found = [links[index].mtu for index in map(egress_ifindex, hosts) if index in links]
-    if not found:
+    mtus = [links[index].mtu for index in map(egress_ifindex, hosts) if index in links]
+    if not mtus:
         addressed = {item.index: None for item in addresses() if item.scope == SCOPE_UNIVERSE}
-        found = [link.mtu for index, link in links.items() if index in addressed]
-    return min(found, default=ETHERNET_MTU)
+        mtus = [link.mtu for index, link in links.items() if index in addressed]
+    return min(mtus, default=ETHERNET_MTU)
 
 
 def _host_of(peer: str) -> str:
@@ -95,14 +95,14 @@ def _host_of(peer: str) -> str:
 
 
 def egress_ifindex(host: str) -> int:
-    """Return the index of the link that leads to an address; 0 without a route."""
+    """Return the index of the egress interface for an address; 0 without a route."""
     try:
         return route_to(host)[0]
     except OSError:
         return 0
 
 
-def _may_lead_to_hosts(link: Interface, bridge: str) -> bool:
-    """Say whether a link may lead to other hosts: it is up, not loopback, and not ours."""
+def _may_be_uplink(link: Interface, bridge: str) -> bool:
+    """Return whether a link may be an uplink: it is up, not loopback, and not ours."""
     is_ours = link.name == bridge or is_overlay(link) or link.alias.startswith(OUR_ALIASES)
     return link.is_up and not link.is_loopback and not is_ours

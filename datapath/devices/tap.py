@@ -1,9 +1,8 @@
-"""The TAP device `weave-sleeve`, through which our eBPF programs exchange frames with the sleeve's process.
+"""The TAP device `weave-sleeve`, through which our eBPF programs exchange frames with the sleeve process.
 
-The driver calls `ensure` to create the device before it starts the process, which then opens it
-(`datapath.sleeve.tap`). The device stays when the process dies; frames for it are lost then, as on an unplugged cable.
-It is no port of the bridge, because its frames are already addressed to a host (`bpf/weave.bpf.c`). Its alias contains
-the sleeve's UDP port.
+The driver creates the device before it starts the process, which then opens it (`datapath.sleeve.tap`). The device is
+persistent; while no process has it open, its frames are dropped. It is not a bridge port, because its frames are
+already addressed to a host (`bpf/weave.bpf.c`). Its alias records the sleeve's UDP port.
 """
 
 from __future__ import annotations
@@ -28,8 +27,7 @@ ALIAS_PREFIX = "weave:sleeve/"
 TAGS_SIZE = 12
 """Bytes that three VLAN tags add to a frame."""
 QUEUE_MAX = 1000
-"""Limit on the frames, of up to 64 KB, that wait for the sleeve's process; enough for some milliseconds of small
-ones."""
+"""The transmit queue length, in frames of up to 64 KB; a few milliseconds of small frames."""
 TUNSETIFF, TUNSETPERSIST = 0x400454CA, 0x400454CB
 IFF_TAP, IFF_NO_PI, IFF_VNET_HDR = 0x0002, 0x1000, 0x4000
 TUN_TYPE, TYPE_TAP = 3, 2
@@ -39,12 +37,12 @@ TUN_OWNER, ROOT = 1, bytes(4)
 
 
 def is_tap(link: Interface) -> bool:
-    """Say whether a link is a TAP device."""
+    """Return whether a link is a TAP device."""
     return link.kind == "tun" and link.number(TUN_TYPE) == TYPE_TAP
 
 
 def observe(link: Interface | None, programs: Programs) -> Tap | None:
-    """Return the device as it is; None while it is down or lacks its program, or if it is in a bridge."""
+    """Return the device's state; None while it is down or lacks its program, or if it is in a bridge."""
     if link is None or not is_tap(link) or not link.is_up or link.master:
         return None
     index = link.index
@@ -64,7 +62,7 @@ def ensure(wanted: Tap, programs: Programs) -> None:
     """
     link = find(wanted.name)
     if link is not None and not is_tap(link):
-        raise ObjectConflict(f"{wanted.name} is a device of kind {link.kind or 'hardware'}, not a TAP")
+        raise ObjectConflict(f"{wanted.name} is a {link.kind or 'physical'} device, not a TAP device")
     if link is None:
         _attach(wanted.name)
         link = find_created(wanted.name)
@@ -74,7 +72,7 @@ def ensure(wanted: Tap, programs: Programs) -> None:
         try:
             _attach(wanted.name)
         except OSError as error:
-            # The sleeve's process holds it, and gives it to root by itself.
+            # The sleeve process has the device open, and sets the owner itself.
             if error.errno != errno.EBUSY:
                 raise
     index = link.index
@@ -94,14 +92,14 @@ def ensure(wanted: Tap, programs: Programs) -> None:
 
 
 def set_down() -> None:
-    """Take the device down, because the host leaves the network; does nothing if there is none. Raises: OSError."""
+    """Bring the device down, if it exists, when the host leaves the network. Raises: OSError."""
     link = find(NAME)
     if link is not None and is_tap(link) and link.is_up:
         changes.set_link(link.index, state="down")
 
 
 def _attach(name: str) -> None:
-    """Make a TAP device in this thread's network namespace persistent and root's; create it if there is none.
+    """Make a TAP device in this thread's network namespace persistent and owned by root, creating it if needed.
 
     Raises: OSError.
     """
@@ -109,7 +107,7 @@ def _attach(name: str) -> None:
     try:
         fd = os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError) as error:
-        raise OSError(errno.EOPNOTSUPP, f"no {DEVICE}: load the module tun") from error
+        raise OSError(errno.EOPNOTSUPP, f"{DEVICE} does not exist: load the tun module") from error
     try:
         fcntl.ioctl(fd, TUNSETIFF, request)
         restrict_to_root(fd)

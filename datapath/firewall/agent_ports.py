@@ -1,17 +1,17 @@
-"""Keeps containers from the ports at which hosts join the network: the nftables table `weave-agent-ports`.
+"""Blocks containers from the agents' mesh and VXLAN ports: the nftables table `weave-agent-ports`.
 
-    input     Drops what containers send to these ports of this host, at any of its addresses.
-    forward   Drops what they send to these ports of known hosts. What stays among containers passes, because hosts may
-              be containers themselves (kind, Docker in Docker).
+    input     Drops packets from containers to these ports on any local address.
+    forward   Drops packets from containers to these ports on known hosts. Traffic between containers is exempt, because
+              hosts may be containers themselves (kind, Docker in Docker).
 
-Both see a packet after its destination was translated, so a service or a published port is no way around them.
+Both chains run after DNAT, so a service or a published port cannot bypass them.
 
-Containers are recognised by their bridge: ours, those with the names that Docker and Podman choose, and those that a
-runtime reports (`adapters.agent.runtimes.bridges`). A bridge stays in the table for as long as it exists, so the rules
-hold while its runtime is down.
+Containers are recognised by their bridge: ours, those with Docker's and Podman's default names, and those that a
+runtime reports (`adapters.agent.runtimes.bridges`). A bridge stays in the table while it exists, even if its runtime is
+down.
 
-A bridge over which hosts connect is left out. That is any bridge with a default route. A reported bridge may also be
-one that the administrator created, so it is left out as well if it has a port to the outside or routes to a known host.
+Uplink bridges are excluded: any bridge with a default route, and any reported bridge that has a non-veth port or routes
+to a known host, since the administrator may have created it.
 """
 
 from __future__ import annotations
@@ -57,17 +57,21 @@ def is_supported() -> bool:
 
 def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPortFirewall, ...]:
     """Return the rules, if there are any. Raises: OSError."""
-    found = rules.recall(_read, TABLE)
-    if found is None:
+    current = rules.recall(_read, TABLE)
+    if current is None:
         return ()
-    table, guarded = found
-    return (table if guarded == _to_guard(bridges, guarded, table.peers) else replace(table, is_whole=False),)
+    table, filtered = current
+    return (
+        table if filtered == _bridges_to_filter(bridges, filtered, table.peers) else replace(table, is_whole=False),
+    )
 
 
 def ensure(wanted: AgentPortFirewall, bridges: ContainerBridges, rules: NftablesCache) -> None:
     """Replace the table in one transaction. Raises: OSError."""
-    found = rules.recall(_read, TABLE)
-    nftables.define_table(TABLE, _script(wanted, _to_guard(bridges, found[1] if found else (), wanted.peers)))
+    current = rules.recall(_read, TABLE)
+    nftables.define_table(
+        TABLE, _script(wanted, _bridges_to_filter(bridges, current[1] if current else (), wanted.peers))
+    )
 
 
 def remove() -> bool:
@@ -75,13 +79,13 @@ def remove() -> bool:
     return nftables.remove_table(FAMILY, TABLE)
 
 
-def _to_guard(bridges: ContainerBridges, guarded: Iterable[str], peers: Collection[str]) -> list[str]:
-    """Return the names of all bridges of containers, sorted. `guarded` are those that the table has now."""
+def _bridges_to_filter(bridges: ContainerBridges, filtered: Iterable[str], peers: Collection[str]) -> list[str]:
+    """Return the names of all bridges of containers, sorted. `filtered` are those that the table has now."""
     present = {name: index for index, name in socket.if_nameindex()}
     families = (socket.AF_INET, socket.AF_INET6)
     uplinks = [route.index for family in families for route in interfaces.default_routes(family)]
     names = dict.fromkeys((*bridges.configured, *filter(RUNTIME_BRIDGE.fullmatch, present)))
-    others = [name for name in (*bridges.reported, *guarded) if name in present and name not in names]
+    others = [name for name in (*bridges.reported, *filtered) if name in present and name not in names]
     if others:
         to_hosts = dict.fromkeys(map(egress_ifindex, peers))
         candidates = (name for name in others if present[name] not in to_hosts)

@@ -1,7 +1,7 @@
-"""Lets callers on 127.0.0.0/8 reach containers: the setting and the rules that services and published ports share.
+"""Lets clients on 127.0.0.0/8 reach containers: the sysctl and rules that services and published ports share.
 
-The kernel routes such packets to the bridge only with `route_localnet`. That also lets containers send to programs that
-listen on loopback, and pose as local callers (CVE-2020-8558). So a table needs `guard_rules` before it is switched on.
+The kernel routes such packets to the bridge only with `route_localnet`. That also lets containers reach programs that
+listen on loopback and spoof local clients (CVE-2020-8558), so a table must contain `guard_rules` before it is enabled.
 """
 
 from __future__ import annotations
@@ -10,17 +10,17 @@ from pathlib import Path
 
 SUBNET = "127.0.0.0/8"
 SKIP_IPV6 = "ip6 daddr ::1 accept"
-"""IPv6 has no `route_localnet`. Callers of `localhost` that are refused at ::1 try 127.0.0.1 next."""
+"""IPv6 has no `route_localnet`. Clients of `localhost` that are refused at ::1 try 127.0.0.1 next."""
 SETTING = "/proc/sys/net/ipv4/conf/{}/route_localnet"
 
 
 def masquerade_rule(bridge: str) -> str:
-    """Return the rule for `postrouting` that gives callers the bridge's address, to which containers can answer."""
+    """Return the `postrouting` rule that masquerades loopback clients, so that containers can reply."""
     return f'oifname "{bridge}" ip saddr {SUBNET} masquerade'
 
 
 def guard_rules(bridge: str) -> tuple[str, ...]:
-    """Return the rules for `input` that let only answers to translated calls use loopback addresses."""
+    """Return the `input` rules that drop loopback addresses on the bridge, except in replies to DNAT connections."""
     return (
         f'iifname "{bridge}" ct status dnat ct direction reply accept',
         f'iifname "{bridge}" ip daddr {SUBNET} drop',
@@ -29,13 +29,13 @@ def guard_rules(bridge: str) -> tuple[str, ...]:
 
 
 def is_routed(bridge: str) -> bool:
-    """Say whether `route_localnet` is on, or there is no bridge that could need it. Raises: OSError."""
+    """Return whether `route_localnet` is on, or there is no bridge that could need it. Raises: OSError."""
     file = Path(SETTING.format(bridge))
     return not file.exists() or file.read_text(encoding="ascii").strip() == "1"
 
 
 def route(bridge: str, *, is_on: bool) -> bool:
-    """Switch `route_localnet` of the bridge, if there is one; say whether it has changed. Raises: OSError."""
+    """Set `route_localnet` of the bridge, if there is one; return whether it has changed. Raises: OSError."""
     file = Path(SETTING.format(bridge))
     if not file.exists() or is_routed(bridge) == is_on:
         return False

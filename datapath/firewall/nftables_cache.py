@@ -1,9 +1,8 @@
 """Cache of this network namespace's nftables tables; each entry is valid for as long as its table stays the same.
 
-The driver calls `recall` with a function that reads a table. Reading takes a process and 10 ms, more for large tables.
-Asking whether anything has changed takes some microseconds: the kernel has a counter for the state of all its tables
-(the generation), and notifies subscribers which table each change was about. So nothing must be read again when other
-programs change their own tables.
+The driver calls `recall` with a function that reads a table. Reading runs `nft` and takes 10 ms, more for large tables.
+Checking for changes takes about 0.1 ms: the kernel has a generation ID for the whole ruleset, and notifies subscribers
+of the table that each change affects. Other programs' changes to their own tables therefore invalidate nothing.
 
 Invariant: a cached table is up to date, or a notification about it waits to be read. Therefore notifications are read
 before a table, and whenever the generation has changed. The kernel increments the generation a moment before a change
@@ -43,7 +42,7 @@ GET_GENERATION = client.message(NFTABLES | NFT_MSG_GETGEN, client.REQUEST, iprou
 NEW_GENERATION = NFTABLES | NFT_MSG_NEWGEN
 CHAINS = (NFTABLES | NFT_MSG_NEWCHAIN, NFTABLES | NFT_MSG_DELCHAIN)
 TIMEOUT_S = 1.0
-"""Time limit for an answer; the kernel answers each request before it accepts the next one."""
+"""Timeout for a response. The kernel handles requests synchronously."""
 
 
 class NftablesCache:
@@ -76,11 +75,11 @@ class NftablesCache:
         if tables in self._known:
             known: T = self._known[tables]
             return known
-        found = read()
+        value = read()
         if self._generation is not None:
             # If the table has changed since then, its notification will invalidate this entry.
-            self._known[tables] = found
-        return found
+            self._known[tables] = value
+        return value
 
     def replaced(self, value: object, *tables: str) -> None:
         """Store what a transaction of ours has made of tables, unless others have changed any since `recall`.

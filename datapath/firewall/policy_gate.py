@@ -1,25 +1,23 @@
-"""Network policy for packets that leave the network through this host's stack: the nftables table `weave-policy`.
+"""Enforces egress network policy for packets routed through the host's IP stack: the nftables table `weave-policy`.
 
-The driver calls `ensure` with a `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read it back, and
-`remove`. Where such a packet really goes is known only after kube-proxy, Docker or rules of the administrator have
-translated its destination. So the eBPF programs cannot judge it. They mark it (`PENDING`) if a policy selects its
-sender, and this table takes the mark away from all that is allowed:
+The driver calls `ensure` with an `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read it back, and
+`remove`. The final destination of such a packet is known only after DNAT by kube-proxy, Docker or the administrator, so
+the eBPF programs cannot decide. They set the mark `PENDING` if a policy selects the sender, and this table clears the
+mark on allowed packets:
 
-    judge      After the translation (-100) and before routing. Answers, packets for this host, and packets for other
-               containers pass; the programs judge the last ones when they leave the stack.
-    leaving    Judges the same packets once more, when they leave (85, before `weave-edge` and others translate their
-               source). IPVS, which kube-proxy may use, translates only after routing: `judge` sees a packet for this
-               host.
-    set<id>    The rules of one set of policies, for addresses outside.
-    refused    Counts what is dropped, and drops it.
-    answers    Marks answers to containers (`VOUCHED`), because the programs cannot know who began a connection whose
-               addresses were translated.
+    judge      Runs after DNAT (-100) and before routing. Allows replies, packets for this host, and packets for other
+               containers; the eBPF programs check the latter when they leave the stack.
+    leaving    Checks the same packets again in postrouting (85, before SNAT). IPVS, as used by kube-proxy, translates
+               only after routing, so `judge` sees a packet for this host.
+    set<id>    The rules of one policy set for external addresses.
+    refused    Counts and drops.
+    answers    Marks replies to containers (`VOUCHED`), because the eBPF programs cannot tell which side opened a
+               translated connection.
 
-Cilium and Calico use the same bits, so the first mark counts only on packets from our bridge.
+Cilium and Calico use the same mark bits, so `PENDING` counts only on packets from our bridge.
 
-A routing rule drops each packet that keeps the first mark. So if somebody deletes the table, nothing is open that was
-closed: containers with such policies reach nothing through the stack until the agent has put the table back. Only what
-IPVS leads to the outside is open that long.
+A blackhole routing rule drops packets that still have `PENDING`, so deleting the table fails closed until the agent
+restores it. Only connections that IPVS forwards to external addresses are unfiltered in the meantime.
 """
 
 from __future__ import annotations
@@ -55,20 +53,20 @@ CHAINS = {
 VERSIONS = {4: "ip", 6: "ip6"}
 WITH_PORTS = "{ tcp, udp, sctp }"
 REFUSED_SECONDS, REFUSED_MAX = 3_600, 4_096
-"""For how long, and how many, refused connections are remembered."""
+"""How long, and how many, denied connections are remembered."""
 RULE = re.compile(r"(allow|deny) (\S+) (\d+) (\d+) (\d+)")
-"""Matches the comment of a rule for the outside: cidr, protocol, first and last port."""
+"""Matches the comment of a rule for external addresses: cidr, protocol, first and last port."""
 PROTOCOL_NUMBERS = {"icmp": 1, "tcp": 6, "udp": 17, "ipv6-icmp": 58, "icmpv6": 58, "sctp": 132}
 """By the names that nft may print."""
 
 PREFERENCE = 50
-"""Place of the routing rule: after local destinations, before all other tables."""
+"""Priority of the routing rule: after local destinations, before all other tables."""
 ROUTING_RULE = {"priority": PREFERENCE, "fwmark": PENDING, "fwmask": PENDING, "action": FR_ACT_BLACKHOLE}
 FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 
 def observe(bridge: str, rules: NftablesCache) -> EgressFirewall | None:
-    """Return the gate as it is; None when there is no table. Raises: OSError."""
+    """Return the table's state; None if it does not exist. Raises: OSError."""
     found = rules.recall(lambda: _read(bridge), TABLE)
     return found if found is None or has_routing_rule() else replace(found, is_whole=False)
 
@@ -84,7 +82,7 @@ def ensure(wanted: EgressFirewall, bridge: str) -> None:
 
 
 def remove() -> bool:
-    """Remove the table; say whether it was there. Raises: OSError."""
+    """Remove the table; return whether it existed. Raises: OSError."""
     return nftables.remove_table(FAMILY, TABLE)
 
 
@@ -95,7 +93,7 @@ def remove_all() -> None:
 
 
 def drops() -> Iterator[PolicyDrop]:
-    """Yield what the table has dropped lately. Raises: OSError."""
+    """Yield what the table has dropped recently. Raises: OSError."""
     items = nftables.list_table(FAMILY, TABLE) or []
     sets = dict(source for item in items if "map" in item for source in _sources(item["map"]))
     for item in items:
@@ -124,18 +122,19 @@ def drops() -> Iterator[PolicyDrop]:
 
 
 def ensure_routing_rule(bridge: str) -> None:
-    """Have packets dropped that need leave and did not get it. Raises: OSError."""
+    """Install the rule that drops packets that are still marked `PENDING`. Raises: OSError."""
     for family in _families():
         found = _devices_of_rules(family)
         if found != [bridge]:
-            # Versions up to 0.4.0 name no device. A new rule comes last, and each deletion takes the first.
+            # Rules from versions up to 0.4.0 have no device. The new rule is appended, and each deletion removes the
+            # first.
             changes.append_rule(family, iifname=bridge, **ROUTING_RULE)
             for _ in found:
                 changes.remove_rule(family, **ROUTING_RULE)
 
 
 def remove_routing_rule() -> None:
-    """End that. Raises: OSError."""
+    """Remove the blackhole rule. Raises: OSError."""
     for family in _families():
         try:
             for _ in _devices_of_rules(family):
@@ -147,7 +146,7 @@ def remove_routing_rule() -> None:
 
 
 def has_routing_rule() -> bool:
-    """Say whether such packets are dropped. Raises: OSError."""
+    """Return whether the blackhole rule is installed for all address families. Raises: OSError."""
     return all(found and all(found) for found in map(_devices_of_rules, _families()))
 
 
@@ -191,7 +190,7 @@ def _script(wanted: EgressFirewall, bridge: str) -> str:
 
 
 def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str]]]:
-    """Return comment and text of each rule, by chain. Chains come before those that lead to them."""
+    """Return comment and text of each rule, by chain. Chains come before those that jump to them."""
     allowed, update = "goto allowed", "update @{} {{ meta l4proto . {} saddr . {} daddr{} counter }}"
     refused = []
     for version, ip in VERSIONS.items():

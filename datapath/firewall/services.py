@@ -104,7 +104,7 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
 
 
 def remove(bridge: str, rules: NftablesCache) -> bool:
-    """Remove the table; say whether it was there. Raises: OSError."""
+    """Remove the table; return whether it existed. Raises: OSError."""
     table = rules.recall(lambda: _read(bridge), TABLE)
     _ensure_accept_rule(Services(()), bridge, rules)
     if table is not None and not published_ports.PortsTable(bridge).observe():

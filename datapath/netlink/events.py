@@ -1,20 +1,17 @@
-"""Watches the kernel for changes of our objects, so that only the changed part must be observed again.
+"""Monitors netlink notifications for changes to our kernel objects, so that only the affected part is dumped again.
 
-The agent waits on `Monitor.fileno`, and `read` then returns which part of the kernel's objects has changed.
+The agent polls `Monitor.fileno`, and `read` returns the part that has changed:
 
-Our own changes cause notifications, too. While a container's interface is created, it goes through several states;
-until it is complete for the first time, the changes are ours and do not count. The kernel also sends notifications
-about devices in which nothing that matters to us has changed. So the last known state of each device is kept, and
-compared.
+- Links; deleted IPv4 addresses and bridge addresses; and IP forwarding being disabled on the host.
+- Deletions from our nftables tables, and deletions of our routing rule and of IPsec policies and SAs. Additions are
+  ignored, except for IPsec policies: they may require encryption of packets that bypass the IP stack
+  (`datapath.bpf.vxlan_bypass`).
 
-What is reported:
+Our own changes also cause notifications. Those for a container's veth are ignored until it is fully configured for the
+first time. The kernel also reports link changes that are irrelevant to us, so each link is compared with its last known
+state.
 
-- Changes of links, removed IPv4 addresses and those of the bridge, and that IP forwarding was switched off on the host.
-- Deletions from our nftables tables, of our routing rule, and of IPsec policies and associations, if the kernel has
-  these. Additions do not count, because only our own matter, and we make them. New IPsec policies do: they may demand
-  that our packets are encrypted, and some pass without a look at them (`datapath.bpf.vxlan_bypass`).
-
-The legacy backend of iptables causes no notifications; see `iptables_accept.legacy_fingerprint`.
+The legacy iptables backend sends no notifications; see `iptables_accept.legacy_fingerprint`.
 """
 
 from __future__ import annotations
@@ -36,7 +33,7 @@ from datapath.devices import interfaces, tap
 from datapath.devices.interfaces import IFINFOMSG, IFLA_IFNAME, Interface
 from datapath.firewall import agent_ports, policy_gate
 from datapath.firewall.iptables_accept import CHAIN
-from datapath.firewall.nat import TABLE as EDGE_TABLE
+from datapath.firewall.nat import TABLE as NAT_TABLE
 from datapath.firewall.nftables_cache import (
     FOREIGN_TABLE,
     NFT_CHAIN_NAME,
@@ -45,7 +42,7 @@ from datapath.firewall.nftables_cache import (
     NFT_HEADER_SIZE,
 )
 from datapath.firewall.nftables_netlink import NFT_TABLE
-from datapath.firewall.overlay_firewall import TABLE as GUARD_TABLE
+from datapath.firewall.overlay_firewall import TABLE as OVERLAY_FIREWALL_TABLE
 from datapath.firewall.services import TABLE as SERVICES_TABLE
 from datapath.netlink.client import RECEIVE_SIZE, messages, subscribe, text_of, value_of
 
@@ -61,16 +58,15 @@ NETCONFA_IFINDEX, NETCONFA_FORWARDING = 1, 2
 ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
 """Values of these attributes. Source: linux/netconf.h."""
 READS_MAX = 64
-"""Datagrams read from a socket in one call; the others wait for the next."""
+"""Maximum datagrams read from a socket in one call."""
 OUR_PREFIX = HOST_IFNAME_PREFIX
-OUR_TABLES = (GUARD_TABLE, EDGE_TABLE, SERVICES_TABLE, policy_gate.TABLE, agent_ports.TABLE)
+OUR_TABLES = (OVERLAY_FIREWALL_TABLE, NAT_TABLE, SERVICES_TABLE, policy_gate.TABLE, agent_ports.TABLE)
 
 XFRM_GROUPS = 1 << 2 | 1 << 3
-"""Notifications about associations and policies. Those about acquisitions are left out, because the kernel expects
-their subscribers to provide keys."""
+"""XFRMNLGRP_SA and XFRMNLGRP_POLICY. XFRMNLGRP_ACQUIRE is omitted, because the kernel expects its subscribers to
+negotiate keys."""
 XFRM_CHANGES = (0x11, 0x13, 0x14, 0x1C, 0x1D)
-"""Deletion of one association or policy, or of all, and a new policy. On a host with other IPsec software they may
-concern its objects; that is rare, and costs only a needless observation."""
+"""DELSA, NEWPOLICY, DELPOLICY, FLUSHSA and FLUSHPOLICY. Those of other IPsec software only cause a needless dump."""
 NFT_DELETIONS = tuple(10 << 8 | number for number in (2, 5, 8, 11, 14))
 """Deletion of a table, chain, rule, set or element. Source: linux/netfilter/nf_tables.h."""
 NFT_NEW_CHAIN = 10 << 8 | 3
@@ -115,16 +111,16 @@ class Monitor:
         """Read the notifications that have arrived; return the part in which our objects have changed, or may have."""
         return reduce(or_, [self._read(each) for each in self._sockets], NOTHING)
 
-    def _read(self, source: socket.socket) -> Part:
+    def _read(self, sock: socket.socket) -> Part:
         changed = NOTHING
         for _ in range(READS_MAX):
             try:
-                data = source.recv(RECEIVE_SIZE)
-                changed = reduce(or_, (self._part_of(source.proto, *message) for message in messages(data)), changed)
+                data = sock.recv(RECEIVE_SIZE)
+                changed = reduce(or_, (self._part_of(sock.proto, *message) for message in messages(data)), changed)
             except BlockingIOError:
                 break
             except (OSError, struct.error, ValueError, LookupError):
-                # Notifications were lost, or one has an unknown form.
+                # Notifications were lost, or one is malformed.
                 self._read_all()
                 return EVERYTHING
         return changed
@@ -138,7 +134,7 @@ class Monitor:
         elif family == NETLINK_NETFILTER:
             is_ours = _is_ours_in_nftables(kind, body[NFT_HEADER_SIZE:])
         elif kind == rtnl.RTM_DELADDR:
-            # The host may send to its neighbours from another address now.
+            # The source address for packets to neighbours may have changed.
             is_ours = body[0] == socket.AF_INET or self._is_bridge(struct.unpack_from("<I", body, 4)[0])
         elif kind == rtnl.RTM_DELRULE:
             is_ours = policy_gate.is_our_routing_rule(interfaces.parse_rule(body))
@@ -152,11 +148,10 @@ class Monitor:
         return HOST_SCOPE if is_ours else NOTHING
 
     def _read_all(self) -> None:
-        """Read the state of all our devices, complete or not. Without it, only the next full observation would find
-        their changes."""
+        """Record the state of all our links. Otherwise only the next full dump would detect their changes."""
         with contextlib.suppress(OSError):
-            found = interfaces.interfaces()
-            ours = (link for link in found if link.name in self._names or link.name.startswith(OUR_PREFIX))
+            links = interfaces.interfaces()
+            ours = (link for link in links if link.name in self._names or link.name.startswith(OUR_PREFIX))
             self._known_links = {link.index: _properties(link) for link in ours}
 
     def _part_of_link(self, kind: int, body: bytes) -> Part:
@@ -174,7 +169,7 @@ class Monitor:
         _, _, index, flags, _ = IFINFOMSG.unpack_from(body)
         is_new = kind == rtnl.RTM_NEWLINK and name.startswith(OUR_PREFIX) and index not in self._known_links
         if is_new and not flags & IFF_LOWER_UP:
-            # A pair brings ten notifications while it is made; only the last one is worth reading.
+            # Configuring a veth pair causes ten notifications; only the last one is worth parsing.
             return NOTHING
         link = interfaces.parse(body)
         if kind == rtnl.RTM_DELLINK:
@@ -205,7 +200,7 @@ def _properties(link: Interface) -> LinkProperties:
 
 
 def _is_ours_in_nftables(kind: int, body: bytes) -> bool:
-    """Say whether something was deleted from our tables, or iptables' chain FORWARD may drop more than before."""
+    """Return whether something was deleted from our tables, or iptables' chain FORWARD may drop more than before."""
     table = text_of(body, NFT_TABLE)
     if table != FOREIGN_TABLE:
         return kind in NFT_DELETIONS and table in OUR_TABLES

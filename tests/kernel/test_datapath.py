@@ -225,7 +225,7 @@ def test_no_interface_is_put_into_the_namespace_of_the_host_itself(host: Host) -
     item = Endpoint("self", "ethwe", "vethwepl0000002", "/proc/thread-self/ns/net", "02:00:00:00:02:02", MTU)
     result = host.execute(Verb.CREATE, item)
     assert isinstance(result, Refused)
-    assert "is the network namespace of this host itself" in result.why
+    assert "is the host's own network namespace" in result.why
 
 
 def test_another_kind_of_device_called_weave_is_left_alone(host: Host) -> None:

@@ -67,7 +67,7 @@ def test_the_second_link_to_a_lan_is_blocked_until_the_first_fails(world: World)
         world.weave(host, "attach-bridge", "br0")
 
     def blocked() -> list[str]:
-        return [host for host in "AB" if "the link to br0 makes a loop" in world.weave(host, "status")]
+        return [host for host in "AB" if "the link to br0 creates a loop" in world.weave(host, "status")]
 
     eventually_equal(lambda: len(blocked()) == 1 and reaches(world, "lan", world.address("B.b")), True)
     eventually_equal(lambda: len(blocked()), 1)

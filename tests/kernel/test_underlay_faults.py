@@ -53,10 +53,13 @@ def test_hosts_join_and_carry_frames_by_tcp_behind_a_path_mtu_black_hole() -> No
 @pytest.mark.parametrize(
     ("commands", "symptom"),
     [
-        ("route add default dev vpn table 52; rule add pref 5270 lookup 52", "10.32.0.2 leave by vpn instead of weave"),
-        ("route add 10.40.0.0/16 dev vpn table 52; rule add pref 900 lookup 52", "10.40.0.1 leave by vpn"),
+        (
+            "route add default dev vpn table 52; rule add pref 5270 lookup 52",
+            "10.32.0.2 are routed via vpn instead of weave",
+        ),
+        ("route add 10.40.0.0/16 dev vpn table 52; rule add pref 900 lookup 52", "10.40.0.1 are routed via vpn"),
         ("rule add pref 900 to 10.33.0.0/16 prohibit", "10.33.0.1 are rejected"),
-        ("-6 route add default dev vpn table 52; -6 rule add pref 5270 lookup 52", "fd00:32::2 leave by vpn"),
+        ("-6 route add default dev vpn table 52; -6 rule add pref 5270 lookup 52", "fd00:32::2 are routed via vpn"),
     ],
 )
 def test_the_doctor_names_rules_that_divert_packets_and_its_command_helps(

@@ -11,7 +11,7 @@ import pytest
 
 from core.kernel.objects import Bridge, Endpoint, KernelObject, Op, OpResult, Refused, RetryLater, Verb
 from datapath.driver import KernelDriver, Operations
-from datapath.kernel_errors import HINT, HINTS, PASSING
+from datapath.kernel_errors import HINT, HINTS, TRANSIENT
 
 BRIDGE = Bridge("weave", "02:00:00:00:00:01", 1376)
 STRANGE: tuple[Exception, ...] = (
@@ -44,7 +44,7 @@ def result_of(error: Exception, item: KernelObject = BRIDGE, verb: Verb = Verb.C
 @pytest.mark.parametrize("number", sorted(errno.errorcode))
 def test_every_error_of_the_kernel_is_the_result_of_one_operation(number: int, verb: Verb) -> None:
     result = result_of(OSError(number, "said"), verb=verb)
-    if number in PASSING:
+    if number in TRANSIENT:
         assert isinstance(result, RetryLater)
     else:
         assert isinstance(result, Refused)
