@@ -47,7 +47,7 @@ Suggests: docker.io
 Section: net
 Priority: optional
 Description: containers on many hosts, joined into one virtual Ethernet switch
- There is no central server: an agent runs on each host, and is told one other host.
+ There is no central server: each host runs an agent, which needs the address of one peer.
  Start it with 'weave launch', or as the systemd unit 'weave'.
 """
 
@@ -63,7 +63,7 @@ def main() -> int:
 def build(folder: Path) -> Path:
     """Make the package in a folder, and return it. Raises: CalledProcessError, OSError."""
     if sys.version_info[:2] != rootfs.PYTHON:
-        sys.exit(f"deb: needs Python 3.11 as Debian 12 has it, this is {sys.version.split()[0]}")
+        sys.exit(f"deb: requires Debian 12's Python 3.11, but this is {sys.version.split()[0]}")
     tree = image.BUILD / "deb"
     shutil.rmtree(tree, ignore_errors=True)
     fill(tree, image.BUILD / "wheels")

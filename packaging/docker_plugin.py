@@ -17,14 +17,14 @@ import image
 
 FOLDER = image.BUILD / "docker-plugin"
 SETTINGS = {
-    "LOG_LEVEL": "least important lines that are logged: debug, info, warning, error",
-    "EXTRA_ARGS": "more options of `weave launch`",
-    "WEAVE_PASSWORD": "encrypt all between hosts; `docker plugin inspect` shows it",
-    "WEAVE_OLD_PASSWORD": "accepted, too, while the password is changed; either may be `none`",
-    "WEAVE_MTU": "of containers' interfaces",
-    "WEAVE_MULTICAST": "anything: networks have multicast unless they say otherwise",
-    "IPALLOC_RANGE": "of the agent's own allocator, which Docker does not ask in a swarm",
-    "CHECKPOINT_DISABLE": "accepted; nothing is ever reported to anybody",
+    "LOG_LEVEL": "minimum level of log messages: debug, info, warning, error",
+    "EXTRA_ARGS": "additional `weave launch` options",
+    "WEAVE_PASSWORD": "password that encrypts traffic between hosts; `docker plugin inspect` shows it",
+    "WEAVE_OLD_PASSWORD": "previous password, also accepted during a rotation; either may be `none`",
+    "WEAVE_MTU": "MTU of container interfaces",
+    "WEAVE_MULTICAST": "any value enables multicast by default on all networks",
+    "IPALLOC_RANGE": "range of the agent's allocator, which Docker does not use in a swarm",
+    "CHECKPOINT_DISABLE": "ignored; weavenet sends no telemetry",
 }
 MOUNTS = ("/run", "/var/lib", "/etc")
 """Sockets of Docker and of the agent; the journal; who this host is."""
@@ -67,7 +67,7 @@ def config() -> dict[str, Any]:
         "linux": {
             "capabilities": list(CAPABILITIES),
             "allowAllDevices": False,
-            "devices": [{"name": "tun", "description": "frames in user space", "path": "/dev/net/tun"}],
+            "devices": [{"name": "tun", "description": "userspace forwarding (sleeve)", "path": "/dev/net/tun"}],
         },
     }
 

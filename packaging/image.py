@@ -86,7 +86,7 @@ def _make(layer: Path, fill: Callable[[Path], None]) -> None:
         return
     LAYERS.mkdir(parents=True, exist_ok=True)
     kind = layer.name.partition("-")[0]
-    print(f"image: making layer {kind}", flush=True)
+    print(f"image: building layer {kind}", flush=True)
     with tempfile.TemporaryDirectory(dir=LAYERS) as folder:
         tree = Path(folder) / "tree"
         tree.mkdir()
@@ -149,5 +149,5 @@ def _digest(file: Path) -> str:
 if __name__ == "__main__":
     for needed in ("apt-get", "dpkg-deb", "llvm-strip", "unshare"):
         if shutil.which(needed) is None:
-            sys.exit(f"image: {needed} is missing; it is made on Debian 12, see setup.sh")
+            sys.exit(f"image: {needed} is missing; the image is built on Debian 12, see setup.sh")
     sys.exit(main())

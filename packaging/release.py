@@ -62,7 +62,7 @@ def main() -> int:
 
 def _make_wheel() -> None:
     """Build it from a copy, since setuptools would add what earlier builds have left in the checkout."""
-    print("release: making the wheel ...", flush=True)
+    print("release: building the wheel ...", flush=True)
     with tempfile.TemporaryDirectory() as folder:
         for file in (*rootfs.project_files(), *(rootfs.ROOT / name for name in FOR_THE_WHEEL)):
             debian_package.copy(file, folder / file.relative_to(rootfs.ROOT))

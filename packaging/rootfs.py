@@ -91,7 +91,7 @@ def python_versions() -> dict[str, str]:
 def make_base(tree: Path) -> None:
     """Fill a directory with Debian's programs and the Python packages. Raises: CalledProcessError, OSError."""
     if sys.version_info[:2] != PYTHON:
-        raise SystemExit(f"image: needs Python 3.11 as Debian 12 has it, this is {sys.version.split()[0]}")
+        raise SystemExit(f"image: requires Debian 12's Python 3.11, but this is {sys.version.split()[0]}")
     try:
         _apt("--download-only")
     except subprocess.CalledProcessError:

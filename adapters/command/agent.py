@@ -39,7 +39,7 @@ environment, run:
   eval $(weave env --restore)"""
 """Source: Weave Net."""
 PROXY_ENDS = """\
-The proxy for Docker ends, too. In each shell in which you ran 'eval $(weave env)', Docker works again after:
+The Docker API proxy stops too. To keep using Docker in a shell in which you ran 'eval $(weave env)', run:
 
   eval $(weave env --restore)"""
 STILL_ATTACHED = """\

@@ -107,7 +107,7 @@ def _read(words: Sequence[str]) -> _Words:
         elif word == "--rewrite-hosts":
             typed.rewrite = True
         elif word.startswith("-"):
-            raise UsageError(f"weave attach: there is no option {word}")
+            raise UsageError(f"weave attach: unknown option {word}")
         else:
             typed.containers.append(word)
     if len(typed.containers) != 1:
@@ -123,9 +123,9 @@ def _static(text: str) -> str:
     try:
         ipaddress.ip_address(address)
     except ValueError as error:
-        raise UsageError(f"--add-host {text}: {address!r} is no IP address; it is NAME:ADDRESS") from error
+        raise UsageError(f"--add-host {text}: {address!r} is not an IP address; expected NAME:ADDRESS") from error
     if not name or not name.isprintable() or any(sign.isspace() for sign in name):
-        raise UsageError(f"--add-host {text}: {name!r} is no name")
+        raise UsageError(f"--add-host {text}: {name!r} is not a valid host name")
     return text
 
 
@@ -148,7 +148,7 @@ def _rewrite(container: Container, addresses: Sequence[str], extra: Sequence[str
     from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
 
     if not container.hosts_path:
-        raise Failure(f"--rewrite-hosts works only with Docker containers, and {container.name} is none")
+        raise Failure(f"--rewrite-hosts works only with Docker containers, and {container.name} is not one")
     found = [address for text in addresses or ["net:default"] for address in _own(container.name, text)]
     host, _, domain = container.hostname.partition(".")
     try:
@@ -209,10 +209,10 @@ def misuse_of(verb: str, words: Sequence[str]) -> UsageError:
 
 def _problem(verb: str, word: str) -> str:
     if is_address(word):
-        return f"weave {verb}: {word} comes too late; addresses come first"
+        return f"weave {verb}: {word} is in the wrong position; addresses must come first"
     if "/" in word or not word.rpartition("net:")[2].removeprefix("ip:"):
-        return f"weave {verb}: {word} is no address; write 10.2.1.5/24, net:10.2.1.0/24 or net:default"
-    return f"weave {verb}: {word} lacks the length of its prefix; write {word}/{64 if _is_ipv6(word) else 24}"
+        return f"weave {verb}: {word} is not an address; use a form such as 10.2.1.5/24, net:10.2.1.0/24 or net:default"
+    return f"weave {verb}: {word} has no prefix length; try {word}/{64 if _is_ipv6(word) else 24}"
 
 
 def _is_ipv6(word: str) -> bool:

@@ -108,7 +108,7 @@ def leading_addresses(words: list[str]) -> tuple[list[str], list[str]]:
 def container_of(word: str, *, must_exist: bool = True) -> Container:
     """Return which container is meant. Raises: Failure when there is none."""
     if not word:
-        raise Failure("the name of the container is empty; see 'weave ps' for those on the network")
+        raise Failure("the container name is empty; 'weave ps' lists the attached containers")
     if "/" in word:
         pid = word.removeprefix("/proc/").removesuffix("/ns/net")
         is_process = pid.isdecimal() and word == f"/proc/{pid}/ns/net"
@@ -140,8 +140,8 @@ def _docker_container(word: str, *, must_exist: bool) -> Container:
     except DockerError as error:
         if not must_exist:
             return Container(word)
-        why = "Docker knows no such container" if isinstance(error, Missing) else str(error)
-        text = f"Error: No such container: {word}: it is no namespace in /run/netns, no process id, and {why}"
+        why = "Docker has no such container" if isinstance(error, Missing) else str(error)
+        text = f"Error: No such container: {word}: it is not a namespace in /run/netns or a process ID, and {why}"
         raise Failure(text) from error
     pid = found["State"]["Pid"]
     if not pid and must_exist:

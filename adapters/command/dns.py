@@ -47,13 +47,17 @@ def add(words: list[str]) -> str:
     container = container_of(typed.containers[0]) if typed.containers else Container(EXTERN)
     name = typed.names[0] if typed.names else container.fqdn
     if not name:
-        what = f"{container.name} has no host name with a domain" if typed.containers else "an address has no name"
-        raise Failure(f"{what}: give one with -h")
+        what = (
+            f"{container.name} has no host name with a domain"
+            if typed.containers
+            else "a name is required for an address"
+        )
+        raise Failure(f"{what}: set one with -h")
     addresses = typed.addresses
     if not addresses and typed.containers:
         addresses = _addresses_of(container.name)
     if not addresses and not typed.ports and not typed.texts:
-        raise Failure(f"{container.name} has no address on the network; attach it first, or give an address")
+        raise Failure(f"{container.name} has no address on the network; attach it first, or pass an address")
     form = [("fqdn", name), *(("address", address) for address in addresses), *(("ttl", ttl) for ttl in typed.ttls)]
     form += [*(("port", port) for port in typed.ports), *(("txt", text) for text in typed.texts)]
     print(request_or_fail("POST", f"/name/{quoted(container.name)}", form), end="", file=sys.stderr)

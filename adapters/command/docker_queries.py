@@ -59,8 +59,8 @@ def check_client(env: Mapping[str, str]) -> None:
     if of_daemon(words, "") is None:
         return
     if where.startswith("unix://"):
-        text = f"DOCKER_CLIENT_ARGS asks for TLS, and Docker at {where} has none: leave out --tls"
-        raise DockerError(0, f"{text}, or name the daemon's TCP address with -H")
+        text = f"DOCKER_CLIENT_ARGS enables TLS, but Docker at {where} does not use it: remove --tls"
+        raise DockerError(0, f"{text}, or set the daemon's TCP address with -H")
     _ask(where, "GET", "/_ping", limit_s=TIMEOUT_S)
 
 
@@ -185,7 +185,7 @@ def load(where: str, image: Path) -> None:
         # Docker reports late errors in the body, after a successful status.
         problem = _parsed(where, line).get("error")
         if problem:
-            raise DockerError(0, f"Docker at {where} does not take {image}: {problem}")
+            raise DockerError(0, f"Docker at {where} cannot load {image}: {problem}")
 
 
 def _is_one_network(one: int, other: int) -> bool:
@@ -215,13 +215,13 @@ def _ask(
     try:
         answer = exchange(_checked(where), method, path, body, kind, timeout_s=limit_s, context=_tls(where))
     except OSError as error:
-        why = error.strerror or str(error) or "no answer"
-        text = f"Docker does not answer at {where}: {why.lower()}; start it, or say in DOCKER_HOST where it is"
+        why = error.strerror or str(error) or "no response"
+        text = f"cannot connect to Docker at {where}: {why.lower()}; start it, or set DOCKER_HOST to its address"
         raise DockerError(0, text) from error
     try:
         return checked(path, answer)
     except DockerError as error:
-        raise type(error)(error.status, f"Docker says at {where}: {str(error)[:MESSAGE_MAX]}") from error
+        raise type(error)(error.status, f"error from Docker at {where}: {str(error)[:MESSAGE_MAX]}") from error
 
 
 def _parsed(where: str, raw: bytes) -> Any:  # JSON of any kind
@@ -232,7 +232,7 @@ def _parsed(where: str, raw: bytes) -> Any:  # JSON of any kind
 
 
 def _stranger(where: str) -> DockerError:
-    return DockerError(0, f"what answers at {where} is no Docker")
+    return DockerError(0, f"the server at {where} is not a Docker daemon")
 
 
 def _checked(where: str) -> str:
@@ -243,7 +243,7 @@ def _checked(where: str) -> str:
     if not colon:
         host, port = port, str(PORT_DEFAULT)
     if not where.startswith("tcp://") or not port.isdigit() or int(port) > PORT_MAX:
-        raise DockerError(0, f"Docker cannot be asked at {where}: neither unix:///PATH nor tcp://HOST:PORT")
+        raise DockerError(0, f"invalid Docker address {where}: expected unix:///PATH or tcp://HOST:PORT")
     if not _is_here(host.strip("[]")):
         hint = f"set DOCKER_HOST={DOCKER_ADDRESS} on the host of the container"
         raise DockerError(0, f"Docker at {where} is not on this host, and its containers are not either; {hint}")
@@ -266,7 +266,7 @@ def _tls(where: str) -> ssl.SSLContext | None:
         return tls.client_context()
     except OSError as error:
         files = " ".join(filter(None, tls.files))
-        text = f"TLS to Docker at {where} is not possible with {files}: {error.strerror or error}"
+        text = f"cannot set up TLS to Docker at {where} with {files}: {error.strerror or error}"
         raise DockerError(0, f"{text}; set DOCKER_CERT_PATH to their directory") from error
 
 

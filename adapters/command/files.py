@@ -29,7 +29,7 @@ def read_text(path: Path, size_max: int) -> str:
     try:
         return text_of(data)
     except UnicodeDecodeError as error:
-        raise FileError(f"{path} is no text in UTF-8 (see byte {error.start}): save it as UTF-8") from error
+        raise FileError(f"{path} is not valid UTF-8 (see byte {error.start}): save it as UTF-8") from error
 
 
 def read_json(text: str) -> Any:
@@ -43,5 +43,5 @@ def read_json(text: str) -> Any:
 def _number(text: str) -> float:
     value = float(text)
     if not math.isfinite(value):
-        raise ValueError(f"{text[:20]} is no number that can be used")
+        raise ValueError(f"{text[:20]} is not a finite number")
     return value

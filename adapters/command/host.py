@@ -27,7 +27,7 @@ def docker_bridge_ip(words: list[str]) -> str:
     name = docker_bridge(os.environ)
     found = ipv4_of(name)
     if not found:
-        raise Failure(f"{name} has no IPv4 address: is Docker running? DOCKER_BRIDGE names another bridge")
+        raise Failure(f"{name} has no IPv4 address: is Docker running? Set DOCKER_BRIDGE to use another bridge")
     return found
 
 

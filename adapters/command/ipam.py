@@ -50,7 +50,7 @@ def gc(words: list[str]) -> str:
     idle = json.loads(request_or_fail("GET", "/ipam/idle"))
     unknown = [name for name in named if not any(entry["Ident"] == name for entry in idle)]
     if unknown:
-        raise Failure(f"{', '.join(unknown)}: no unused addresses; 'weave ipam gc --dry-run' lists who holds some")
+        raise Failure(f"{', '.join(unknown)}: no unused addresses; 'weave ipam gc --dry-run' lists their holders")
     lines = []
     for entry in idle:
         ident = entry["Ident"]
@@ -78,7 +78,7 @@ def judge(entry: dict[str, object], now_s: float, look: Callable[[str], Verdict]
     if entry["Left"] == entry["CIDRs"]:
         return Verdict(False, "its interface is gone; the agent frees it within 30 s, or when Docker is back")
     if age_s < YOUNG_S:
-        return Verdict(False, f"given {max(age_s, 0)} s ago, it may be about to be used")
+        return Verdict(False, f"allocated {max(age_s, 0)} s ago, so it may be about to be used")
     return (look or find_holder)(str(entry["Ident"]))
 
 
@@ -91,18 +91,18 @@ def find_holder(ident: str) -> Verdict:
         number = process[1] or process[2]
         if Path(f"/proc/{number}").exists():
             return Verdict(False, f"process {number} exists")
-        return Verdict(True, f"there is no process {number} any more")
+        return Verdict(True, f"process {number} no longer exists")
     if ident.startswith(PLUGIN):
-        return Verdict(False, "Docker's network plugin gave it to a container, and frees what Docker forgets")
+        return Verdict(False, "Docker's network plugin allocated it, and releases it when it is unused")
     if DOCKER_ID.fullmatch(ident):
         return _look_at_docker(ident)
-    return Verdict(False, f"nothing here tells what it is; if it is gone, run 'weave ipam gc {ident}'")
+    return Verdict(False, f"cannot identify its holder; if it is gone, run 'weave ipam gc {ident}'")
 
 
 def _look_at_docker(ident: str) -> Verdict:
     state, trouble = docker_state(ident)
     if trouble:
-        return Verdict(False, f"Docker cannot be asked about it ({trouble})")
+        return Verdict(False, f"cannot query Docker about it ({trouble})")
     if state in OVER:
         return Verdict(True, f"its Docker container is {state}")
     if state:
@@ -110,4 +110,4 @@ def _look_at_docker(ident: str) -> Verdict:
     if any(ident in text for text in control_groups()):
         # Containers of other runtimes have ids of the same form.
         return Verdict(False, "Docker does not know it, but processes run in a control group of that name")
-    return Verdict(True, "Docker knows no such container, and no process runs in one")
+    return Verdict(True, "Docker has no such container, and no process runs in one")

@@ -19,7 +19,7 @@ Item = dict[str, Any]  # JSON of any kind; see `core/views/hosts.py`
 HOSTS_MAX = 40
 """A summary lists each host only if there are at most this many."""
 NOT_CONNECTED = {
-    "Text": "its agent does not answer; this is what it said last",
+    "Text": "its agent is not responding; this is its last known state",
     "Advice": "run 'weave doctor' there",
 }
 
@@ -36,7 +36,7 @@ def ls(words: list[str]) -> str:
     if "--json" in words:
         return json.dumps(hosts, indent=4) + "\n"
     if not hosts:
-        raise Failure(f"no host, container, name or address has {' or '.join(wanted)} in it")
+        raise Failure(f"no host, container, name or address matches {' or '.join(wanted)}")
     rows = [_row(one) for host in hosts for one in host["Containers"]]
     widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
     lines = [line for host in hosts for line in ("", *_lines(host, widths))][1:]
@@ -113,7 +113,7 @@ def _summary(hosts: list[Item]) -> Iterator[str]:
     )
     if hosts[0]["NotAttached"]:
         yield f"- {hosts[0]['NickName']}: {len(hosts[0]['NotAttached'])} containers are not on the network"
-    yield "All lines: 'weave ls | less'. A host, container, name or address: 'weave ls WORD'."
+    yield "Full list: 'weave ls | less'. Search for a host, container, name or address: 'weave ls WORD'."
 
 
 def _heading(host: Item) -> str:

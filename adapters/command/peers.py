@@ -43,7 +43,7 @@ def rmpeer(words: list[str]) -> str:
         raise UsageError
     also = "".join(f"&also={quoted(name)}" for name in names[1:])
     if sys.stderr is not None and sys.stderr.isatty():
-        print("asking all peers that may own addresses from there ...", file=sys.stderr)
+        print("contacting all peers that may own part of the address ranges ...", file=sys.stderr)
     found = request_or_fail("DELETE", f"/peer/{quoted(names[0])}?force={str(force).lower()}{also}").rstrip("\n")
     return f"{found}\n"
 

@@ -82,7 +82,7 @@ def _in_force() -> str:
     until_s = time.monotonic() + IN_FORCE_S
     while found := json.loads(_ls(["--json"])):
         enforcing, hosts = found[0]["Enforcing"], found[0]["Hosts"]
-        text = f"in force on {enforcing} of {hosts} hosts"
+        text = f"enforced on {enforcing} of {hosts} hosts"
         if enforcing == hosts:
             return f"{text}\n"
         if time.monotonic() >= until_s:

@@ -50,14 +50,14 @@ def documents(path: str) -> Iterator[Any]:
         raise Failure(f"{path}, {error}") from error
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         why = " ".join(str(error).replace('"<unicode string>", ', "").split())
-        raise Failure(f"{path} is no YAML that holds policies: {why}") from error
+        raise Failure(f"{path} is not a valid YAML policy file: {why}") from error
     for document in found:
         if not isinstance(document, dict) or document.get("kind") != "List":
             yield document
             continue
         items = document.get("items") or []
         if not isinstance(items, list):
-            raise Failure(f"{path} has a List whose items are no list")
+            raise Failure(f"{path} has a List whose items are not a list")
         yield from items
 
 
@@ -134,6 +134,6 @@ def _entries(mapping: yaml.MappingNode) -> Iterator[tuple[str, yaml.Node]]:
         if key.tag != f"{TAG}str" and not UNCHANGED_KEY.fullmatch(key.value):
             raise _Mistake(line, f"put the key {key.value!r} in quotation marks: YAML does not read it as a string")
         if key.value in lines:
-            raise _Mistake(line, f"{key.value!r} is there twice, first in line {lines[key.value] + 1}; join them")
+            raise _Mistake(line, f"{key.value!r} appears twice, first in line {lines[key.value] + 1}; merge them")
         lines[key.value] = line
         yield key.value, value

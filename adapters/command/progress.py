@@ -53,7 +53,7 @@ class WaitReporter:
             except (AgentError, ValueError):
                 why = OTHERWISE
             if why != said and self._running.locked():
-                text = sanitize_for_terminal(with_names(f"{self._container} waits: {why} (Ctrl-C gives up)"))
+                text = sanitize_for_terminal(with_names(f"{self._container} is waiting: {why} (Ctrl-C to cancel)"))
                 print(text, file=sys.stderr, flush=True)
                 said = why
 
@@ -62,11 +62,11 @@ def reason(ours: Waiting, container: str) -> str:
     """Return what a container's attachment waits for."""
     for wait in ours.get("PendingReasons", ()):
         if wait["Ident"] == container and wait["Why"]:
-            return f"for an address: {wait['Why']}"
+            return f"no address yet: {wait['Why']}"
     if not ours.get("InSync", True):
         return "this host has not caught up with its peers yet; see 'weave status connections'"
     if ours.get("Disk", "ok") != "ok":
-        return f"nothing can be saved: {ours['Disk']}"
+        return f"cannot write to disk: {ours['Disk']}"
     for item in ours.get("Attachments", ()):
         if item["Container"] == container and not item["Up"]:
             return f"{item['Interface']} is not up: {item['WaitsFor']}"

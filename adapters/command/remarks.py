@@ -42,7 +42,7 @@ def _on_ps(words: list[str]) -> Remark:
     def remark(printed: str) -> str:
         there = dict.fromkeys(word.strip(',"') for word in printed.split())
         missing = [name for name in names if name not in there and name[:SHORT_ID_SIZE] not in there]
-        lines = [f"not on the network of this host: {', '.join(missing)}"] if missing else []
+        lines = [f"not attached on this host: {', '.join(missing)}"] if missing else []
         if missing and is_terminal():
             from adapters.command.history import why_unattached
 
@@ -77,7 +77,7 @@ def _on_forget(words: list[str]) -> Remark:
         return lambda _printed: ""
     unknown = [word for word in words if word not in known]
     is_one = len(unknown) == 1
-    text = f"{', '.join(unknown)}: no such {'peer' if is_one else 'peers'}; 'weave status targets' lists them as typed"
+    text = f"{', '.join(unknown)}: no such {'peer' if is_one else 'peers'}; 'weave status targets' lists the targets"
     return lambda _printed: text if unknown else ""
 
 

@@ -135,13 +135,13 @@ def _read(words: list[str], *allowed: str) -> _Words:
                 raise UsageError(f"weave service: {option} requires a value")
             getattr(typed, OPTIONS[option]).append(value if equals else rest.pop(0))
         elif word.startswith("-"):
-            raise UsageError(f"weave service: there is no option {word} here")
+            raise UsageError(f"weave service: unknown option {word} for this command")
         elif not word:
-            raise UsageError("weave service: a word is empty")
+            raise UsageError("weave service: an argument is empty")
         else:
             typed.plain.append(word)
     if len(typed.checks) > 1 or len(typed.ports) > 1:
-        raise UsageError("weave service: one --check and one --port at most")
+        raise UsageError("weave service: --check and --port can each be used only once")
     return typed
 
 

@@ -27,7 +27,7 @@ def status_summary(part: str, text: str) -> str:
     lines = text.splitlines()
     if len(lines) <= LINES_MAX or part not in ("connections", "peers"):
         return text
-    hint = f"All lines: 'weave status {part} | less'. One host: 'weave ls HOST'.\n"
+    hint = f"Full list: 'weave status {part} | less'. One host: 'weave ls HOST'.\n"
     return "\n".join((*(_peers(lines) if part == "peers" else _connections(lines)), hint))
 
 

@@ -56,7 +56,7 @@ def _become_nobody() -> None:
         os.setgid(NOBODY)
         os.setuid(NOBODY)
     except OSError as error:
-        print(f"WARN: the name server stays root: {error.strerror}; allow SETUID and SETGID", file=sys.stderr)
+        print(f"WARN: the DNS server cannot drop root: {error.strerror}; allow SETUID and SETGID", file=sys.stderr)
 
 
 if __name__ == "__main__":

@@ -90,14 +90,14 @@ class Exchange:
             return b""
         data = self.socket.recv(TCP_SIZE_MAX)
         if not data:
-            raise ConnectionError("closed before it has answered")
+            raise ConnectionError("connection closed before the response")
         self._received += data
         size = int.from_bytes(self._received[:2])
         if len(self._received) < 2 + size or len(self._received) < 2:
             return b""
         message = bytes(self._received[2 : 2 + size])
         if not self._is_answer(message):
-            raise ConnectionError("an answer to something else")
+            raise ConnectionError("the response does not match the query")
         return message
 
     def _is_answer(self, message: bytes) -> bool:

@@ -162,7 +162,7 @@ class TcpClients:
         while client.is_open and client.waiting < WAITING_MAX and len(client.unsent) < UNSENT_MAX:
             size = int.from_bytes(received[at : at + 2])
             if size > QUERY_SIZE_MAX:
-                raise ConnectionError("no query is that long")
+                raise ConnectionError("query too long")
             is_all = len(received) - at < 2 + size or len(received) - at < 2
             if is_all:
                 break

@@ -116,7 +116,7 @@ class Plugin:
                     async with asyncio.timeout(OPTIONS_TIMEOUT_S):
                         found = await docker.network(network)
             if found is None:
-                raise PluginError("Docker does not tell")
+                raise PluginError("cannot get them from Docker")
             return found.get("Options") or {}
 
         async def name(network: str, endpoint: str) -> None:
@@ -156,9 +156,9 @@ class Plugin:
                     if peer not in told:
                         await agent.connect(peer)
                         told[peer] = None
-                        _note(LogLevel.INFO, f"{peer} is of our swarm: connecting to it")
+                        _note(LogLevel.INFO, f"connecting to swarm node {peer}")
             except RequestError as error:
-                _note(LogLevel.DEBUG, f"no peers from the swarm yet: {error}")
+                _note(LogLevel.DEBUG, f"cannot list the swarm's nodes yet: {error}")
             await asyncio.sleep(PEERS_S)
 
 

@@ -32,9 +32,9 @@ async def start_failed(docker: Docker, networks: Networks, note: WriteLog) -> bo
         name = found["Name"].removeprefix("/")
         try:
             await docker.start(found["Id"])
-            note(LogLevel.INFO, f"container {name} is started, which Docker had failed to do")
+            note(LogLevel.INFO, f"started container {name}, which Docker had failed to start")
         except DockerError as error:
-            note(LogLevel.WARNING, f"container {name} does not start: {error}")
+            note(LogLevel.WARNING, f"cannot start container {name}: {error}")
             is_all = False
     return is_all
 

@@ -64,12 +64,12 @@ class IpamDriver:
     async def request_pool(self, body: Body) -> Body:
         """Return the id and subnet of a pool. Raises: PluginError."""
         if body.get("V6"):
-            raise PluginError("networks of this driver have no IPv6: leave out --ipv6 and subnets of IPv6")
+            raise PluginError("this driver does not support IPv6: remove --ipv6 and any IPv6 subnets")
         pool, part = text(body, "Pool"), text(body, "SubPool")
         if not pool and not self._default_subnet:
-            raise PluginError("IP address allocation is off, so there is no default subnet: give one with --subnet")
+            raise PluginError("IP address allocation is disabled, so there is no default subnet: set --subnet")
         if part and not pool:
-            raise PluginError("a range needs a subnet that it is part of: give one with --subnet")
+            raise PluginError("--ip-range requires a subnet that contains it: set --subnet")
         subnet = network(pool or self._default_subnet, "the subnet")
         within = network(part, "the range") if part else subnet
         if not pool:
@@ -89,8 +89,8 @@ class IpamDriver:
         self._offers += 1
         if self._offers > OFFERS_MAX:
             self._offers = 0
-            why = "this host has a route to it, as after 'weave expose', or a name server in it"
-            raise PluginError(f"Docker does not take the default subnet: {why}; insist with --subnet {subnet}")
+            why = "this host has a route to it, as after 'weave expose', or a DNS server in it"
+            raise PluginError(f"Docker rejects the default subnet: {why}; to use it anyway, set --subnet {subnet}")
 
     async def release_pool(self, _body: Body) -> Body:
         """Accept the release of a pool. There is no state to delete."""
@@ -111,7 +111,7 @@ class IpamDriver:
             await fail_if_stuck(self._agent, holder, self._agent.claim(holder, f"{found}/{subnet.prefixlen}"))
         else:
             cidr, *_ = await fail_if_stuck(self._agent, holder, self._agent.allocate(holder, str(within)))
-            found = address(cidr.partition("/")[0], "the agent's answer")
+            found = address(cidr.partition("/")[0], "the agent's response")
         self._holders[str(found)] = holder
         return {"Address": f"{found}/{subnet.prefixlen}", "Data": {}}
 
@@ -149,5 +149,5 @@ def parse_pool(value: str) -> tuple[Subnet, Subnet]:
     """Return subnet and range of a pool. Raises: PluginError."""
     parts = value.removeprefix(PREFIX).split("-")
     if not value.startswith(PREFIX) or len(parts) != 2:
-        raise PluginError(f"there is no pool {value:.80}")
+        raise PluginError(f"unknown address pool {value:.80}")
     return network(parts[0], "the pool's subnet"), network(parts[1], "the pool's range")

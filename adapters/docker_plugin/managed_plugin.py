@@ -95,7 +95,7 @@ def keep_running(name: str, start: Callable[[], subprocess.Popen[bytes]], over: 
                 process.kill()
                 process.wait()
             return
-        print(f"WARN: the {name} ended (status {process.returncode}), another one starts", file=sys.stderr, flush=True)
+        print(f"WARN: the {name} exited with status {process.returncode}; restarting", file=sys.stderr, flush=True)
         over.wait(RESTART_S)
 
 
@@ -108,7 +108,7 @@ def main() -> int:
         if password:
             os.close(to_pipe(password))
     except (ValueError, PasswordError) as error:
-        print(f"FATA: {VARIABLE} or EXTRA_ARGS cannot be used: {error}", file=sys.stderr, flush=True)
+        print(f"FATA: invalid {VARIABLE} or EXTRA_ARGS: {error}", file=sys.stderr, flush=True)
         return 1
     try:
         listener = open_listener(Path(SOCKET))

@@ -86,7 +86,7 @@ class NetworkDriver:
         """Store the options of a network. Raises: PluginError."""
         network = identity(body, "NetworkID")
         if body.get("IPv6Data"):
-            raise PluginError("networks of this driver have no IPv6: leave out --ipv6 and subnets of IPv6")
+            raise PluginError("this driver does not support IPv6: remove --ipv6 and any IPv6 subnets")
         self._warn_of_docker_s_addresses(body)
         options = mapping(mapping(body, "Options"), GENERIC)
         self._networks.add(network, multicast=wants_multicast(options, self._multicast, self._note))
@@ -101,11 +101,11 @@ class NetworkDriver:
         """Create the interface of an endpoint. Raises: PluginError."""
         network, endpoint = identity(body, "NetworkID"), identity(body, "EndpointID")
         if body.get("Interface") is None:
-            raise PluginError("this driver needs an Interface: addresses come from Docker")
+            raise PluginError("the request has no Interface: this driver does not allocate addresses itself")
         interface = mapping(body, "Interface")
         address, mac = text(interface, "Address"), text(interface, "MacAddress").lower()
         if text(interface, "AddressIPv6"):
-            raise PluginError("networks of this driver have no IPv6")
+            raise PluginError("this driver does not support IPv6")
         own_mac = "" if mac else mac_of(address)
         is_wanted = await self._wants_multicast(network)
         addresses = (address,) if address else ()
@@ -164,8 +164,8 @@ class NetworkDriver:
         data = body.get("IPv4Data")
         spaces = [item.get("AddressSpace") for item in data if isinstance(item, dict)] if isinstance(data, list) else []
         if self._scope == LOCAL and DOCKER_SPACE in spaces:
-            text = "addresses of a network come from Docker, which knows of this host only"
-            self._note(LogLevel.WARNING, f"{text}: make it with --ipam-driver as with --driver")
+            text = "a network uses Docker's own IPAM driver, so its addresses may conflict with those on other hosts"
+            self._note(LogLevel.WARNING, f"{text}: recreate it with --ipam-driver set to the same value as --driver")
 
     async def _wants_multicast(self, network: str) -> bool:
         known = self._networks.multicast(network)
@@ -175,9 +175,7 @@ class NetworkDriver:
         try:
             is_wanted = wants_multicast(await self._ask_options(network), self._multicast, self._note)
         except RequestError as error:
-            self._note(
-                LogLevel.WARNING, f"options of network {network[:12]} are unknown, the usual ones count: {error}"
-            )
+            self._note(LogLevel.WARNING, f"options of network {network[:12]} are unknown, using the defaults: {error}")
             return self._multicast
         self._networks.add(network, multicast=is_wanted)
         return is_wanted
@@ -194,6 +192,6 @@ def mac_of(address: str) -> str:
     try:
         packed = ipaddress.IPv4Interface(address).ip.packed
     except ValueError as error:
-        raise PluginError(f"Address is no IPv4 address with a prefix length: {address:.80}") from error
+        raise PluginError(f"Address is not an IPv4 address with a prefix length: {address:.80}") from error
     # 0x02 means locally administered. The second octet distinguishes it from Docker's own, which begin with 02:42.
     return ":".join(f"{octet:02x}" for octet in (0x02, 0x57, *packed))

@@ -59,13 +59,13 @@ class Networks:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError, KeyError) as error:
-            note(LogLevel.WARNING, f"{path} is not readable, options of networks count as not given: {error!r}")
+            note(LogLevel.WARNING, f"cannot read {path}, so the saved network options are ignored: {error!r}")
 
     def add(self, network: str, *, multicast: bool) -> None:
         """Store a network. Raises: PluginError."""
         self.created_count += 1
         if len(self._multicast) >= NETWORKS_MAX and network not in self._multicast:
-            raise PluginError(f"there are {NETWORKS_MAX} networks already: remove some with 'docker network rm'")
+            raise PluginError(f"reached the limit of {NETWORKS_MAX} networks: remove some with 'docker network rm'")
         if self._multicast.get(network) != multicast:
             self._multicast[network] = multicast
             self._save()
@@ -125,13 +125,13 @@ def wants_multicast(options: Body, default: bool, note: WriteLog) -> bool:
     is_wanted = default
     for name, value in options.items():
         if name != MULTICAST:
-            note(LogLevel.WARNING, f"unrecognized option {name[:80]!r} of a network")
+            note(LogLevel.WARNING, f"ignoring unrecognized network option {name[:80]!r}")
         elif str(value) in TRUE:
             is_wanted = True
         elif str(value) in FALSE:
             is_wanted = False
         else:
-            raise PluginError(f"{MULTICAST} is true or false, and not {value!r:.80}")
+            raise PluginError(f"{MULTICAST} must be true or false, not {value!r:.80}")
     return is_wanted
 
 
@@ -156,15 +156,15 @@ class DefaultNetwork:
             try:
                 await self._docker.create_network(NAME, driver, self._subnet, {MULTICAST: "true"})
             except DockerError as error:
-                self._note(LogLevel.WARNING, f"Docker does not make the network {NAME}: {error}")
+                self._note(LogLevel.WARNING, f"cannot create the Docker network {NAME}: {error}")
                 return
-            self._note(LogLevel.INFO, f"Docker has the network {NAME}, {self._subnet}")
+            self._note(LogLevel.INFO, f"created the Docker network {NAME} with subnet {self._subnet}")
             await self._move_stopped_containers()
             return
         config = (found.get("IPAM") or {}).get("Config") or [{}]
         if found.get("Driver") != driver or config[0].get("Subnet") != self._subnet:
-            text = f"Docker has a network {NAME} that is another than ours, which is {self._subnet}"
-            self._note(LogLevel.WARNING, f"{text}: remove it with 'docker network rm {NAME}', and ours takes its place")
+            text = f"the Docker network {NAME} exists with another driver, or a subnet other than {self._subnet}"
+            self._note(LogLevel.WARNING, f"{text}: remove it with 'docker network rm {NAME}', and it will be recreated")
 
     async def remove(self) -> None:
         """Remove the network, unless a container uses it."""
@@ -175,7 +175,7 @@ class DefaultNetwork:
             if found is not None and found.get("Driver") in self._drivers:
                 await self._docker.remove_network(NAME)
         except DockerError as error:
-            self._note(LogLevel.WARNING, f"the network {NAME} stays, 'docker network rm' may remove it: {error}")
+            self._note(LogLevel.WARNING, f"cannot remove the Docker network {NAME}, try 'docker network rm': {error}")
 
     async def _move_stopped_containers(self) -> None:
         """Move stopped containers from the removed network to this one. Raises: DockerError."""
@@ -187,10 +187,8 @@ class DefaultNetwork:
             try:
                 await self._docker.reconnect(container, NAME, settings_to_keep(container, settings))
             except DockerError as error:
-                text = f"container {container[:12]} is not on the new network {NAME}"
-                self._note(
-                    LogLevel.WARNING, f"{text}: 'docker network connect {NAME} {container[:12]}' may help: {error}"
-                )
+                text = f"cannot move container {container[:12]} to the recreated network {NAME}"
+                self._note(LogLevel.WARNING, f"{text}: {error}; try 'docker network connect {NAME} {container[:12]}'")
 
 
 def settings_to_keep(container: str, settings: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -29,7 +29,7 @@ def identity(body: Body, name: str) -> str:
     """Return the id of a network or endpoint. Raises: PluginError."""
     found = body.get(name)
     if not isinstance(found, str) or not ID.fullmatch(found):
-        raise PluginError(f"{name} is no id: {found!r:.{SHOWN}}")
+        raise PluginError(f"{name} is not a valid ID: {found!r:.{SHOWN}}")
     return found
 
 
@@ -39,7 +39,7 @@ def text(body: Body, name: str) -> str:
     if found is None:
         return ""
     if not isinstance(found, str):
-        raise PluginError(f"{name} is no text: {found!r:.{SHOWN}}")
+        raise PluginError(f"{name} is not a string: {found!r:.{SHOWN}}")
     return found
 
 
@@ -49,7 +49,7 @@ def mapping(body: Body, name: str) -> Body:
     if found is None:
         return {}
     if not isinstance(found, dict):
-        raise PluginError(f"{name} is no object: {found!r:.{SHOWN}}")
+        raise PluginError(f"{name} is not an object: {found!r:.{SHOWN}}")
     return found
 
 
@@ -58,7 +58,7 @@ def network(value: str, name: str) -> ipaddress.IPv4Network:
     try:
         return ipaddress.IPv4Network(value, strict=False)
     except ValueError as error:
-        raise PluginError(f"{name} is no IPv4 subnet: {value:.{SHOWN}} ({str(error)[-SHOWN:]})") from error
+        raise PluginError(f"{name} is not an IPv4 subnet: {value:.{SHOWN}} ({str(error)[-SHOWN:]})") from error
 
 
 def address(value: str, name: str) -> ipaddress.IPv4Address:
@@ -66,4 +66,4 @@ def address(value: str, name: str) -> ipaddress.IPv4Address:
     try:
         return ipaddress.IPv4Address(value)
     except ValueError as error:
-        raise PluginError(f"{name} is no IPv4 address: {value:.{SHOWN}} ({str(error)[-SHOWN:]})") from error
+        raise PluginError(f"{name} is not an IPv4 address: {value:.{SHOWN}} ({str(error)[-SHOWN:]})") from error

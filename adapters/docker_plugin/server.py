@@ -129,7 +129,7 @@ class PluginServer:
         name = request.match_info["method"]
         method = self._methods.get(name)
         if method is None:
-            return _failure(PluginError(f"there is no {name[:80]}", 404))
+            return _failure(PluginError(f"unknown method {name[:80]}", 404))
         try:
             async with asyncio.timeout(READ_S):
                 body = _parse(await request.read())
@@ -142,9 +142,9 @@ class PluginServer:
             # Docker takes 404 for a method that does not exist.
             return _failure(PluginError(str(error), AWAY if error.status == AWAY else 400))
         except web.HTTPRequestEntityTooLarge:
-            return _failure(PluginError(f"{name}: more than {BODY_SIZE_MAX} bytes", 413))
+            return _failure(PluginError(f"{name}: the request body has more than {BODY_SIZE_MAX} bytes", 413))
         except TimeoutError:
-            return _failure(PluginError(f"{name}: its body did not come within {READ_S:g} s", 408))
+            return _failure(PluginError(f"{name}: the request body was not received within {READ_S:g} s", 408))
 
 
 class _Refusing(asyncio.Protocol):
@@ -174,9 +174,9 @@ def _parse(raw: bytes) -> Body:
     try:
         found = json.loads(raw)
     except (ValueError, RecursionError) as error:
-        raise PluginError(f"the body is no JSON: {error}") from error
+        raise PluginError(f"the request body is not valid JSON: {error}") from error
     if not isinstance(found, dict):
-        raise PluginError("the body is no JSON object")
+        raise PluginError("the request body is not a JSON object")
     return found
 
 

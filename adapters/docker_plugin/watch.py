@@ -127,7 +127,7 @@ class Watch(EventWatcher):
                     await self._agent.name(ENDPOINT + endpoint, names)
         except (RequestError, TimeoutError) as error:
             # The names will be registered after the event of its start.
-            self._note(LogLevel.DEBUG, f"endpoint {endpoint[:12]} has no names yet: {error}")
+            self._note(LogLevel.DEBUG, f"cannot register DNS names for endpoint {endpoint[:12]} yet: {error}")
 
     async def _register(self, container: str) -> None:
         """Register the names of a container for its endpoints, and remove all other names of these."""
@@ -160,7 +160,7 @@ class Watch(EventWatcher):
             elif endpoint in failed or self._is_old(self._unknown_since_s.setdefault(endpoint, now_s)):
                 await self._agent.gone(ENDPOINT + endpoint)
                 self._note(
-                    LogLevel.INFO, f"endpoint {endpoint[:12]} is not Docker's any more: its interface is removed"
+                    LogLevel.INFO, f"removed the interface of endpoint {endpoint[:12]}, which Docker no longer has"
                 )
             else:
                 is_all = False
@@ -170,7 +170,7 @@ class Watch(EventWatcher):
             # If the address was assigned after the failed release, it belongs to another container now.
             if failed.get(item.address, 0.0) > item.since_s or self._is_old(item.since_s):
                 await self._agent.free(item.holder, item.address)
-                self._note(LogLevel.INFO, f"{item.address} is not Docker's any more: it is free")
+                self._note(LogLevel.INFO, f"released {item.address}, which Docker no longer uses")
             else:
                 is_all = False
         self._unknown_since_s = {item: at_s for item, at_s in self._unknown_since_s.items() if item in endpoints}

@@ -100,7 +100,7 @@ class Proxy:
                 connection, _ = await loop.sock_accept(listener)
             except OSError as error:
                 # No descriptors left, or the client is gone already.
-                _note(LogLevel.WARNING, f"a client cannot be served: {error}")
+                _note(LogLevel.WARNING, f"cannot accept a client connection: {error}")
                 await asyncio.sleep(0.1)
                 continue
             if len(self._clients) >= CLIENTS_MAX:

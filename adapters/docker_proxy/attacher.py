@@ -128,7 +128,7 @@ class Attacher:
                 if await fail_if_stuck(self._agent, container, self.ensure(container)):
                     return
         except Stuck as error:
-            await self.tell(container, f"this container is killed, it cannot be on the network: {error}")
+            await self.tell(container, f"killing this container, because it cannot be attached: {error}")
             raise AttachError(str(error)) from error
         moment, text = self._failures.pop(container, (0, ""))
         if moment > since:
@@ -241,7 +241,7 @@ class Attacher:
             if pid := await self._pid(container):
                 say(pid, text)
         except OSError as error:
-            self._note(LogLevel.WARNING, f"nothing can be written into the log of container {container[:12]}: {error}")
+            self._note(LogLevel.WARNING, f"cannot write to the log of container {container[:12]}: {error}")
 
     async def kill(self, container: str) -> None:
         """Kill the first process of a container: its restart policy may try again. Raises: RequestError."""
@@ -265,7 +265,7 @@ class Attacher:
             # Without a name server the container could resolve no names for its whole life.
             raise
         except RequestError as error:
-            self._note(LogLevel.WARNING, f"containers get no name server: {error}")
+            self._note(LogLevel.WARNING, f"cannot get the DNS server's address for new containers: {error}")
             return ""
 
     def wants(self, found: Mapping[str, Any]) -> tuple[str, ...] | None:
@@ -353,7 +353,7 @@ class Attacher:
         try:
             write_resolver(found, server, self._options.dns_domain)
         except HostsError as error:
-            self._note(LogLevel.WARNING, f"container {found['Id'][:12]} keeps its resolv.conf: {error}")
+            self._note(LogLevel.WARNING, f"cannot update resolv.conf of container {found['Id'][:12]}: {error}")
 
     async def _write_hosts(self, found: Mapping[str, Any], addresses: tuple[str, ...]) -> None:
         """Write the file before the interface comes: the container's program may read it at once."""
@@ -366,7 +366,7 @@ class Attacher:
         try:
             write_hosts(str(found["HostsPath"]), container, text)
         except HostsError as error:
-            self._note(LogLevel.WARNING, f"container {container[:12]} does not find its own name: {error}")
+            self._note(LogLevel.WARNING, f"cannot update /etc/hosts of container {container[:12]}: {error}")
 
     async def _find_addresses(self, container: str, addresses: tuple[str, ...]) -> list[str]:
         """Return the bare addresses that a container will get for those it wants. Raises: RequestError."""

@@ -238,7 +238,7 @@ def _texts(body: JsonEdit, name: str) -> tuple[str, ...]:
 
 def _strings(name: str, value: Any) -> tuple[str, ...]:  # whatever JSON there was
     if not isinstance(value, list) or not all(isinstance(item, str) for item in value):
-        raise DocumentError(f"{name} is no list of words")
+        raise DocumentError(f"{name} is not a list of strings")
     return tuple(value)
 
 

@@ -90,7 +90,7 @@ class _Create:
         except DocumentError:
             return body
         except NotRunning as error:
-            raise Rejected(error.status, f"no container is created: {error}") from error
+            raise Rejected(error.status, f"cannot create the container: {error}") from error
         return bytes_of(document)
 
     async def response(self, status: int, body: bytes) -> bytes:
@@ -141,7 +141,7 @@ class _Start:
         except DocumentError:
             return body
         except NotRunning as error:
-            raise Rejected(error.status, f"the container is not started: {error}") from error
+            raise Rejected(error.status, f"cannot start the container: {error}") from error
         return bytes_of(document)
 
     async def response(self, status: int, body: bytes) -> bytes:
@@ -165,10 +165,10 @@ class _Start:
                 await self._docker.kill(self._name)
             except RequestError as failure:
                 if failure.status not in (NOT_FOUND, CONFLICT):
-                    raise Rejected(500, f"{error}; and it cannot be killed: {failure}") from failure
+                    raise Rejected(500, f"{error}; killing the container also failed: {failure}") from failure
             raise Rejected(500, str(error)) from error
         except NotRunning as error:
-            raise Rejected(error.status, f"the container runs, and waits for the network: {error}") from error
+            raise Rejected(error.status, f"the container has started but is not attached yet: {error}") from error
         except RequestError as error:
             raise Rejected(error.status or 502, str(error)) from error
 

@@ -80,7 +80,7 @@ class JsonEdit:
             if self._text[at] == "}":
                 return at
             if self._text[at] != ",":
-                raise ValueError("members are not set apart")
+                raise ValueError("missing comma between members")
             at = self._skip(at + 1)
 
     def _skip(self, at: int) -> int:

@@ -34,7 +34,9 @@ class StaticAddresses:
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError) as error:
-            note(LogLevel.WARNING, f"{path} is not readable, fixed addresses are unknown until Docker answers: {error}")
+            note(
+                LogLevel.WARNING, f"cannot read {path}, so static addresses are unknown until Docker responds: {error}"
+            )
 
     def all(self) -> list[str]:
         """Return the bare addresses."""
@@ -53,7 +55,7 @@ class StaticAddresses:
             self._path.with_suffix(".new").replace(self._path)
         except OSError as error:
             self._note(
-                LogLevel.WARNING, f"{self._path}: {error.strerror}; after a boot, fixed addresses may go to others"
+                LogLevel.WARNING, f"{self._path}: {error.strerror}; static addresses may be reassigned after a reboot"
             )
         return True
 

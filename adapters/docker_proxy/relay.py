@@ -208,14 +208,14 @@ class Relay:
                 raw = await self._head_from(self._daemon)
             except (OSError, Gone) as error:
                 raise Rejected(
-                    502, f"the Docker daemon broke the connection off: {str(error) or 'in mid-answer'}"
+                    502, f"lost the connection to the Docker daemon: {str(error) or 'incomplete response'}"
                 ) from error
             if not raw:
-                raise Rejected(502, "the Docker daemon ended the connection without an answer; is it being restarted?")
+                raise Rejected(502, "the Docker daemon closed the connection without a response; is it restarting?")
             try:
                 response = read_response(raw, request.method)
             except HeadError as error:
-                raise Rejected(502, f"the daemon's answer is malformed: {error}") from error
+                raise Rejected(502, f"malformed response from the Docker daemon: {error}") from error
             if exchange is not None and not response.is_interim:
                 await self._answer_held(response, exchange)
                 return response

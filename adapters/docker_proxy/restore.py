@@ -43,8 +43,8 @@ class Restorer:
             if problem and await self._pid_of(container) != int(found["State"]["Pid"]):
                 return
             if problem:
-                instead = ", but another address" if has_other else ""
-                text = f"container {container[:12]} does not get back {cidr}, which it had by 'weave attach'{instead}"
+                instead = ", so it has a new address" if has_other else ""
+                text = f"cannot restore {cidr} from 'weave attach' to container {container[:12]}{instead}"
                 self._note(LogLevel.WARNING, f"{text}: {problem}")
         networks = (found.get("NetworkSettings") or {}).get("Networks") or {}
         own = [network.get(name) for network in networks.values() for name in ("IPAddress", "GlobalIPv6Address")]
@@ -66,7 +66,7 @@ class Restorer:
         except NotRunning:
             raise
         except TimeoutError:
-            return f"it waits for {address}"
+            return f"timed out waiting for {address}"
         except RequestError as error:
             return str(error)
         return ""

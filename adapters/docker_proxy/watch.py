@@ -107,8 +107,8 @@ class Watch(EventWatcher):
                 # Its program runs already.
                 self.begin(self._attach_patiently, container)
                 return
-            self._note(LogLevel.WARNING, f"container {container[:12]} is killed, it cannot be on the network: {error}")
-            await self._attacher.tell(container, f"this container is killed, it cannot be on the network: {error}")
+            self._note(LogLevel.WARNING, f"killing container {container[:12]}, because it cannot be attached: {error}")
+            await self._attacher.tell(container, f"killing this container, because it cannot be attached: {error}")
             await self._attacher.kill(container)
 
     async def _attach_patiently(self, container: str) -> None:
@@ -119,9 +119,9 @@ class Watch(EventWatcher):
                 await self._attacher.ensure(container)
                 break
             except AttachError as error:
-                self._note(LogLevel.WARNING, f"container {container[:12]} cannot be on the network yet: {error}")
+                self._note(LogLevel.WARNING, f"cannot attach container {container[:12]}, will retry: {error}")
                 if pause_s == RETRY_FIRST_S:
-                    await self._attacher.tell(container, f"this container cannot be on the network yet: {error}")
+                    await self._attacher.tell(container, f"cannot attach this container, will retry: {error}")
             await asyncio.sleep(pause_s)
             pause_s = min(pause_s * RETRY_FACTOR, RETRY_MAX_S)
         await self._attacher.named(container)

@@ -135,7 +135,7 @@ def _ask_once(
     except OSError as error:
         if not os.path.exists(path) or isinstance(error, ConnectionRefusedError) or _has_ended(path, error):
             raise NotRunning("weave is not running. Have you launched it?") from error
-        raise NotRunning(f"weave does not answer at {path}: {error}") from error
+        raise NotRunning(f"cannot reach the weave agent at {path}: {error}") from error
 
 
 class Agent:
@@ -301,8 +301,8 @@ class Agent:
             try:
                 return _text_of(await exchange_async(self._address, method, path, *_body_of(form), timeout_s=limit_s))
             except TimeoutError as error:
-                text = f"the weave agent has no answer after {limit_s:g} s"
-                raise AgentError(AWAY, f"{text}; see 'weave status ipam' for what it waits for") from error
+                text = f"the weave agent did not respond within {limit_s:g} s"
+                raise AgentError(AWAY, f"{text}; see 'weave status ipam' for pending requests") from error
             except OSError as error:
                 away_since_s = away_since_s or time.monotonic()
                 if time.monotonic() - away_since_s >= self._patience.away_s:
@@ -311,8 +311,8 @@ class Agent:
 
     def _why_away(self) -> str:
         if not self._patience.away_s:
-            return "the weave agent does not run; start it with 'weave launch'"
-        away = f"the weave agent has been away for {self._patience.away_s:g} s"
+            return "the weave agent is not running; start it with 'weave launch'"
+        away = f"the weave agent has been unreachable for {self._patience.away_s:g} s"
         return f"{away}: see 'weave status', or start it with 'weave launch'"
 
 
@@ -341,7 +341,7 @@ def _why_too_old(path: Path | str) -> str:
         there = fetch_version(path, timeout_s=5)
     except AgentError:
         return ""
-    return "" if there == VERSION else f"the agent is still {there}: run 'weave upgrade' to replace it by {VERSION}"
+    return "" if there == VERSION else f"the agent is still {there}: run 'weave upgrade' to replace it with {VERSION}"
 
 
 def _has_ended(path: Path | str, error: OSError) -> bool:

@@ -93,7 +93,7 @@ async def lines(address: str, path: str, *, context: ssl.SSLContext | None = Non
         while line := await reader.readline():
             yield line
     except asyncio.IncompleteReadError as error:
-        raise ConnectionError("no answer") from error
+        raise ConnectionError("no response") from error
     except (asyncio.LimitOverrunError, ValueError) as error:
         raise ConnectionError(f"a line has more than {LINE_SIZE_MAX} bytes") from error
     finally:

@@ -161,13 +161,13 @@ def head_of(method: str, path: str, size: int, kind: str) -> bytes:
 def parse_response(raw: bytes, method: str) -> Answer:
     """Parse a complete response to a request with that method. Raises: HeadError."""
     if len(raw) > ANSWER_SIZE_MAX:
-        raise HeadError(f"the answer has more than {ANSWER_SIZE_MAX} bytes")
+        raise HeadError(f"the response has more than {ANSWER_SIZE_MAX} bytes")
     end = head_end(raw)
     if not end:
-        raise HeadError("what answers speaks no HTTP" if raw else "no answer")
+        raise HeadError("the server did not respond with HTTP" if raw else "no response")
     response = read_response(raw[:end], method)
     if response.length not in (CLOSE, len(raw) - end):
-        raise HeadError("the answer broke off")
+        raise HeadError("the response is truncated")
     return response.status, raw[end:]
 
 
@@ -226,7 +226,7 @@ def _length(head: Head) -> int:
     lengths = {value: None for name, value in head.fields if name == b"content-length"}
     if codings:
         if codings != [b"chunked"] or lengths or head.is_http_10:
-            raise HeadError("the length of the body is told in more than one way, or in an unknown one")
+            raise HeadError("Transfer-Encoding is unsupported, or conflicts with Content-Length")
         return CHUNKED
     if not lengths:
         return CLOSE
@@ -275,12 +275,12 @@ class Body:
         end = piece.find(b"\n")
         self._line += piece if end < 0 else piece[: end + 1]
         if len(self._line) > LINE_SIZE_MAX:
-            raise HeadError("a line between two chunks is too long")
+            raise HeadError("a chunk-size or trailer line is too long")
         if end < 0:
             return at + len(piece)
         line, self._line = self._line, b""
         if not line.endswith(b"\r\n"):
-            raise HeadError("a chunk does not end with a new line")
+            raise HeadError("a chunk-size or trailer line does not end with CRLF")
         self._see_line(line[:-2])
         return at + end + 1
 
@@ -307,7 +307,7 @@ def decoded(raw: bytes) -> bytes:
     while True:
         end = raw.find(b"\r\n", at)
         if end < 0:
-            raise HeadError("a chunk is cut off")
+            raise HeadError("a chunk is truncated")
         size = int(raw[at:end].partition(b";")[0].strip(b" \t"), 16)
         if size == 0:
             return b"".join(parts)

@@ -62,7 +62,7 @@ def derived_peer_name(data: Path, host: Path = Path("/")) -> PeerName:
         data.mkdir(parents=True, exist_ok=True, mode=0o700)
         file.write_text(name)
     except OSError as error:
-        raise SettingsError(f"{file}: {error.strerror}; this host needs a name: give one with --name") from error
+        raise SettingsError(f"{file}: {error.strerror}; set this host's peer name with --name") from error
     return name
 
 
@@ -80,16 +80,16 @@ def keep_name(data: Path, name: str, *, is_given: bool = False, machine: str | N
             (data / MACHINE_FILE).unlink(missing_ok=True)
         elif stored_name == name and stored_digest not in ("", digest):
             return (
-                f"this host keeps its name {name}, though its machine or /etc/machine-id has changed since. "
+                f"this host keeps its name {name}, although its hardware UUID or /etc/machine-id has changed. "
                 "If its disk is a copy of another host's, run 'weave reset --force' here and launch again; if not, "
-                f"say so once with 'weave launch --name {name}'",
+                f"confirm the name once with 'weave launch --name {name}'",
             )
         elif stored_digest != digest:
             _write(data / MACHINE_FILE, digest)
         if stored_name != name:
             _write(data / NAME_FILE, name)
     except OSError as error:
-        return (f"{data / NAME_FILE}: {error.strerror}; the next launch may find another name for this host",)
+        return (f"{data / NAME_FILE}: {error.strerror}; this host's peer name may change at the next launch",)
     return ()
 
 
@@ -105,8 +105,8 @@ def rename_warning(data: Path, name: str) -> str:
     if earlier in ("", name):
         return ""
     return (
-        f"this host was {earlier} until now and is {name} from now on, so its containers lose their addresses. If this "
-        "machine is a copy, that is all; otherwise 'weave status ipam' shows what the old name still owns"
+        f"the peer name changes from {earlier} to {name}, so this host's containers lose their addresses. If this "
+        "machine is a clone, that is expected; otherwise 'weave status ipam' shows what the old name still owns"
     )
 
 

@@ -55,11 +55,11 @@ class PasswordError(Exception):
 def warnings_about(password: str) -> list[str]:
     """Return what is probably a mistake in a result of `split`, one line each."""
     if password == NONE:
-        return [f"the password is the word '{NONE}', which is easy to guess; for no password leave {VARIABLE} out"]
+        return [f"the password is the word '{NONE}', which is easy to guess; for no password, unset {VARIABLE}"]
     if resembles_token(password.partition(SEPARATOR)[0]):
         return ["the password looks like a join token, and is used literally; to join with it, pass it to --join"]
     ends = zip(("password", "old password"), map(_line_end, password.split(SEPARATOR)), strict=False)
-    text = "the {} ends with a line end ({}), which counts: hosts that have it without refuse this one"
+    text = "the {} ends with a newline ({}), which is part of it: hosts without the newline will reject this one"
     return [text.format(which, end) for which, end in ends if end]
 
 
@@ -125,8 +125,8 @@ def split(words: Sequence[str], env: Mapping[str, str]) -> tuple[str, list[str]]
     both = ["" if one.strip() == NONE else one for one in (new, old)]
     if not new or not any(both):
         # A file that could not be read must not open the network.
-        text = f"there is {OLD_VARIABLE} or {OLD_OPTION}, but no new password"
-        raise PasswordError(f"{text}: give it in {VARIABLE}, or the word '{NONE}' to stop using the old one")
+        text = f"{OLD_VARIABLE} or {OLD_OPTION} is set, but there is no new password"
+        raise PasswordError(f"{text}: set {VARIABLE} to it, or to '{NONE}' to stop using the old one")
     return SEPARATOR.join(dict.fromkeys(both)), rest
 
 
@@ -158,7 +158,7 @@ def to_pipe(secret: str | bytes) -> int:
     """Write a password or key to a new pipe, and return the descriptor of its read end. Raises: PasswordError."""
     data = secret if isinstance(secret, bytes) else secret.encode("utf-8", "surrogateescape")
     if len(data) > SIZE_MAX:
-        raise PasswordError(f"a password of {len(data)} bytes; {SIZE_MAX} are the most")
+        raise PasswordError(f"the password has {len(data)} bytes; the limit is {SIZE_MAX}")
     reading, writing = os.pipe()
     os.write(writing, data)
     os.close(writing)
@@ -185,7 +185,7 @@ def from_key_file(path: str) -> bytes:
     except OSError as error:
         raise PasswordError(f"{path}: {error.strerror}; stop and launch again with the password") from error
     if len(key) - has_trailing_newline(key) not in (KEY_SIZE, 2 * KEY_SIZE) or not any(keys_of(key)):
-        raise PasswordError(f"{path} does not hold {KEY_SIZE} bytes; stop and launch again with the password")
+        raise PasswordError(f"{path} does not contain a valid key; stop and launch again with the password")
     return key
 
 

@@ -23,7 +23,7 @@ def parse_target(target: str, port_unless_given: int = PORT) -> tuple[str, int]:
 
 def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
     """Start resolving peers in parallel. Return a function that waits and returns the failures, with their reasons."""
-    answers = dict.fromkeys(targets, "no answer from the resolver")
+    answers = dict.fromkeys(targets, "the DNS lookup timed out")
 
     def look_up(target: str) -> None:
         try:
@@ -31,7 +31,7 @@ def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
             socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
             answers[target] = ""
         except UnicodeError:
-            answers[target] = "it is no host name"
+            answers[target] = "invalid host name"
         except (OSError, ValueError) as error:
             answers[target] = getattr(error, "strerror", None) or str(error)
 

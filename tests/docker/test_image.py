@@ -195,7 +195,7 @@ def test_the_password_is_not_shown_and_without_it_nothing_runs_in_the_clear(host
         (("--container", "--nonsense"), {}, "unrecognized arguments: --nonsense"),
         (("--container",), {"WEAVE_VERSION": "none"}, "there is no image weavenet/weave:none"),
         (("--container", "--no-dns", "--http-addr", "192.0.2.1:1"), {}, "192.0.2.1"),
-        (("--container",), {"DOCKER_HOST": "unix:///run/no-docker.sock"}, "Docker does not answer"),
+        (("--container",), {"DOCKER_HOST": "unix:///run/no-docker.sock"}, "cannot connect to Docker"),
         (("--container",), {"DOCKER_HOST": "tcp://192.0.2.1:2375"}, "works only with Docker on this host"),
     ],
 )

@@ -38,7 +38,7 @@ def test_without_a_certificate_for_its_clients_the_proxy_serves_root_at_a_socket
     _, address, system = done.stdout.split()
     assert address.startswith("unix://"), done.stderr
     assert system == "linux"
-    assert "WARNING: only root reaches Docker" in done.stderr
+    assert "WARNING: only root can reach Docker" in done.stderr
     again = in_shell(host, f"eval $(weave env); weave stop; weave launch {OPTIONS} && {LOOK}")
     assert again.stdout.split()[1:] == [address, system], again.stderr
 
@@ -55,6 +55,6 @@ def test_with_one_its_clients_need_that_of_the_daemon_s_clients(host: Proxied) -
 def test_an_address_for_everybody_works_and_stays_an_alarm(host: Proxied) -> None:
     done = in_shell(host, f"weave launch {OPTIONS} -H tcp://0.0.0.0:12375")
     assert done.returncode == 0, done.stderr
-    assert "WARNING: everybody who reaches tcp://0.0.0.0:12375" in done.stderr
+    assert "WARNING: anyone who can reach tcp://0.0.0.0:12375" in done.stderr
     assert host.inside("-H", "tcp://127.0.0.1:12375", "version", "-f", "{{.Server.Os}}").stdout.strip() == "linux"
-    assert "Alarm: everybody who reaches tcp://0.0.0.0:12375" in host.weave("status").stdout
+    assert "Alarm: anyone who can reach tcp://0.0.0.0:12375" in host.weave("status").stdout

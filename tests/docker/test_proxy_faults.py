@@ -48,7 +48,7 @@ def answer_to(docker: Proxied, data: bytes) -> tuple[int, str]:
         (b"GET /info HTTP/1.1\r\na: " + b"b" * 100_000 + b"\r\n\r\n", 400, "the header is longer than"),
         (b"GET /info HTTP/1.1\r\n bad: b\r\n\r\n", 400, "a header field is malformed"),
         (b"GET /info HTTP/1.1\r\nContent-Length: -1\r\n\r\n", 400, "Content-Length is malformed"),
-        (POST + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n", 400, "in more than one way"),
+        (POST + b"Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n", 400, "conflicts with Content-Length"),
         (POST + b"Transfer-Encoding: chunked\r\n\r\nnonsense\r\n", 400, "the size of a chunk is malformed"),
         (POST + b"Connection: close\r\nContent-Length: 8388609\r\n\r\n" + bytes(8_388_609), 413, "the body is longer"),
         (POST + b"Connection: close\r\nContent-Length: 4\r\n\r\nnull", 400, ""),

@@ -167,7 +167,7 @@ def test_mistakes_in_the_defaults_file_never_open_a_host_unnoticed(host: Systemd
     assert "hunter2" not in done.stderr
 
     write_defaults(host, f"{arguments}WEAVE_PASSWORD=hunter2\n")
-    assert "runs on shop. Traffic between hosts is encrypted." in run(
+    assert "is running on shop. Traffic between hosts is encrypted." in run(
         host, "script", "-qec", "weave launch", "/dev/null"
     )
     assert targets(host) == [PEER]

@@ -100,7 +100,7 @@ def _check_messages(one: Shell, two: Shell, join: str) -> None:
     assert _typed(one, "weave ps") == one.run("weave ps") + "  web"
     policy = "{kind: NetworkPolicy, apiVersion: networking.k8s.io/v1, metadata: {name: a}, spec: {podSelector: {}}}"
     assert one.run(f"echo '{policy}' >a.yaml; weave policy apply a.yaml") == ""
-    assert re.fullmatch(r"in force on \d of 2 hosts.*", _typed(one, "weave policy apply a.yaml"))
+    assert re.fullmatch(r"enforced on \d of 2 hosts.*", _typed(one, "weave policy apply a.yaml"))
     assert "eval $(weave env --restore)" in _typed(one, "weave stop")
     assert "host1 (not connected" in two.run("weave ls")
     assert one.run("weave launch --secure 2>/dev/null") == join, "the password is kept"

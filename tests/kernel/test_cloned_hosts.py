@@ -51,7 +51,7 @@ def test_clones_say_what_is_wrong_and_work_once_one_has_another_name() -> None:
         launched = world.try_to("B", "sh", "-c", advice.replace("sudo ", ""))
         assert "rmpeer" not in launched.stderr, "the old name is that of a host that lives"
         assert launched.returncode == 0
-        assert f"this host was {peer_name(NAME, 'A')} until now" in launched.stderr
+        assert f"the peer name changes from {peer_name(NAME, 'A')} to" in launched.stderr
         found = {world.weave(host, "attach", world.path(f"{host}.web")) for host in "AB"}
         assert len(found) == 2, found
         for host in "AB":

@@ -135,14 +135,14 @@ def test_only_root_can_change_the_agent_s_files(lab: Lab) -> None:
 
 def test_an_upgrade_loses_nothing_and_says_who_is_next(lab: Lab, tmp_path: Path) -> None:
     another = other_version(tmp_path)
-    assert weave(lab, "upgrade").startswith(f"this host runs {VERSION} already")
+    assert weave(lab, "upgrade").startswith(f"this host already runs {VERSION},")
     with pings(lab, "A.a", "C.c") as through, pings(lab, "A.a", "B.b") as to:
         said = weave(lab, "upgrade", code=another)
     assert f"this host: {VERSION} -> {OTHER}; 2 of 2 connections are back" in said
     next_ones = re.findall(r"^  \S+\((\w)\) runs (\S+)$", said, re.MULTILINE)
     assert sorted(next_ones) == [(host, VERSION) for host in "AC"]
     assert (through.lost, to.lost) == (0, 0)
-    assert weave(lab, "upgrade", code=another).startswith(f"this host runs {OTHER} already")
+    assert weave(lab, "upgrade", code=another).startswith(f"this host already runs {OTHER},")
     assert f"{OTHER} -> {VERSION}" in weave(lab, "upgrade"), "the way back is the same"
 
 
@@ -154,7 +154,7 @@ def test_a_version_that_does_not_start_harms_nobody(lab: Lab, tmp_path: Path) ->
         done = lab.run("B", "env", f"PYTHONPATH={broken}", "weave", "upgrade", timeout_s=TIMEOUT_S)
         assert f"Version: {VERSION}" in weave(lab, "status"), "it was not even stopped"
     assert done.returncode == 1
-    assert re.search(rf"not today(?s:.*){re.escape(VERSION)} goes on running", done.stderr)
+    assert re.search(rf"not today(?s:.*){re.escape(VERSION)} is still running", done.stderr)
     assert through.lost == 0
 
 

@@ -88,7 +88,7 @@ def test_attach_speaks_as_ever_and_warns_on_the_side(lab: Lab) -> None:
     assert "224.0.0.0/4" not in lab.run("A.a1", "ip", "route").stdout
     name = lab.namespace("A", "a1").name
     status, listed, err = weave(lab, "ps", path, "nobody")
-    assert (status, err) == (0, "not on the network of this host: nobody\n")
+    assert (status, err) == (0, "not attached on this host: nobody\n")
     assert re.fullmatch(rf"{path} [0-9a-f:]{{17}} 10\.2\.1\.1/24 10\.33\.0\.\d+/16\n", listed)
     assert re.search(rf"^{name} [0-9a-f:]{{17}} 10", weave(lab, "ps")[1], re.M)
     lab_kernel.ip("link", "add", "other", "type", "bridge", namespace=lab.namespace("A"))
@@ -99,7 +99,7 @@ def test_attach_speaks_as_ever_and_warns_on_the_side(lab: Lab) -> None:
     assert weave(lab, "detach", "10.8.1.1/24", path) == (0, "10.8.1.1\n", "")
     assert weave(lab, "attach", "--rewrite-hosts", path)[::2] == (
         1,
-        f"--rewrite-hosts works only with Docker containers, and {name} is none\n",
+        f"--rewrite-hosts works only with Docker containers, and {name} is not one\n",
     )
 
 

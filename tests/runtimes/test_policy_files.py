@@ -25,5 +25,5 @@ def test_large_files_are_applied_as_long_as_the_host_has_room(host: CniHost, tmp
     assert host.run("A", "weave", "policy", "apply", first) == ""
     refused = host.lab.run("A", "weave", "policy", "apply", large_file(tmp_path, "second"), timeout_s=TIMEOUT_S)
     assert f"no room for {COUNT} policies" in refused.stderr
-    assert host.run("A", "script", "-qec", f"weave policy apply {first}", "/dev/null") == "in force on 1 of 1 hosts"
+    assert host.run("A", "script", "-qec", f"weave policy apply {first}", "/dev/null") == "enforced on 1 of 1 hosts"
     host.run("A", "weave", "policy", "rm", *(f"first/p{number}" for number in range(COUNT)))

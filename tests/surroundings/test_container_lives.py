@@ -97,7 +97,7 @@ def test_a_container_that_joins_a_network_of_docker_s_finds_the_names_of_both(ho
     eventually(lambda: finds(host, "web", "inner"))
     host.proxied("run", "-d", "--name=outer", *SLEEPING)
     eventually(lambda: finds(host, "web", "outer"))
-    assert "network own, which weavenet leaves alone" in host("weave", "why", "inner")
+    assert "network own, which weavenet does not manage" in host("weave", "why", "inner")
 
 
 def test_the_client_of_docker_29_works_through_the_proxy(host: DockerHost) -> None:

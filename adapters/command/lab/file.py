@@ -243,14 +243,14 @@ def _rows(document: dict[str, object], key: str, count_max: int) -> list[dict[st
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
         raise LabError(f"{key} must be written as [[{key}]] tables")
     if len(rows) > count_max:
-        raise LabError(f"{len(rows)} [[{key}]] tables; at most {count_max} fit")
+        raise LabError(f"{len(rows)} [[{key}]] tables; the limit is {count_max}")
     return rows
 
 
 def _only(row: dict[str, object], where: str, allowed: tuple[str, ...]) -> None:
     for key in row:
         if key not in allowed:
-            raise LabError(f"{where}: unknown key {key}; known are {', '.join(allowed)}")
+            raise LabError(f"{where}: unknown key {key}; valid keys are {', '.join(allowed)}")
 
 
 def _text(row: dict[str, object], where: str, key: str, pattern: re.Pattern[str], rule: str) -> str:
@@ -261,13 +261,13 @@ def _text(row: dict[str, object], where: str, key: str, pattern: re.Pattern[str]
 
 
 def _quantity(row: dict[str, object], where: str, key: str, pattern: re.Pattern[str], example: str) -> str | None:
-    return None if key not in row else _text(row, where, key, pattern, f"a text such as {example}")
+    return None if key not in row else _text(row, where, key, pattern, f"a string such as {example}")
 
 
 def _words(row: dict[str, object], where: str, key: str) -> tuple[str, ...]:
     value = row.get(key, [])
     if not isinstance(value, list) or not all(isinstance(word, str) and word for word in value):
-        raise LabError(f"{where}: {key} is {value!r}; it must be a list of texts")
+        raise LabError(f"{where}: {key} is {value!r}; it must be a list of strings")
     return tuple(value)
 
 

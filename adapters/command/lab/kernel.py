@@ -137,7 +137,7 @@ def remove(lab: str) -> bool:
     empty name would match the files of all labs.
     """
     if not LAB_PATTERN.fullmatch(lab):
-        raise LabError(f"{lab!r} is no name of a lab; 'weave lab status' lists those that are up")
+        raise LabError(f"{lab!r} is not a valid lab name; 'weave lab status' lists those that are up")
     members = [namespace for namespace in namespaces() if namespace.lab == lab]
     home = directory(lab)
     if not members and not home.exists():
@@ -149,7 +149,7 @@ def remove(lab: str) -> bool:
         _tool(("umount", "--lazy", mount))
     left = _mounts_below(home)
     if left:
-        raise LabError(f"lab {lab}: {', '.join(left)} cannot be unmounted; unmount by hand and run down again")
+        raise LabError(f"lab {lab}: cannot unmount {', '.join(left)}; do it manually, then run 'weave lab down' again")
     shutil.rmtree(home, ignore_errors=True)
     return True
 
@@ -165,7 +165,7 @@ def _kill(members: list[Namespace]) -> None:
         for pid in pids:
             _kill_one(pid, wanted)
         time.sleep(KILL_ROUND_PAUSE_S)
-    raise LabError(f"processes {processes(members)} do not exit; see why with 'ps', then run down again")
+    raise LabError(f"processes {processes(members)} do not exit; check them with 'ps', then run 'weave lab down'")
 
 
 def _kill_one(pid: int, wanted: list[tuple[int, int]]) -> None:

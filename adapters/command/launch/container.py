@@ -229,7 +229,7 @@ def _docker(settings: Settings, env: Mapping[str, str]) -> str:
     if not address or address == f"unix://{settings.runtime}/weave.sock":
         address = DOCKER_ADDRESS
     if not address.startswith("unix://"):
-        raise LaunchError(f"--container works only with Docker on this host, at a unix socket; {address} is none")
+        raise LaunchError(f"--container works only with Docker on this host, on a Unix socket, not {address}")
     return address.removeprefix("unix://")
 
 
@@ -357,12 +357,12 @@ def _load(found: Found, name: str) -> None:
     file = BUILD / f"weave-{name.rpartition(':')[2]}.tar"
     if not file.exists():
         raise LaunchError(_no_image(found, name))
-    print(f"weave: Docker has no image {name} yet, it is given {file}", file=sys.stderr, flush=True)
+    print(f"weave: Docker has no image {name} yet; loading {file}", file=sys.stderr, flush=True)
     load(found.address, file)
 
 
 def _no_image(found: Found, name: str) -> str:
-    text = f"there is no image {name} at {found.docker}: make it with 'make image'"
+    text = f"there is no image {name} at {found.docker}: build it with 'make image'"
     return f"{text}, or load one with 'docker load -i', or launch without --container"
 
 

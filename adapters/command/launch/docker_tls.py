@@ -27,7 +27,7 @@ def check_tls(options: ProxyOptions | None) -> None:
         if isinstance(error, ConnectionRefusedError) or not isinstance(error, ssl.SSLError | ConnectionError):
             # The proxy waits for a daemon that starts later.
             return
-        text = f"Docker at {options.docker} cannot be asked {'with' if options.docker_tls else 'without'} TLS"
+        text = f"cannot connect to Docker at {options.docker} {'with' if options.docker_tls else 'without'} TLS"
         raise Failure(f"{text}: {error.strerror or error}; {ADVICE}") from error
     if status == HTTPStatus.BAD_REQUEST and context is None:
-        raise Failure(f"Docker at {options.docker} wants TLS; {ADVICE}")
+        raise Failure(f"Docker at {options.docker} requires TLS; {ADVICE}")

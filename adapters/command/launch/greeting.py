@@ -25,7 +25,7 @@ def greeting(settings: Settings, password: str, join_line: str) -> str:
 
     `password` is that of the host's token. `join_line` is the command for the next host; empty without `--secure`.
     """
-    lines, is_encrypted = [f"weave runs on {settings.config.nickname}."], None
+    lines, is_encrypted = [f"weave is running on {settings.config.nickname}."], None
     try:
         is_encrypted = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)["Router"]["Encryption"]
         lines[0] += f" Traffic between hosts is {'encrypted' if is_encrypted else 'not encrypted'}."
@@ -35,16 +35,16 @@ def greeting(settings: Settings, password: str, join_line: str) -> str:
     if settings.http and not settings.http.startswith("/"):
         host, _, port = settings.http.rpartition(":")
         host = "127.0.0.1" if host in ("", "0.0.0.0") else "[::1]" if host == "[::]" else host
-        lines.append(f"The network in a browser: http://{host}:{port}/")
+        lines.append(f"Web UI: http://{host}:{port}/")
     if join_line:
-        lines += ["", "To add a host, paste this line there. It has the password in it:", "", f"  {sudo()}{join_line}"]
+        lines += ["", "To add a host, run this command there. It contains the password:", "", f"  {sudo()}{join_line}"]
     elif is_encrypted is False:
         lines.append(f"To encrypt: 'weave stop' on all hosts, then 'weave launch {token.SECURE}' on the first.")
     if settings.proxy is not None and settings.proxy.listen:
         start = f"docker $({sudo()}weave config) run -d --name web nginx"
     else:
         start = "weave attach CONTAINER"
-    lines += ["", "To put a container on the network, and to see all of them:", "", f"  {sudo()}{start}"]
+    lines += ["", "To attach a container, and to list all containers:", "", f"  {sudo()}{start}"]
     return "\n".join((*lines, f"  {sudo()}weave ls", ""))
 
 
@@ -67,7 +67,7 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
     found = [one for one in found if one.verdict == WRONG or (one.what == "peers" and not names)]
     if found:
         is_waiting = not names and any(one.what in ("peers", "peer name") for one in found)
-        yield "It is not connected yet, and goes on trying:" if is_waiting else "Something is wrong:"
+        yield "It is not connected yet, and keeps retrying:" if is_waiting else "Problems:"
     for one in found[:SHOWN_MAX]:
         yield f"  {one.result}" + (f"\n  → {one.advice}" if one.advice else "")
 

@@ -25,16 +25,16 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
     `is_token`: the new password comes from a join token, which the host then keeps. Raises: Failure, LaunchError.
     """
     if not password:
-        raise Failure(f"give the new password in {VARIABLE}, and in {OLD_VARIABLE} the one that other hosts still have")
+        raise Failure(f"set {VARIABLE} to the new password, and {OLD_VARIABLE} to the one that other hosts still use")
     password = "" if password == NONE else password
     pid = agent_process.running_pid(runtime)
     if pid is None:
-        raise Failure(f"weave is not running here; 'weave launch' takes {BOTH}, too")
+        raise Failure(f"weave is not running here; 'weave launch' also accepts {BOTH}")
     if container.find(runtime) is not None:
         raise Failure(f"the agent runs in a container: run 'weave stop', then 'weave launch --container' with {BOTH}")
     options = agent_process.last_options(runtime)
     if any(option.startswith("--node=") for option in options) and not daemon.is_started_by_systemd(pid):
-        raise Failure("this host is a node of Kubernetes: change the Secret weave-passwd, and restart the DaemonSet")
+        raise Failure("this host is a Kubernetes node: change the Secret weave-passwd, and restart the DaemonSet")
     for warning in warnings_about(password):
         warn(warning)
     before, settings = fetch_agent_state(), last_settings()

@@ -21,8 +21,8 @@ from adapters.shared.password import fingerprints, warnings_about, without_passw
 from adapters.shared.peer_address import start_lookups
 
 NO_PLUGIN = """\
-'docker run --net=weave' will not work: the plugin for it reaches Docker at a unix socket, not at {}.
-Start dockerd with '-H unix:///var/run/docker.sock', too, or launch with --plugin=false."""
+'docker run --net=weave' will not work: the network plugin needs Docker's Unix socket, and cannot use {}.
+Add '-H unix:///var/run/docker.sock' to dockerd's options, or launch with --plugin=false."""
 NO_UNIT = """\
 This agent will not start again when the host boots, because the systemd unit is not installed. To change that, run
 
@@ -114,7 +114,7 @@ def _start(plan: Plan, secret: str) -> int | str:
         print(NO_UNIT.format("\n  ".join(systemd_unit.install_commands())), file=sys.stderr)
     _warn_about_docker(settings, plan.words)
     for peer, why in unknown_peers().items():
-        text = f"cannot find peer {peer}: {why}; the agent keeps trying. If the name is wrong"
+        text = f"cannot resolve peer {peer}: {why}; the agent keeps trying. If the name is wrong"
         warn(f"{text}: 'weave forget {peer}', then 'weave connect' with the right one")
     return started
 

@@ -73,7 +73,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
         raise Failure(f"{text} 'weave launch --resume'; the kernel keeps forwarding in the meantime")
     before = fetch_agent_state()
     if before.version == VERSION and not force:
-        print(f"this host runs {VERSION} already, the version that is installed")
+        print(f"this host already runs {VERSION}, the installed version")
         print(_next(before.others, VERSION), end="")
         return 0
     # This also checks that the installed version accepts the options.
@@ -82,7 +82,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     key, is_verified = _checked_key(secret, saved, before, is_unit=daemon.is_started_by_systemd(pid))
     running.save(data, saved)
     warn(unused_password_warning(key) if systemd.is_installed(os.environ) else "")
-    _say(f"starting {VERSION}, which takes the place of {before.version}; the kernel keeps forwarding ...")
+    _say(f"starting {VERSION} to replace {before.version}; the kernel keeps forwarding ...")
     _replace(runtime, pid, key, before)
     after = wait_for_reconnect(before)
     back = f"{after.established} of {before.established} connections are back"
@@ -150,7 +150,7 @@ def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> Non
             daemon.launch(runtime, options, key, replaces=pid, like=launch)
     except (agent_process.LaunchError, OSError) as error:
         if agent_process.running_pid(runtime) == pid:
-            raise Failure(f"{VERSION} did not start: {error}\n{before.version} goes on running.") from error
+            raise Failure(f"{VERSION} did not start: {error}\n{before.version} is still running.") from error
         again = "systemctl restart weave" if is_unit else shlex.join(["weave", "launch", *options])
         text = f"{VERSION} did not start: {error}\nContainers keep their connections."
         with_password = ", with the password" if key is not None and not is_unit else ""
@@ -189,8 +189,8 @@ def _next(others: dict[str, str], installed: str) -> str:
     """Return a line for each other host that still has to be upgraded."""
     old = {peer: version for peer, version in sorted(others.items()) if version != installed}
     if not old:
-        return f"all {len(others) + 1} hosts that can be reached run {installed}\n"
-    lines = [f"next: install {installed} and run 'weave upgrade' on each of these, one after the other:"]
+        return f"all {len(others) + 1} reachable hosts run {installed}\n"
+    lines = [f"next: install {installed} and run 'weave upgrade' on these hosts, one at a time:"]
     return "".join(f"{line}\n" for line in [*lines, *(f"  {peer} runs {version}" for peer, version in old.items())])
 
 

@@ -61,7 +61,7 @@ def checked(path: str, answer: Answer) -> bytes:
     try:
         text = str(json.loads(body)["message"])
     except (ValueError, KeyError, TypeError):
-        text = f"there is no {path}" if status == NOT_FOUND else f"status {status}, without a reason"
+        text = f"not found: {path}" if status == NOT_FOUND else f"status {status} with no error message"
     raise (Missing if status == NOT_FOUND else DockerError)(status, text)
 
 
@@ -220,7 +220,7 @@ class Docker:
         found = await self._ask("GET", path)
         if not isinstance(found, dict):
             # A name that contains dots and slashes may resolve to another API route.
-            raise Missing(NOT_FOUND, f"there is no {path}")
+            raise Missing(NOT_FOUND, f"not found: {path}")
         return found
 
     async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
@@ -237,7 +237,7 @@ class Docker:
         try:
             return json.loads(raw) if raw else None
         except ValueError as error:
-            raise DockerError(0, f"the daemon answers {path} with no JSON: {error}") from error
+            raise DockerError(0, f"Docker's response to {path} is not valid JSON: {error}") from error
 
     async def _check_running(self) -> None:
         """Raise DaemonStopped if `only_if_running` is set and a request would socket-activate the daemon."""
@@ -248,18 +248,18 @@ class Docker:
             return
         async with self._looking:
             if not holders.is_holder_unchanged() and await asyncio.to_thread(holders.is_daemon_stopped):
-                text = f"the daemon at {self.address} is stopped, and is not started only to be watched"
+                text = f"the daemon at {self.address} is stopped; not connecting, to avoid socket activation"
                 raise DaemonStopped(0, text)
 
     def _no_answer(self, error: OSError) -> DockerError:
-        return DockerError(0, f"{self.address} does not answer: {str(error) or 'timeout'}")
+        return DockerError(0, f"{self.address} is not responding: {str(error) or 'timeout'}")
 
 
 def _identities(found: Any) -> tuple[str, ...]:  # arbitrary JSON
     try:
         return tuple(str(item["Id"]) for item in found)
     except (KeyError, TypeError) as error:
-        raise DockerError(0, f"the daemon's list makes no sense: {error!r}") from error
+        raise DockerError(0, f"malformed list from the Docker daemon: {error!r}") from error
 
 
 def _event(line: bytes) -> DockerEvent:
@@ -268,4 +268,4 @@ def _event(line: bytes) -> DockerEvent:
         actor = event["Actor"]
         return DockerEvent(str(event["Type"]), str(event["Action"]), str(actor["ID"]), actor.get("Attributes") or {})
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise DockerError(0, f"the daemon tells an event that makes no sense: {line[:200]!r}") from error
+        raise DockerError(0, f"malformed event from the Docker daemon: {line[:200]!r}") from error

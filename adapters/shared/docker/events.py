@@ -63,7 +63,7 @@ class EventWatcher:
                 if not self._is_away:
                     who = "the agent" if is_agent else "Docker"
                     self._note(
-                        LogLevel.WARNING, f"{who} is away, it is waited for: {str(why) or 'its events have ended'}"
+                        LogLevel.WARNING, f"{who} is unreachable, will retry: {str(why) or 'event stream closed'}"
                     )
                 self._is_away = True
                 if not is_agent:
@@ -123,9 +123,7 @@ class EventWatcher:
                     if error.status == NOT_FOUND:
                         # The container has been removed, which produces an event of its own.
                         continue
-                    self._note(
-                        LogLevel.DEBUG, f"{container[:12] or 'all containers'}: tried again soon, because {error}"
-                    )
+                    self._note(LogLevel.DEBUG, f"{container[:12] or 'all containers'}: will retry, because {error}")
                     with contextlib.suppress(TimeoutError):
                         # A new event or a new agent cuts the backoff short. Up to Python 3.11, `asyncio.wait_for` would
                         # swallow a simultaneous cancellation, and `close` would hang.

@@ -69,7 +69,7 @@ def change_file(path: str, container: str, name: str, change: Callable[[str], st
         fd = os.open(file, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
         try:
             if not stat.S_ISREG(os.fstat(fd).st_mode):
-                raise OSError(0, "not a file")
+                raise OSError(0, "not a regular file")
             before = os.read(fd, SIZE_MAX + 1)
             if len(before) > SIZE_MAX:
                 raise OSError(0, f"it has more than {SIZE_MAX} bytes")

@@ -65,9 +65,9 @@ def _reason(name: str, mode: str, config: Mapping[str, Any]) -> tuple[str, str, 
     if mode not in ("default", "bridge", "none"):
         if COMPOSE_PROJECT in (config.get("Labels") or {}):
             attach += ", or give its service 'network_mode: bridge' and start it after 'eval $(weave env)'"
-        return f"it is on Docker's network {mode}, which weavenet leaves alone", attach, True
+        return f"it is on Docker's network {mode}, which weavenet does not manage", attach, True
     if (config.get("Entrypoint") or ())[:1] == ["/w/w"]:
-        return "it waits for an address, or was detached", f"see 'weave status ipam', or {attach}", False
+        return "it is waiting for an address, or was detached", f"see 'weave status ipam', or {attach}", False
     if mode == "none":
         return "it was created with --net=none and without the proxy", attach, True
     why = "it was created without the proxy (sudo, cron and new shells lack the DOCKER_HOST of 'weave env')"

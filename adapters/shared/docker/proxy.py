@@ -30,7 +30,7 @@ def tls_contexts(options: ProxyOptions) -> tuple[ssl.SSLContext | None, ssl.SSLC
         if options.docker_tls is not None:
             to_daemon = Tls(options.docker_tls, options.docker_tls_verify).client_context()
     except OSError as error:
-        raise ProxyError(f"TLS of the proxy, with {', '.join(tls_files(options))}: {error}") from error
+        raise ProxyError(f"cannot load the proxy's TLS files {', '.join(tls_files(options))}: {error}") from error
     return for_clients, to_daemon
 
 

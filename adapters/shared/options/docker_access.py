@@ -25,7 +25,7 @@ def alarm_of(options: ProxyOptions) -> str:
     over_tcp = [address for address in options.listen if address.startswith("tcp://")]
     beyond = [address for address in over_tcp if not _is_loopback(address)]
     if beyond:
-        text = f"everybody who reaches {' or '.join(beyond)} controls Docker at {options.docker} and is root there"
+        text = f"anyone who can reach {' or '.join(beyond)} controls Docker at {options.docker} as root"
         return f"{text}: {ADVICE}, or without this -H"
     # Shown to the daemon, which lets in nobody without one. If it is that of the listeners, it says nothing of clients.
     has_certificate = options.docker_tls is not None and options.docker_tls[1] and options.docker_tls != options.tls
@@ -40,8 +40,8 @@ def notice_of(options: ProxyOptions) -> str:
     is_over_tcp = any(address.startswith("tcp://") for address in options.listen)
     if options.docker_tls is None or options.tls is not None or is_over_tcp or not options.listen:
         return ""
-    text = f"only root reaches Docker at {options.docker} through the proxy, at {options.listen[0]}"
-    return f"{text}. For clients with certificates {ADVICE}: the proxy needs one for 127.0.0.1"
+    text = f"only root can reach Docker at {options.docker} through the proxy, at {options.listen[0]}"
+    return f"{text}. To accept clients with certificates, {ADVICE}: the proxy's certificate must cover 127.0.0.1"
 
 
 def _is_loopback(address: str) -> bool:

@@ -138,7 +138,7 @@ def read_options(
     socket = f"unix://{runtime / SOCKET}"
     docker = daemon(asked, env, runtime)
     if not docker and asked.all_containers:
-        raise OptionsError("--all-containers needs Docker: leave out --docker-api=")
+        raise OptionsError("--all-containers requires Docker: remove --docker-api=")
     if not docker:
         return None
     has_proxy = asked.proxy != "false"
@@ -241,7 +241,7 @@ def _tls(asked: argparse.Namespace) -> Tls | None:
         if not file and (name != "tlscacert" or asked.tlsverify):
             raise OptionsError(f"--{name} is needed for TLS")
         if file and not os.path.isfile(file):
-            raise OptionsError(f"--{name}: there is no file {file}")
+            raise OptionsError(f"--{name}: no such file: {file}")
     return Tls((files["tlscacert"], files["tlscert"], files["tlskey"]), asked.tlsverify)
 
 
@@ -252,5 +252,5 @@ def _tls_of_client(env: Mapping[str, str]) -> Tls | None:
         for file in filter(None, found.files):
             if not os.path.isfile(file):
                 where = "the directory that DOCKER_CERT_PATH names, or ~/.docker"
-                raise OptionsError(f"TLS to the Docker daemon: there is no file {file}; put it into {where}")
+                raise OptionsError(f"TLS to the Docker daemon: no such file: {file}; put it in {where}")
     return found

@@ -12,32 +12,32 @@ from difflib import get_close_matches
 
 TRUE, FALSE = ("1", "t", "T", "true", "TRUE", "True"), ("0", "f", "F", "false", "FALSE", "False")
 """The values that Go's strconv.ParseBool accepts."""
-CLOUD = "it belongs to Weave Cloud, which is no more: name the peers, or add them later with 'weave connect'"
-SWITCH = "there is no Open vSwitch here, the kernel's bridge, VXLAN and eBPF are used: leave it out"
-CONTAINER = "the agent sees this host as it is: leave it out"
-POLICY = "the agent enforces network policies by itself: leave it out, and do not run weave-npc beside it"
-MANAGED = "the managed plugin of Docker is a package of its own, and this agent is not in it: leave it out"
+CLOUD = "Weave Cloud has been shut down: list the peers, or add them later with 'weave connect'"
+SWITCH = "weavenet uses a Linux bridge, VXLAN and eBPF instead of Open vSwitch: remove this option"
+CONTAINER = "the agent accesses the host's files directly: remove this option"
+POLICY = "the agent enforces network policies itself: remove this option, and do not run weave-npc"
+MANAGED = "the Docker managed plugin is installed separately: remove this option"
 REFUSED_FLAGS = {
-    "awsvpc": "routes of an AWS VPC are not written here: leave it out, the overlay works inside a VPC, too",
+    "awsvpc": "AWS VPC mode is not supported: remove this option; the overlay also works inside a VPC",
     "expect-npc": POLICY,
     "no-bridged-fastdp": SWITCH,
-    "pkt-debug": "packets are not logged: see them with 'tcpdump -i weave', and what is dropped at /metrics",
+    "pkt-debug": "packet logging is not supported: use 'tcpdump -i weave', and see /metrics for drops",
     "plugin-v2": MANAGED,
     "plugin-v2-multicast": MANAGED,
-    "print-peer-name": "ask the agent: weave report -f '{{.Router.Name}}'",
-    "version": "ask with 'weave version'",
+    "print-peer-name": "use this instead: weave report -f '{{.Router.Name}}'",
+    "version": "use 'weave version'",
 }
 """Refused options without a value, and what to do instead."""
 REFUSED_VALUES = {
     "advertise-address": CLOUD,
-    "bufsz": "packets are not captured through a buffer here: leave it out",
+    "bufsz": "weavenet has no packet capture buffer: remove this option",
     "datapath": SWITCH,
-    "db-prefix": "the journal lies in the directory that --data-dir names",
+    "db-prefix": "use --data-dir to set the directory of the journal",
     "host-root": CONTAINER,
-    "min-protocol-version": "peers of Weave Net cannot be talked to, in none of its protocols: leave it out",
+    "min-protocol-version": "weavenet does not speak Weave Net's protocol: remove this option",
     "peer-discovery-url": CLOUD,
     "proc-path": CONTAINER,
-    "profile": "profiles are not written: look at the agent with a tool like py-spy",
+    "profile": "built-in profiling is not supported: use a profiler such as py-spy",
     "token": CLOUD,
 }
 """Refused options with a value, and what to do instead."""
@@ -94,6 +94,6 @@ def _normalised(words: Iterator[str], flags: Collection[str], values: Collection
 def _flag(name: str, equals: str, value: str) -> Iterator[str]:
     """Yield the flag if it is switched on. Raises: RefusedOption."""
     if equals and value not in (*TRUE, *FALSE):
-        raise RefusedOption(f"{name}={value}: true or false")
+        raise RefusedOption(f"{name}={value}: must be true or false")
     if value not in FALSE:
         yield name

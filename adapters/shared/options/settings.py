@@ -154,7 +154,7 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
         raise SettingsError(str(error)) from error
     asked = parser.parse_intermixed_args(words)
     if asked.secure or asked.join is not None:
-        raise SettingsError("write 'weave launch --secure' on the first host, and --join TOKEN on the others")
+        raise SettingsError("run 'weave launch --secure' on the first host, and --join TOKEN on the others")
     peers = targets(asked.peers)
     if asked.resume and peers:
         raise SettingsError("You must not specify an initial peer list in conjunction with --resume")

@@ -61,7 +61,7 @@ def span_ms(option: str, text: str) -> int:
     match = re.fullmatch(r"(\d{1,6}(?:\.\d{1,3})?)(ms|s|m)", text)
     found = int(float(match[1]) * {"ms": 1, "s": 1_000, "m": 60_000}[match[2]]) if match else 0
     if not 0 < found <= SPAN_MAX_MS:
-        raise SettingsError(f"{option} {text}: a time like 5s or 500ms, an hour at most")
+        raise SettingsError(f"{option} {text}: expected a duration such as 5s or 500ms, up to one hour")
     return found
 
 
@@ -80,7 +80,7 @@ def docker_bridge(asked: argparse.Namespace, env: Mapping[str, str]) -> str:
     """Return the name of Docker's own bridge. Raises: SettingsError."""
     name: str = asked.docker_bridge or env.get("DOCKER_BRIDGE") or DOCKER_BRIDGE
     if not re.fullmatch(r'[^\s"*/:\\]{1,15}', name):
-        raise SettingsError(f"Docker's bridge {name!r} is no name of an interface: correct DOCKER_BRIDGE or its option")
+        raise SettingsError(f"{name!r} is not a valid interface name: check DOCKER_BRIDGE or --docker-bridge")
     return name
 
 
@@ -106,7 +106,7 @@ def peer_name(text: str) -> PeerName:
     back = tail.split(":") if tail else []
     octets = front + ["0"] * (NAME_SIZE - len(front) - len(back)) + back if double else front
     if len(octets) != NAME_SIZE or not all(re.fullmatch("[0-9a-fA-F]{1,2}", octet) for octet in octets):
-        raise SettingsError(f'invalid peer name "{text}": six pairs of hexadecimal digits, as in 7e:21:4a:70:2f:45')
+        raise SettingsError(f'invalid peer name "{text}": expected a MAC address such as 7e:21:4a:70:2f:45')
     return PeerName(":".join(f"{int(octet, 16):02x}" for octet in octets))
 
 
@@ -120,7 +120,7 @@ def nickname(text: str) -> str:
 def targets(words: Sequence[str]) -> tuple[str, ...]:
     """Check the peers; return them as they were typed. Names are looked up only when they are dialled."""
     if len(words) > TARGETS_MAX:
-        raise SettingsError(f"{len(words)} peers: a host can be told {TARGETS_MAX}; one is enough, it knows the others")
+        raise SettingsError(f"{len(words)} peers: the limit is {TARGETS_MAX}; list one, and the rest are discovered")
     for word in words:
         try:
             parse_target(word)
@@ -205,5 +205,5 @@ def bridge_name(name: str) -> str:
     """Check the name of the bridge against the rules of the kernel. Raises: SettingsError."""
     is_good = 0 < len(name.encode()) <= INTERFACE_SIZE_MAX and name not in (".", "..")
     if not is_good or any(sign.isspace() or sign in "/:" for sign in name):
-        raise SettingsError(f"--weave-bridge {name!r}: up to {INTERFACE_SIZE_MAX} bytes without '/', ':' and blanks")
+        raise SettingsError(f"--weave-bridge {name!r}: up to {INTERFACE_SIZE_MAX} bytes without '/', ':' or spaces")
     return name

@@ -18,9 +18,9 @@ DOWN = {"Attachments": [{"Container": "web", "Interface": "ethwe", "Up": False, 
 @pytest.mark.parametrize(
     ("ours", "said"),
     [
-        (WAIT, "for an address: no ring"),
+        (WAIT, "no address yet: no ring"),
         ({"InSync": False, **DOWN}, "this host has not caught up with its peers yet"),
-        ({"Disk": "it is full"}, "nothing can be saved: it is full"),
+        ({"Disk": "it is full"}, "cannot write to disk: it is full"),
         (DOWN, "ethwe is not up: no namespace"),
         ({}, OTHERWISE),
     ],
@@ -46,5 +46,5 @@ def test_each_reason_is_said_once_and_nothing_after_the_answer(
     with WaitReporter("web", query=query):
         assert asked_all.wait(10)
     lines = capsys.readouterr().err.splitlines()
-    assert lines[0] == "web waits: for an address: no ring (Ctrl-C gives up)"
+    assert lines[0] == "web is waiting: no address yet: no ring (Ctrl-C to cancel)"
     assert len(lines) <= 2

@@ -32,10 +32,10 @@ def test_it_is_where_docker_s_own_client_finds_it(env: dict[str, str], where: st
 @pytest.mark.parametrize(
     ("where", "message"),
     [
-        ("unix:///nowhere/docker.sock", "does not answer at unix:///nowhere/docker.sock: no such file or directory"),
-        ("ssh://h", "neither unix:///PATH nor tcp://HOST:PORT"),
-        ("tcp://127.0.0.1:99999", "neither unix"),
-        ("tcp://127.0.0.1:x", "neither unix"),
+        ("unix:///nowhere/docker.sock", "connect to Docker at unix:///nowhere/docker.sock: no such file or directory"),
+        ("ssh://h", "expected unix:///PATH or tcp://HOST:PORT"),
+        ("tcp://127.0.0.1:99999", "expected unix"),
+        ("tcp://127.0.0.1:x", "expected unix"),
         ("tcp://192.0.2.1:2375", "is not on this host"),
         ("tcp://127.0.0.1:1", "refused"),
     ],
@@ -59,12 +59,12 @@ def test_certificates_that_are_missing_are_named(monkeypatch: pytest.MonkeyPatch
     ("answer", "error", "message"),
     [
         (b"HTTP/1.1 404 Not Found\r\n\r\n{}", Missing, "web"),
-        (b'HTTP/1.1 500 Oops\r\n\r\n{"message": "out of order"}', DockerError, "Docker says at .*: out of order"),
-        (b"HTTP/1.1 200 OK\r\n\r\n[1, 2]", DockerError, "is no Docker"),
-        (b"HTTP/1.1 200 OK\r\n\r\n\xff\xfe", DockerError, "is no Docker"),
-        (b'HTTP/1.1 200 OK\r\n\r\n{"Id": 7}', DockerError, "is no Docker"),
-        (b"garbage", DockerError, "does not answer"),
-        (b"", DockerError, "does not answer"),
+        (b'HTTP/1.1 500 Oops\r\n\r\n{"message": "out of order"}', DockerError, "error from Docker at .*: out of order"),
+        (b"HTTP/1.1 200 OK\r\n\r\n[1, 2]", DockerError, "is not a Docker daemon"),
+        (b"HTTP/1.1 200 OK\r\n\r\n\xff\xfe", DockerError, "is not a Docker daemon"),
+        (b'HTTP/1.1 200 OK\r\n\r\n{"Id": 7}', DockerError, "is not a Docker daemon"),
+        (b"garbage", DockerError, "cannot connect to Docker"),
+        (b"", DockerError, "cannot connect to Docker"),
     ],
 )
 def test_whatever_answers_is_an_error_at_worst(
@@ -132,10 +132,10 @@ def test_a_launch_fails_where_docker_s_client_would(monkeypatch: pytest.MonkeyPa
     monkeypatch.delenv("DOCKER_HOST", raising=False)
     for words in ("", "--tls=false", "-H unix:///d.sock"):
         docker_queries.check_client({"DOCKER_CLIENT_ARGS": words})
-    with pytest.raises(DockerError, match=r"asks for TLS, and Docker at unix:///var/run/docker\.sock has none"):
+    with pytest.raises(DockerError, match=r"enables TLS, but Docker at unix:///var/run/docker\.sock does not use it"):
         docker_queries.check_client({"DOCKER_CLIENT_ARGS": "--tls"})
     with socket.create_server(("127.0.0.1", 0)) as server:
         where = f"tcp://127.0.0.1:{server.getsockname()[1]}"
         monkeypatch.setenv("DOCKER_CLIENT_ARGS", f"--tls -H {where}")
-        with pytest.raises(DockerError, match=f"TLS to Docker at {where} is not possible"):
+        with pytest.raises(DockerError, match=f"cannot set up TLS to Docker at {where}"):
             docker_queries.check_client({"DOCKER_CLIENT_ARGS": f"--tls -H {where}"})

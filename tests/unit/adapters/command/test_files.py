@@ -37,7 +37,7 @@ def test_a_text_reads_alike_wherever_it_was_written(path: Path, encoding: str, e
 
 def test_what_is_no_text_or_has_no_end_is_refused(path: Path) -> None:
     path.write_bytes("name = 'büro'".encode("latin-1"))
-    with pytest.raises(FileError, match=r"no text in UTF-8 \(see byte 9\)"):
+    with pytest.raises(FileError, match=r"not valid UTF-8 \(see byte 9\)"):
         read_text(path, 100)
     with pytest.raises(FileError, match="more than 1000 bytes"):
         read_text(Path("/dev/zero"), 1_000)

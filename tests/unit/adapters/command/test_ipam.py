@@ -120,8 +120,8 @@ def test_what_nobody_knows_is_kept_until_it_is_named(tmp_path: Path, monkeypatch
     )
     try:
         dry = gc(["--dry-run"])
-        assert "my-script 10.32.0.1/12 kept: nothing here tells what it is" in dry
-        assert "pid-0 10.32.0.1/12 would be freed: there is no process 0 any more" in dry
+        assert "my-script 10.32.0.1/12 kept: cannot identify its holder" in dry
+        assert "pid-0 10.32.0.1/12 would be freed: process 0 no longer exists" in dry
         assert agent.asked == ["GET /ipam/idle"]
         gc([])
         assert agent.asked[1:] == ["GET /ipam/idle", "DELETE /ipam/idle/pid-0"]

@@ -76,8 +76,8 @@ def test_why_explains_who_reaches_whom(asked: Asked) -> None:
     [
         ('ingress:\n- ports:\n  - port: "5432"\n', "line 3: port '5432' is a string"),
         ("ports: [{port: 80-90}]", "line 1: port '80-90' is a string"),
-        ("spec:\n  ingress: []\n  ingress: []\n", "line 3: 'ingress' is there twice, first in line 2"),
-        ('{\n\t"a": 1,\n\t"a": 2\n}', "line 3: 'a' is there twice"),
+        ("spec:\n  ingress: []\n  ingress: []\n", "line 3: 'ingress' appears twice, first in line 2"),
+        ('{\n\t"a": 1,\n\t"a": 2\n}', "line 3: 'a' appears twice"),
         ("spec:\n\tingress: []\n", "line 2"),
     ],
 )

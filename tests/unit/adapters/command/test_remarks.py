@@ -83,7 +83,7 @@ def test_who_is_asked_for_and_has_no_line_is_named() -> None:
     assert remarks.remark_on("ps", [])(lines) == ""
     assert remarks.remark_on("ps", ["web", "0123456789abcdef"])(lines) == ""
     assert remarks.remark_on("ps", ["--json", "web"])('[{"Container": "web", "MAC": ""}]') == ""
-    assert remarks.remark_on("ps", ["web", "wbe", "x"])(lines) == "not on the network of this host: wbe, x"
+    assert remarks.remark_on("ps", ["web", "wbe", "x"])(lines) == "not attached on this host: wbe, x"
 
 
 def test_a_name_without_an_address_is_told_so() -> None:

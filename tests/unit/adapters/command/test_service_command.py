@@ -149,5 +149,5 @@ def test_names_that_services_give_containers_are_not_taken_for_their_own() -> No
 
 def test_an_empty_word_is_no_service() -> None:
     for words in (["export", "", "80"], ["rm", ""], ["bind", "web", ""]):
-        with pytest.raises(UsageError, match="a word is empty"):
+        with pytest.raises(UsageError, match="an argument is empty"):
             service(words)

@@ -101,7 +101,7 @@ def test_an_agent_gets_its_password_in_a_pipe(monkeypatch: pytest.MonkeyPatch) -
         ("dns-args --name=c1 -h c1 --rm", 1, "--dns= --dns-search=weave.local.", NOT_RUNNING),
         ("env", 0, "", f"this shell's Docker client does not use weave: {NOT_RUNNING}"),
         ("config", 1, "", f"this shell's Docker client does not use weave: {NOT_RUNNING}"),
-        ("dns-add 10.0.0.1", 1, "", "an address has no name: give one with -h\n"),
+        ("dns-add 10.0.0.1", 1, "", "a name is required for an address: set one with -h\n"),
         ("doctor --jsno", 1, "", usage_of("doctor")),
         ("stauts", 1, "", "Unknown weave command 'stauts'\nDid you mean 'weave status'? See 'weave help'.\n"),
         ("zzzz", 1, "", "Unknown weave command 'zzzz'\nSee 'weave help'.\n"),
@@ -236,14 +236,14 @@ def test_an_empty_word_is_no_container(capfd: pytest.CaptureFixture[str]) -> Non
     """A script's variable that was never set."""
     for verb in ("attach", "detach", "dns-add", "dns-remove"):
         assert main([verb, ""]) == 1
-        assert capfd.readouterr().err.startswith("the name of the container is empty")
+        assert capfd.readouterr().err.startswith("the container name is empty")
 
 
 def test_containers_are_told_from_processes_by_what_a_pid_can_be(tmp_path: Path) -> None:
     process, container = (common.container_of(word, must_exist=False) for word in ("7", "123456789012"))
     assert (process.name, process.netns) == ("pid-7", "/proc/7/ns/net")
     assert (container.name, container.netns) == ("123456789012", "")
-    with pytest.raises(common.Failure, match=re.escape(f"Docker does not answer at unix://{tmp_path}/docker.sock: no")):
+    with pytest.raises(common.Failure, match=re.escape(f"connect to Docker at unix://{tmp_path}/docker.sock: no")):
         common.container_of("123456789012")
 
 

@@ -78,7 +78,7 @@ class FakeAgent:
 
     def _check(self) -> None:
         if self.is_away:
-            raise NotRunning("the weave agent does not run; start it with 'weave launch'")
+            raise NotRunning("the weave agent is not running; start it with 'weave launch'")
 
 
 def endpoint_of(container: str) -> str:
@@ -131,7 +131,7 @@ class Door:
 
     async def ask_options(self, network: str) -> Body:
         if network not in self.options:
-            raise PluginError("Docker does not tell")
+            raise PluginError("cannot get them from Docker")
         return self.options[network]
 
     async def call(self, method: str, body: object = None) -> tuple[int, dict[str, Any]]:

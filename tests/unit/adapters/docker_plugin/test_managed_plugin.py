@@ -87,4 +87,4 @@ def test_settings_that_make_no_sense_are_refused_before_anything_starts(
     for name, value in env.items():
         monkeypatch.setenv(name, value)
     assert managed_plugin.main() == 1
-    assert "cannot be used" in capsys.readouterr().err
+    assert "invalid WEAVE_PASSWORD or EXTRA_ARGS" in capsys.readouterr().err

@@ -43,10 +43,10 @@ def test_the_id_of_a_pool_says_all(tmp_path: Path, pool: str, part: str, found: 
     [
         ({"Pool": "10.45.0.0/16", "SubPool": "10.46.0.0/24"}, "not part of"),
         ({"Pool": "", "SubPool": "10.46.0.0/24"}, "--subnet"),
-        ({"Pool": "fd00::/64"}, "no IPv4 subnet"),
-        ({"Pool": "fd00::/64", "V6": True}, "no IPv6"),
-        ({"Pool": ["x"]}, "no text"),
-        ({"Pool": "x" * 100_000}, "no IPv4 subnet"),
+        ({"Pool": "fd00::/64"}, "not an IPv4 subnet"),
+        ({"Pool": "fd00::/64", "V6": True}, "does not support IPv6"),
+        ({"Pool": ["x"]}, "not a string"),
+        ({"Pool": "x" * 100_000}, "not an IPv4 subnet"),
     ],
 )
 def test_pools_that_make_no_sense_are_refused(tmp_path: Path, body: Any, text: str) -> None:

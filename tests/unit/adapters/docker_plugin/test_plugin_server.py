@@ -137,6 +137,6 @@ def test_a_later_process_takes_the_place_in_one_step_and_the_earlier_one_leaves_
 def test_a_damaged_file_is_told_and_replaced(tmp_path: Path, text: str) -> None:
     (tmp_path / "state.json").write_text(text)
     door = Door(tmp_path)
-    assert "not readable" in door.notes[0]
+    assert "cannot read" in door.notes[0]
     door.networks.add("n", multicast=True)
     assert Door(tmp_path).networks.multicast("n") is True

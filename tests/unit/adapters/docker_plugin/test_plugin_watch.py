@@ -149,7 +149,7 @@ def test_the_default_network_is_made_once_and_another_s_is_left_alone(tmp_path: 
         assert not bench.daemon.all
         bench.daemon.all["weave"] = {"Driver": "bridge", "IPAM": None}
         await bench.default.create()
-        assert "another than ours" in bench.notes[-1]
+        assert "exists with another driver" in bench.notes[-1]
         await bench.default.remove()
         assert bench.daemon.all
 

@@ -334,7 +334,7 @@ def test_tls_of_a_daemon_is_read_from_its_command_line(words: tuple[str, ...], f
 
 def test_tls_to_the_daemon_is_what_docker_s_client_would_do(tmp_path: Path) -> None:
     env = {"DOCKER_HOST": "tcp://h:2376", "DOCKER_TLS_VERIFY": "1", "DOCKER_CERT_PATH": str(tmp_path)}
-    with pytest.raises(OptionsError, match="there is no file"):
+    with pytest.raises(OptionsError, match="no such file"):
         options(env=env)
     for name in ("ca.pem", "cert.pem", "key.pem"):
         (tmp_path / name).touch()

@@ -56,7 +56,7 @@ def test_a_daemon_that_says_nothing_is_told_with_the_reason(tmp_path: Path) -> N
 
         path = tmp_path / "docker.sock"
         async with await asyncio.start_unix_server(serve, path):
-            with pytest.raises(DockerError, match=r"docker\.sock does not answer: timeout"):
+            with pytest.raises(DockerError, match=r"docker\.sock is not responding: timeout"):
                 await Docker(f"unix://{path}", timeout_s=0.01).info()
             over.set()
 

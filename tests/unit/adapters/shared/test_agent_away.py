@@ -69,9 +69,9 @@ def test_in_the_end_it_says_that_there_is_no_agent(tmp_path: Path) -> None:
     async def nothing() -> None:
         return
 
-    with pytest.raises(NotRunning, match=r"has been away for 0.2 s: .*'weave launch'"):
+    with pytest.raises(NotRunning, match=r"has been unreachable for 0.2 s: .*'weave launch'"):
         ask(tmp_path / "control.sock", nothing, away_s=0.2)
-    with pytest.raises(NotRunning, match="does not run; start it with 'weave launch'"):
+    with pytest.raises(NotRunning, match="is not running; start it with 'weave launch'"):
         ask(tmp_path / "control.sock", nothing, away_s=0)
 
 

@@ -64,9 +64,9 @@ def test_a_form_travels_in_the_body(tmp_path: Path) -> None:
             "still 0.1.0: run",
         ),
         (b"HTTP/1.1 400 Bad Request\r\n\r\nno such host\n", Refused, "no such host"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", NotRunning, "the answer broke off"),
-        (b"", NotRunning, "no answer"),
-        (b"SSH-2.0-OpenSSH_9.2\r\n", NotRunning, "speaks no HTTP"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", NotRunning, "the response is truncated"),
+        (b"", NotRunning, "no response"),
+        (b"SSH-2.0-OpenSSH_9.2\r\n", NotRunning, "did not respond with HTTP"),
     ],
 )
 def test_other_answers_are_errors_of_their_own(

@@ -69,7 +69,7 @@ def test_an_answer_without_an_end_is_read_line_by_line(tmp_path: Path, monkeypat
     with pytest.raises(RequestError, match="no such filter") as caught:
         talk(tmp_path, b"HTTP/1.0 400 Bad Request\r\nContent-Length: 14\r\n\r\nno such filter", follow=True)
     assert caught.value.status == 400
-    with pytest.raises(ConnectionError, match="no answer"):
+    with pytest.raises(ConnectionError, match="no response"):
         talk(tmp_path, b"", follow=True)
     monkeypatch.setattr(http_client, "LINE_SIZE_MAX", 64)
     with pytest.raises(ConnectionError, match="more than 64 bytes"):

@@ -42,7 +42,7 @@ def test_what_an_earlier_version_wrote_counts_more_than_the_machine(tmp_path: Pa
     assert derived != launched(tmp_path) == NAME
     assert launched(tmp_path, "--name", OTHER) == OTHER, "people decide"
     assert rename_warning(tmp_path, NAME) == ""
-    assert rename_warning(tmp_path, OTHER).startswith(f"this host was {NAME} until now and is {OTHER} from now on")
+    assert rename_warning(tmp_path, OTHER).startswith(f"the peer name changes from {NAME} to {OTHER}")
 
 
 def test_the_name_outlives_the_journal_and_ends_with_a_reset(tmp_path: Path) -> None:
@@ -75,4 +75,4 @@ def test_files_that_cannot_be_read_or_written_or_make_no_sense_do_no_harm(tmp_pa
     (tmp_path / MACHINE_FILE).mkdir()
     assert launched(tmp_path) == derived
     (said,) = keep_name(tmp_path, NAME, machine="one")
-    assert "the next launch may find another name" in said
+    assert "may change at the next launch" in said

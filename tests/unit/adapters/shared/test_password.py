@@ -91,7 +91,7 @@ def test_a_protected_process_leaves_no_core_and_is_closed_to_debuggers() -> None
 @pytest.mark.parametrize(("end", "name"), [("\n", "(LF)"), ("\r\n", "(CRLF)"), ("\r", "(CR, ")])
 def test_a_line_end_is_named_and_stays_part_of_the_password(end: str, name: str, tmp_path: Path) -> None:
     (warning,) = password.warnings_about(f"hunter2{end}")
-    assert f"line end {name}" in warning
+    assert f"newline {name}" in warning
     assert "hunter2" not in warning
     assert password.warnings_about(f"hunter{end}2") == []
     (tmp_path / "key").write_bytes(stretched(f"hunter2{end}"))
@@ -122,5 +122,5 @@ def test_two_passwords_reach_the_agent(
 
 @pytest.mark.parametrize(("new", "old"), [("", "old"), ("", "none"), ("none", "none")])
 def test_an_old_password_needs_a_new_one(new: str, old: str) -> None:
-    with pytest.raises(PasswordError, match="but no new password"):
+    with pytest.raises(PasswordError, match="but there is no new password"):
         split([], {"WEAVE_PASSWORD": new, "WEAVE_OLD_PASSWORD": old})

@@ -20,7 +20,7 @@ def test_only_a_labs_own_files_are_removed(name: str, tmp_path: Path, monkeypatc
     monkeypatch.setattr(lab_kernel, "LABS_DIRECTORY", labs)
     monkeypatch.setattr(lab_kernel, "NETNS_DIRECTORY", tmp_path / "none")
     before = sorted(tmp_path.rglob("*"))
-    with pytest.raises(LabError, match="is no name of a lab"):
+    with pytest.raises(LabError, match="is not a valid lab name"):
         lab_kernel.remove(name)
     assert sorted(tmp_path.rglob("*")) == before
 

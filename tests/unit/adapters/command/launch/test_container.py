@@ -42,7 +42,7 @@ def test_a_file_that_says_nothing_sensible_is_an_error_with_a_remedy(tmp_path: P
 def test_docker_that_does_not_answer_is_said_and_nothing_is_forgotten(tmp_path: Path) -> None:
     found = container.Found(str(tmp_path / "docker.sock"), "weave", str(tmp_path / "key"))
     (tmp_path / container.MARKER).write_text(json.dumps(found._asdict()))
-    with pytest.raises(Failure, match="Docker does not answer"):
+    with pytest.raises(Failure, match="cannot connect to Docker"):
         container.end(tmp_path)
     assert container.find(tmp_path) == found
 
@@ -134,7 +134,7 @@ def test_a_key_file_that_does_not_hold_a_key_is_refused(tmp_path: Path, data: by
     with pytest.raises(PasswordError, match="launch again with the password"):
         from_key_file(str(file))
     file.write_bytes(data)
-    with pytest.raises(PasswordError, match="does not hold 32 bytes"):
+    with pytest.raises(PasswordError, match="does not contain a valid key"):
         from_key_file(str(file))
 
 

@@ -34,7 +34,7 @@ def test_a_silent_resolver_keeps_nobody(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: over.wait(60))
     monkeypatch.setattr(target, "PATIENCE_S", 0.0)
     try:
-        assert target.start_lookups(("host1",))() == {"host1": "no answer from the resolver"}
+        assert target.start_lookups(("host1",))() == {"host1": "the DNS lookup timed out"}
     finally:
         over.set()
 
@@ -58,5 +58,5 @@ def test_a_launch_that_may_be_a_mistake_is_told_and_done(
     out, err = capsys.readouterr()
     assert out == "7\n"
     first, second = err.splitlines()
-    assert first.startswith("WARNING: the password ends with a line end (CR, the carriage return of a file from Win")
-    assert second.startswith("WARNING: cannot find peer host9: Name or service not known; ")
+    assert first.startswith("WARNING: the password ends with a newline (CR, the carriage return of a file from Win")
+    assert second.startswith("WARNING: cannot resolve peer host9: Name or service not known; ")

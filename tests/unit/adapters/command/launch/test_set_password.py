@@ -23,5 +23,5 @@ def test_a_token_stands_for_the_old_password(words: list[str], variable: str) ->
 
 
 def test_a_forgotten_variable_does_not_remove_the_password(tmp_path: Path) -> None:
-    with pytest.raises(Failure, match="give the new password in WEAVE_PASSWORD"):
+    with pytest.raises(Failure, match="set WEAVE_PASSWORD to the new password"):
         set_password(tmp_path, "")

@@ -65,7 +65,7 @@ def test_a_stream_that_ends_is_followed_by_another_and_a_look(monkeypatch: pytes
         await asyncio.wait([running])
         assert watcher.seen[:4] == ["look", "start", "look", "start"]
         assert daemon.asked[0] == (("container",), ("start",))
-        assert watcher.notes[0] == "Docker is away, it is waited for: its events have ended"
+        assert watcher.notes[0] == "Docker is unreachable, will retry: event stream closed"
 
     asyncio.run(play())
 

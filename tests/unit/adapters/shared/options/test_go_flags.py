@@ -59,7 +59,7 @@ def test_go_s_flags_become_those_of_argparse(typed: str, meant: str) -> None:
 
 
 def test_a_flag_is_true_or_false() -> None:
-    with pytest.raises(RefusedOption, match="--tls=yes: true or false"):
+    with pytest.raises(RefusedOption, match="--tls=yes: must be true or false"):
         normalised(["--tls=yes"], FLAGS, VALUES)
 
 

@@ -63,7 +63,7 @@ def test_peers_and_options_may_be_mixed() -> None:
 def test_more_peers_than_there_can_be_are_refused() -> None:
     peers = [f"h{number}" for number in range(TARGETS_MAX + 1)]
     assert len(parse((*NAME, *peers[1:]), {}).config.targets) == TARGETS_MAX
-    with pytest.raises(SettingsError, match="4097 peers: a host can be told 4096"):
+    with pytest.raises(SettingsError, match="4097 peers: the limit is 4096"):
         parse((*NAME, *peers), {})
 
 
