@@ -1,11 +1,11 @@
-"""The main loop of an agent: passes each event to the replica, and has the effects that it returns carried out.
+"""The agent's event loop: passes each event to the replica, and executes the effects that it returns.
 
-Events come from connections, timers, the kernel, the journal and users, through `Loop.report`. The loop handles them
-one at a time, and the effects of each in their order. Journal, kernel, timers and log are its own business; each other
-effect belongs to one part of the agent (`adapters/agent/part.py`). It makes no decisions: `core/replica.py` does.
+Events from connections, timers, the kernel, the journal and users arrive through `Loop.report`. The loop handles them
+one at a time, and executes the effects of each in order. It handles journal, kernel, timer and log effects itself;
+every other effect belongs to one component (`adapters/agent/part.py`). All decisions are made in `core/replica.py`.
 
-Everything runs on the asyncio thread except two things that may take long. These have threads of their own: the
-journal, and work on the kernel (`kernel_thread`). A bug anywhere ends the agent; the next one starts from the journal.
+Everything runs on the asyncio thread, except for journal writes and kernel operations (`kernel_thread`), which may
+block and have their own threads. A bug anywhere terminates the agent, and the next one recovers from the journal.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ class Loop:
     """Runs one replica. All methods belong to the asyncio thread."""
 
     def __init__(self, replica: StateMachine, journal: Journal, driver: Driver, *, note: WriteLog) -> None:
-        """Create the loop on the asyncio thread. `note` gets level and text of each line for the log."""
+        """Create the loop on the asyncio thread. `note` writes a log message, given its level and text."""
         self.is_over = False
-        """The user wants no agent on this host, and not only a restart."""
+        """Whether the user is stopping the agent permanently, rather than restarting it."""
         self.before_stop: Callable[[], Coroutine[None, None, None]] | None = None
-        """Work that needs the replica and runs when the agent is told to stop. It must limit its own time."""
+        """A shutdown task that needs the replica. It must enforce its own timeout."""
         self._stopping: asyncio.Task[None] | None = None
         self._asyncio = asyncio.get_running_loop()
         self._replica = replica
@@ -53,7 +53,7 @@ class Loop:
         self._is_busy = False
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._kernel = kernel = KernelThread(driver, report=self.report, fail=self.fail, note=note)
-        self._carry_out: dict[type[Effect], Callable[[Any], None]] = {  # each takes the effect of its kind
+        self._handlers: dict[type[Effect], Callable[[Any], None]] = {  # each takes the effect of its kind
             Persist: lambda effect: journal.submit(effect, self._on_committed),
             SetTimer: self._set_timer,
             Execute: lambda effect: kernel.execute(effect.ops),
@@ -66,11 +66,11 @@ class Loop:
         self._asyncio.set_exception_handler(self._on_unhandled_exception)
 
     def begin(self, parts: Iterable[AgentPart]) -> None:
-        """Tell the replica that the agent has started. From now on, these parts carry out their effects."""
+        """Register the components' effect handlers, and report `Started` to the replica."""
         for part in parts:
             effects = part.effects()
-            assert not self._carry_out.keys() & effects.keys(), "each effect must have exactly one handler"
-            self._carry_out |= effects
+            assert not self._handlers.keys() & effects.keys(), "each effect must have exactly one handler"
+            self._handlers |= effects
         self.report(Started())
 
     def report(self, event: Event) -> None:
@@ -86,7 +86,7 @@ class Loop:
         try:
             while self._events:
                 for effect in self._replica.apply(self._events.popleft(), now()):
-                    self._carry_out[type(effect)](effect)
+                    self._handlers[type(effect)](effect)
         except Exception as error:
             # This is a bug. The replica's state may be inconsistent, so the agent cannot go on.
             self.fail(error, "the replica failed")
@@ -102,7 +102,7 @@ class Loop:
         return await self._kernel.run(work)
 
     def stop(self, *, is_over: bool = False) -> None:
-        """End the loop without an error. `is_over`: for good."""
+        """Stop the loop without an error. `is_over` means that no other agent will follow."""
         self.is_over = self.is_over or is_over
         if self.before_stop is None:
             self._finish()
@@ -118,7 +118,7 @@ class Loop:
             self._end.set_result(None)
 
     def fail(self, error: BaseException | None, what: str) -> None:
-        """End the loop because of a bug."""
+        """Stop the loop because of a bug."""
         if not self._end.done():
             self._end.set_exception(error or RuntimeError(what))
 

@@ -1,10 +1,10 @@
-"""The agent of one host: makes its parts, starts them in the order of their list, and closes them in reverse.
+"""The agent's main module: creates its components, starts them in order, and closes them in reverse order.
 
-`weave launch` starts a process that calls `run`; it returns when the agent has been told to stop. This is the only
-module that knows all parts.
+`weave launch` starts a process that calls `run`, which returns when the agent is stopped. This is the only module that
+knows all components.
 
-A start is all or nothing: if something prevents it, the agent says so in one line, before it has changed anything on
-the host. A stop leaves the kernel forwarding, so containers do not notice a restart.
+Startup is all or nothing: if it cannot succeed, the agent prints a one-line error before it has changed anything on the
+host. After a stop the kernel keeps forwarding, so containers do not notice a restart.
 """
 
 from __future__ import annotations
@@ -111,9 +111,9 @@ from datapath.netlink.events import Monitor
 from datapath.sleeve.process import Sleeve
 
 READY_TIMEOUT_S = 15.0
-"""How long `weave launch` waits for the processes around the agent once that works. Then it says which one is late."""
+"""How long `weave launch` waits for the helper processes once the agent is running, before it reports them as late."""
 RETRY_S = 5.0
-"""Until a part begins anew that could not go on."""
+"""The delay before a component that failed with an OSError is run again."""
 COLLECT_AFTER = 10_000
 """New objects between two garbage collections. The facts of a large network are a million objects without cycles, which
 Python's default of 700 has searched again and again."""
@@ -121,9 +121,9 @@ MIGRATION_KERNEL = Kernel(pod_adoption, gateway_uplink, adopted_connections.adop
 
 
 def run(start: Start, ready_fd: int | None = None) -> int:
-    """Run an agent until it is told to stop; return the exit status.
+    """Run an agent until it is stopped; return the exit status.
 
-    The agent writes `ok` to `ready_fd` when everything runs, or the reason why it cannot start.
+    The agent writes `ok` to `ready_fd` once it is running, or else the reason why it cannot start.
     """
     raise_limit()
     gc.set_threshold(COLLECT_AFTER)
@@ -151,7 +151,7 @@ def reset(settings: Settings) -> None:
 
     No agent may run. Raises: JournalError.
     """
-    # Whoever gets the journal's lock knows that no agent runs.
+    # Holding the journal's lock proves that no agent is running.
     with _journal(settings, post=lambda *_: None):
         _remove_network(settings)
         for file_name in (name for feature in FEATURES for name in feature.state_files):
@@ -161,7 +161,7 @@ def reset(settings: Settings) -> None:
 
 
 def stop_leftovers(runtime: Path) -> None:
-    """End the sleeve, and lead no more queries to the name server: no other agent will start."""
+    """Stop the sleeve and remove the DNS redirect, because no other agent will start."""
     stop_processes(runtime, (SLEEVE,))
     tap.set_down()
     dns_redirect.remove()
@@ -173,7 +173,7 @@ def lacking() -> tuple[str, ...]:
 
 
 def diagnose_host(settings: Settings) -> Iterator[Finding]:
-    """Examine this host for `weave doctor`. Every change made for a test is undone."""
+    """Run the checks of `weave doctor`. Any change made for a check is undone."""
     from adapters.agent.doctor.host_checks import host_findings
     from datapath.checks.diagnostics import Case, kernel_findings
 
@@ -200,7 +200,7 @@ async def _serve(
     Raises: StartError.
     """
     settings, config, key = start.settings, start.settings.config, start.key
-    assert (key is not None) == config.has_password, "there is a key exactly if there is a password"
+    assert (key is not None) == config.has_password, "a key is required if and only if a password is set"
     settings.runtime.mkdir(parents=True, exist_ok=True, mode=0o700)
     log = Log(settings.runtime / LOG, sys.stderr, level=settings.level)
     journal, recovered = Journal.open(
@@ -216,9 +216,9 @@ async def _serve(
     replica = Replica(config, recovered, random.Random(entropy))
     state_machine: StateMachine = replica
     recording = list[AgentPart]()
-    asked = settings.of(RecordingOptions)
-    if asked is not None:
-        recorder = Recorder(asked.file, size_max=asked.size_max, note=log.write)
+    recording_options = settings.of(RecordingOptions)
+    if recording_options is not None:
+        recorder = Recorder(recording_options.file, size_max=recording_options.size_max, note=log.write)
         state_machine = RecordedReplica(replica, recorder)
         recording = [Recording(recorder, config, recovered, entropy)]
     keyring, sleeve = Keyring(), Sleeve(worker, settings.runtime)
@@ -234,8 +234,8 @@ async def _serve(
     if not config.dns:
         dns_redirect.remove()
     loop = Loop(state_machine, journal, driver, note=log.write)
-    upkeep = [PeriodicJob(driver.loops.check, 1, log.write), PeriodicJob(raise_limits, 5, log.write)]
-    upkeep.append(PeriodicJob(driver.untracked_vxlan.check, 1, log.write))
+    periodic_jobs = [PeriodicJob(driver.loops.check, 1, log.write), PeriodicJob(raise_limits, 5, log.write)]
+    periodic_jobs.append(PeriodicJob(driver.untracked_vxlan.check, 1, log.write))
     configuration = Configuration(start, lambda: replica.mesh.in_sync, log.write)
     parts: list[AgentPart] = [
         Transport(
@@ -260,7 +260,7 @@ async def _serve(
         *recording,
     ]
     try:
-        await _run(parts, loop, log, config, lambda text: tell(text + configuration.launch_warnings()))
+        await _run(parts, loop, log, config, lambda text: notify(text + configuration.launch_warnings()))
     finally:
         for part in reversed(parts):
             await part.close(is_over=loop.is_over)
@@ -279,9 +279,9 @@ def user_facing_parts(
     *more: AgentPart,
     switch: Switch | None = None,
 ) -> list[AgentPart]:
-    """Return the parts that people and programs of this host talk to. They stop to answer before the others end.
+    """Return the components that serve local users and programs. They stop responding before the others are closed.
 
-    `more` are further parts whose alarms the status shows.
+    `more` are further components whose alarms appear in the status.
     """
     config, report, note = settings.config, loop.report, log.write
     requests, kernel = Requests(report), KernelAccess(loop, driver)
@@ -328,67 +328,65 @@ def user_facing_parts(
     ]
 
 
-async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config, tell: Callable[[str], None]) -> None:
-    """Start all parts and let them work until the loop ends. Raises: StartError."""
-    for number in (signal.SIGTERM, signal.SIGINT):
-        asyncio.get_running_loop().add_signal_handler(number, loop.stop)
+async def _run(parts: Sequence[AgentPart], loop: Loop, log: Log, config: Config, notify: Callable[[str], None]) -> None:
+    """Start all components and run them until the loop exits. Raises: StartError."""
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        asyncio.get_running_loop().add_signal_handler(signal_number, loop.stop)
     for part in parts:
         await part.start()
     log.write(LogLevel.INFO, f"weave {config.version}; our name is {config.peer}({config.nickname})")
     if config.has_password and not config.esp:
-        log.write(LogLevel.INFO, f"VXLAN cannot be encrypted here, the sleeve carries all: {why_no_esp()}")
+        log.write(LogLevel.INFO, f"IPsec is unavailable, falling back to userspace encryption (sleeve): {why_no_esp()}")
     how = "via untrusted networks is encrypted" if config.has_password else "is unencrypted"
     log.write(LogLevel.INFO, f"Communication between peers {how}.")
     loop.begin(parts)
-    works = [asyncio.create_task(_work(part, log)) for part in parts]
-    works.append(asyncio.create_task(notify_when_ready(parts, log, tell)))
-    for work in works:
-        work.add_done_callback(partial(_end_on_bug, loop))
+    tasks = [asyncio.create_task(_run_part(part, log)) for part in parts]
+    tasks.append(asyncio.create_task(notify_when_ready(parts, log, notify)))
+    for task in tasks:
+        task.add_done_callback(partial(_fail_on_exception, loop))
     try:
         notify_service_manager()
         await loop.run()
-        log.write(LogLevel.INFO, "stopping; the kernel goes on forwarding")
+        log.write(LogLevel.INFO, "stopping; the kernel keeps forwarding traffic")
     finally:
-        for work in works:
-            work.cancel()
-        await asyncio.gather(*works, return_exceptions=True)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def _work(part: AgentPart, log: Log) -> None:
-    """Let a part work; begin anew when the system refuses something."""
+async def _run_part(part: AgentPart, log: Log) -> None:
+    """Run a component, and restart it after an OSError."""
     while True:
         try:
             await part.run()
             return
         except OSError as error:
-            log.write(
-                LogLevel.WARNING, f"{type(part).__name__}: {error.strerror or error}; trying again in {RETRY_S:g} s"
-            )
+            log.write(LogLevel.WARNING, f"{type(part).__name__}: {error.strerror or error}; retrying in {RETRY_S:g} s")
             await asyncio.sleep(RETRY_S)
 
 
-def _end_on_bug(loop: Loop, work: asyncio.Task[None]) -> None:
-    error = None if work.cancelled() else work.exception()
+def _fail_on_exception(loop: Loop, task: asyncio.Task[None]) -> None:
+    error = None if task.cancelled() else task.exception()
     if error is not None:
-        loop.fail(error, "a part of the agent failed")
+        loop.fail(error, "an agent component failed")
 
 
-async def notify_when_ready(parts: Sequence[AgentPart], log: Log, tell: Callable[[str], None]) -> None:
-    """Tell who launches the agent that it works, and which processes are late."""
-    late = {part.name: asyncio.create_task(part.ready()) for part in parts if part.name}
+async def notify_when_ready(parts: Sequence[AgentPart], log: Log, notify: Callable[[str], None]) -> None:
+    """Notify the launching command that the agent is running, and of any helper processes that are not ready yet."""
+    readiness = {part.name: asyncio.create_task(part.ready()) for part in parts if part.name}
     try:
-        if late:
-            await asyncio.wait(late.values(), timeout=READY_TIMEOUT_S)
-        missing = " and ".join(name for name, waiting in late.items() if not waiting.done())
+        if readiness:
+            await asyncio.wait(readiness.values(), timeout=READY_TIMEOUT_S)
+        missing = " and ".join(name for name, task in readiness.items() if not task.done())
         if missing:
-            log.write(LogLevel.WARNING, f"the agent works; still waiting for {missing}")
-        tell(f"ok\nnot ready yet: {missing}; who asks for it waits" if missing else "ok")
-        await asyncio.gather(*late.values())
+            log.write(LogLevel.WARNING, f"the agent is running; still waiting for {missing}")
+        notify(f"ok\nnot ready yet: {missing}; requests will wait" if missing else "ok")
+        await asyncio.gather(*readiness.values())
         if missing:
             log.write(LogLevel.INFO, f"{missing}: ready")
     finally:
-        for waiting in late.values():
-            waiting.cancel()
+        for task in readiness.values():
+            task.cancel()
 
 
 def _adapted_to_host(settings: Settings) -> Settings:
@@ -427,20 +425,20 @@ def _check_host(settings: Settings) -> str:
         return ""
     if any(part.family == IPV6 for part in config.universe.parts) and not has_ipv6():
         raise StartError(
-            f"--ipalloc-range {config.universe} has IPv6, and this kernel has not: boot it without 'ipv6.disable=1', "
-            "or load the module ipv6 (CONFIG_IPV6)"
+            f"--ipalloc-range {config.universe} includes IPv6, but IPv6 is disabled in this kernel: boot without "
+            "'ipv6.disable=1', or load the ipv6 module (CONFIG_IPV6)"
         )
     overlaps = [overlapping_route(str(part), ignore_device=config.bridge) for part in config.universe.parts]
-    found = ", ".join(filter(None, overlaps))
-    if not found:
+    conflicts = ", ".join(filter(None, overlaps))
+    if not conflicts:
         return ""
     # A host that has run before may have containers, which need their agent.
     if settings.range_is_default and not (settings.data / JOURNAL_FILE).exists():
         raise StartError(
-            f"Default --ipalloc-range {config.universe} overlaps with existing route on host ({found}). "
+            f"Default --ipalloc-range {config.universe} overlaps with existing route on host ({conflicts}). "
             "You must pick another range and set it on all hosts."
         )
-    return f"--ipalloc-range {config.universe} overlaps with existing route on host: {found}"
+    return f"--ipalloc-range {config.universe} overlaps with existing route on host: {conflicts}"
 
 
 def _remove_network(settings: Settings) -> None:
@@ -450,7 +448,7 @@ def _remove_network(settings: Settings) -> None:
     published_ports.remove()
     driver.close()
     for name in (JOURNAL_FILE, HISTORY_FILE):
-        # Damaged files that were set aside are next to the files of the database.
+        # Damaged files that were moved aside are next to the database files.
         for pattern in (name, f"{name}-*", f"{name}.corrupt-*"):
             for file in settings.data.glob(pattern):
                 file.unlink(missing_ok=True)

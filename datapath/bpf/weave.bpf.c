@@ -1,48 +1,48 @@
 // SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
-// The eBPF programs of the overlay: they choose the way of each frame inside the kernel, without any user-space process.
+// The overlay's eBPF programs (tc classifiers), which switch and route every frame in the kernel.
 //
-// Each frame between hosts carries two short ids: its source, the host where it entered the network, and its target, the
-// host where it leaves it. A target of 0 means a broadcast, which follows the broadcast tree of its source. In VXLAN, both
-// ids form the VNI of 24 bits, with the target in the upper half. On the way to and from the sleeve, a process that reads
-// and writes a TAP device, they are VLAN tags:
+// Each frame between hosts carries two short IDs: its source, the host where it entered the overlay, and its target,
+// the host where it leaves. Target 0 is a broadcast, which follows the broadcast tree of its source. In VXLAN, the two
+// IDs form the 24-bit VNI, with the target in the upper half. To and from the sleeve, the userspace transport behind a
+// TAP device, they are VLAN tags:
 //
 //   via | source | target     outermost first, 12 bits each; the bits above via and source contain the TTL, 4 and 2 bits
 //
 // "via" is the neighbour that the frame goes to or has come from. Nine programs share the maps:
 //
-//   vxlan_out       egress of the overlay port: frames that the bridge sends to other hosts
-//   vxlan_in        ingress of the overlay port: deliver the frame here, relay it, or both
-//   tap_in          ingress of the TAP: the same for frames from the sleeve
-//   underlay_in     ingress of the device to a neighbour: VXLAN past the overlay port, see underlay.h
-//   from_container  ingress of the outer end of a container's veth pair: known unicast is redirected past the bridge
+//   vxlan_out       egress of the VXLAN device: frames that the bridge sends to other hosts
+//   vxlan_in        ingress of the VXLAN device: deliver the frame locally, relay it, or both
+//   tap_in          ingress of the TAP device: the same for frames from the sleeve
+//   underlay_in     ingress of an underlay device: VXLAN that bypasses the VXLAN device, see underlay.h
+//   from_container  ingress of the host side of a container's veth pair: known unicast bypasses the bridge
 //   to_container    egress of the same interface: frames that the bridge sends to a container
 //   from_names      ingress of the name server's port, see `datapath/devices/dns_port.py`
 //   to_gateway      egress of the migration gateway's port, see `datapath/devices/gateway_link.py`
 //   from_gateway    ingress of the same port
 //
-// Subnets are isolated although they share one switch. A container cannot send from an address of a subnet that it is not
-// in, cannot send to one, and does not receive from one. Packets between a container and the outside have one end in a
-// subnet of the container; multicast packets come from one. Packets with no end in any subnet, with link-local addresses
-// or addresses set by hand, pass only in the default subnet, whose containers are `is_open`. Each host checks this for its
-// own containers, so nothing about it is on the wire. Frames that carry neither IP nor ARP pass in all subnets.
+// Subnets are isolated although they share one L2 segment. A container cannot send from, send to or receive from a
+// subnet that it is not in. Packets between a container and the outside must have one address in a subnet of the
+// container, and multicast must come from one. Packets with no address in any subnet, such as link-local or manually
+// assigned ones, pass only in the default subnet, whose containers are `is_open`. Each host enforces this for its own
+// containers, so it needs nothing on the wire. Frames other than IP and ARP pass in all subnets.
 //
-// The sleeve finds out by probes whether VXLAN gets through. These are frames without tags. Their Ethernet destination
-// contains the neighbour's IPv4 address. They are sent with a VNI of 0, and the receiving host passes them to its TAP, with
-// the sender's address in their Ethernet source. Probes by IPv6 have a type of their own, and both addresses are the first
-// 16 bytes of their payload. Probes pass even before the hosts have short ids.
+// The sleeve process sends probes to test whether VXLAN works. They are untagged frames with the neighbour's IPv4
+// address in the destination MAC. They are sent with VNI 0, and the receiving host passes them to its TAP device with
+// the sender's address in the source MAC. IPv6 probes have their own EtherType, and carry the address in the first 16
+// bytes of their payload. Probes pass even before the hosts have short IDs.
 //
-// Neighbours are known by IPv4 addresses. For one with an IPv6 address, the agent chooses a number in 224.0.0.0/4, where no
-// host can have an address. This number takes the place of an IPv4 address in all maps, and two maps translate it. A host may
-// have many IPv6 addresses, and a neighbour knows one of them. The programs learn from its probes which one, and send from it.
-// That also saves the kernel a search through all addresses for each packet.
+// The maps identify neighbours by IPv4 address. For an IPv6 neighbour, the agent substitutes a number in 224.0.0.0/4,
+// which no host can have, and two maps translate it. A host may have many IPv6 addresses, of which a neighbour knows
+// one. The programs learn which from its probes, and send from that address. This also saves source address selection
+// for each packet.
 //
-// Answers of connections that a host's own IP stack translates have to pass that stack again: flows.h. Network policy: policy.h.
-// ARP requests that need not reach everybody: arp.h.
+// See flows.h for the replies of DNAT connections, policy.h for network policy, and arp.h for directed ARP.
 //
-// Maps outlive the agent, because attached programs hold them. The agent writes `self`, `hops`, `neighbours` and `trees`;
-// the programs learn `macs`. A broadcast is accepted only from this host's parent in the tree of its source, so wrong trees
-// can lose frames but never multiply them. All other frames are accepted from any neighbour, because the ways there and back
-// may differ. The programs run on Linux 5.10 and later. Numbers are in host byte order unless a comment says otherwise.
+// Maps outlive the agent, because attached programs hold them. The agent writes `self`, `hops`, `neighbours` and
+// `trees`; the programs learn `macs`. A broadcast is accepted only from this host's parent in the tree of its source,
+// so inconsistent trees can lose frames but never duplicate them. Other frames are accepted from any neighbour, because
+// paths may be asymmetric. The programs run on Linux 5.10 and later. Numbers are in host byte order unless a comment
+// says otherwise.
 //
 // Source: Weave Net's fastdp (VNI layout); reverse path forwarding (Dalal and Metcalfe, 1978).
 #include <linux/bpf.h>
@@ -75,10 +75,11 @@
 #define ETH_P_PROBE_IPV6 0x88b6
 // Value of `by` in `struct neighbour`.
 #define BY_SLEEVE 1
-// Marks a frame whose tunnel key is set already, because redirected frames pass the egress hook as well. The tunnel key
-// alone does not show that: answers of the host's own stack carry the reversed key of the frame that they answer.
+// Marks a frame whose tunnel key is already set, because redirected frames also pass the egress hook. The tunnel key
+// alone does not show that: replies from the host's own stack carry the reversed key of the frame that they reply to.
 #define HANDLED 0x7765
-// Marks a frame that tap_in passes to the bridge through the overlay port, from which the bridge gets all remote frames.
+// Marks a frame that tap_in passes to the bridge through the VXLAN device, on which the bridge receives all remote
+// frames.
 #define HANDED_IN 0x7766
 // Marks a copy of a broadcast for one group of children. The lower 4 bits are the number of the group. The tunnel key
 // contains source and TTL.
@@ -93,14 +94,14 @@
 enum drop { DROP_NO_ID, DROP_NO_HOP, DROP_NO_TREE, DROP_PARENT, DROP_LOOP, DROP_TTL, DROP_LOCAL, DROP_KEY, DROP_TAGS, DROP_NO_TAP,
 	DROP_STRANGER, DROP_SUBNET, DROP_POLICY, DROP_FORGED, DROPS };
 
-// Short id of this host, and the indexes of the overlay port and the TAP; 0 for what does not exist.
+// This host's short ID, and the ifindexes of the VXLAN and TAP devices; 0 for any that does not exist.
 struct self { __u32 id; __u32 vxlan; __u32 tap; };
 struct neighbour { __u32 ip; __u16 id; __u16 by; };
 struct tree { __u32 parent; __u32 parent_id; __u32 count; struct neighbour children[CHILDREN_MAX]; };
 struct mac { __u8 octets[ETH_ALEN]; __u16 zero; };
 // Where a MAC address is: at a peer, or if that is 0, on this host behind the interface.
 struct place { __u32 peer; __u32 ifindex; };
-// A frame from a neighbour. If it came by VXLAN, `ip` is the neighbour's address; if by the sleeve, `via` is its short id.
+// A frame from a neighbour. If it came by VXLAN, `ip` is the neighbour's address; if by the sleeve, `via` is its short ID.
 // The other one is 0.
 struct arrival { __u32 source; __u32 target; __u32 ip; __u32 via; __u32 ttl; __u32 is_direct; };
 // An address in network byte order; IPv4 addresses are mapped into ::ffff:0:0/96.
@@ -132,7 +133,8 @@ MAP(own_macs, BPF_MAP_TYPE_HASH, __u32, struct mac, PORTS_MAX, BPF_F_NO_PREALLOC
 MAP(ports, BPF_MAP_TYPE_HASH, __u32, struct membership, PORTS_MAX, BPF_F_NO_PREALLOC);
 // All subnets that any container of the network is in.
 MAP(subnets, BPF_MAP_TYPE_LPM_TRIE, struct prefix, __u32, SUBNETS_MAX, BPF_F_NO_PREALLOC);
-// For each short id: this host has sent it a frame of its own. The agent reads and clears all at once, and opens direct paths.
+// By short ID, whether this host has originated a frame to it. The agent reads and clears all flags, and opens direct
+// paths.
 struct talked { __u8 to[PEERS_MAX]; };
 MAP(talked, BPF_MAP_TYPE_ARRAY, __u32, struct talked, 1, 0);
 MAP(stats, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct traffic, PEERS_MAX, 0);
@@ -164,7 +166,8 @@ static __always_inline void count_received(struct __sk_buff *skb, __u32 peer)
 	}
 }
 
-// Read bytes of a packet. Returns less than 0 if it ends before. `at` and `size` are constants: then this costs no call.
+// Read bytes of a packet; return a negative value if it is too short. With constant `at` and `size`, this avoids a
+// helper call.
 static __always_inline int load(struct __sk_buff *skb, __u32 at, void *to, __u32 size)
 {
 	void *from = (void *)(long)skb->data + at;
@@ -211,7 +214,7 @@ static __always_inline void learn(const struct mac *mac, __u32 peer, __u32 ifind
 		bpf_map_update_elem(&macs, mac, &place, BPF_ANY);
 }
 
-// Say whether a container sends from the MAC address of another container, or of a host.
+// Return whether a container is spoofing the MAC address of another container or of a host.
 static __always_inline int is_stolen(__u32 ifindex, const struct mac *from)
 {
 	__u64 *own = bpf_map_lookup_elem(&own_macs, &ifindex), sent;
@@ -219,7 +222,8 @@ static __always_inline int is_stolen(__u32 ifindex, const struct mac *from)
 	return own && *own != sent && bpf_map_lookup_elem(&taken_macs, from);
 }
 
-// A frame has come by a port of this host's bridge, such as a link to a LAN. So its sender is not at another host any more.
+// A frame has arrived on a port of the local bridge, such as a link to a LAN, so its sender is no longer on another
+// host.
 static __always_inline void unlearn(const struct mac *mac)
 {
 	struct place *known = bpf_map_lookup_elem(&macs, mac);
@@ -261,8 +265,8 @@ static __always_inline int is_too_big(struct __sk_buff *skb)
 	return 0;
 }
 
-// Sender and receiver of a frame. SILENT: it names none. ABOUT: it is a request or an answer of ARP or neighbour discovery
-// about these addresses. PACKET: it is an IP packet between them.
+// The addresses in a frame. SILENT: it has none. ABOUT: it is an ARP or neighbour discovery message about these
+// addresses. PACKET: it is an IP packet between them.
 enum kind { SILENT, ABOUT, PACKET };
 struct talk { struct address from; struct address to; int kind; };
 
@@ -351,7 +355,7 @@ static __always_inline void note_talked(struct __sk_buff *skb, __u32 peer)
 {
 	__u32 zero = 0;
 	struct talked *flags = bpf_map_lookup_elem(&talked, &zero);
-	// Without the test, all processors would write to one cache line for each packet.
+	// Without this test, all CPUs would write to one cache line for each packet.
 	if (!flags || flags->to[peer & ID_MASK])
 		return;
 	struct talk talk = {};
@@ -405,8 +409,8 @@ static __always_inline int may_hear(__u32 ifindex, const struct talk *talk, int 
 #include "flows.h"
 #include "policy.h"
 
-// Say whether an address of a neighbour is the number of an IPv6 address. The kernel drops IPv4 packets that come from such
-// an address. A program that reads packets before the kernel has done so must drop them itself.
+// Return whether a neighbour's address is the number that stands for an IPv6 address. The kernel drops IPv4 packets
+// from such an address, so a program that sees packets before the IP stack must drop them itself.
 static __always_inline int is_number(__u32 ip)
 {
 	return ip >> 28 == 0xe;
@@ -453,7 +457,7 @@ static __always_inline int pop_tags(struct __sk_buff *skb)
 	return bpf_skb_vlan_pop(skb);
 }
 
-// Read and remove the three tags. The kernel has moved the outermost one into the skb already, as a network card does.
+// Read and remove the three tags. The kernel has already moved the outermost one into the skb's metadata.
 static __always_inline int read_tags(struct __sk_buff *skb, struct arrival *come)
 {
 	__be16 words[5];
@@ -553,8 +557,8 @@ static __always_inline int hand_in(struct __sk_buff *skb, struct self *me, const
 	return bpf_redirect(me->vxlan, BPF_F_INGRESS);
 }
 
-// Say whether a frame with a target would go back to the neighbour that it came from. Neighbours behind one NAT share an
-// address, so the address identifies a neighbour only if VXLAN reaches it.
+// Return whether a unicast frame would go back to the neighbour that it came from. Neighbours behind one NAT share an
+// address, so the address identifies a neighbour only if it is reached over VXLAN.
 static __always_inline int is_back(const struct neighbour *hop, const struct arrival *come)
 {
 	return come->via ? hop->id == come->via : hop->by != BY_SLEEVE && hop->ip == come->ip;
@@ -594,8 +598,8 @@ static __always_inline int deliver(struct __sk_buff *skb, struct self *me, const
 {
 	struct place *place = is_group(to) ? 0 : bpf_map_lookup_elem(&macs, to);
 	struct home *host = my_home();
-	// A "too big" message has the MAC address of the original receiver, but comes from the host before the small link. So it
-	// does not show where that receiver is.
+	// A "too big" error has the MAC address of the original destination, but comes from the host before the low-MTU link,
+ // so it must not be learned from.
 	if (is_news(from, come->source, 0) && !is_too_big(skb))
 		learn(from, come->source, 0);
 	if (host && is_for_host(host, to))
@@ -607,7 +611,7 @@ static __always_inline int deliver(struct __sk_buff *skb, struct self *me, const
 		if (evades_policy(host, place->ifindex, &talk))
 			return drop(DROP_POLICY);
 		int has_policy = host && host->has_policy && talk.kind == PACKET;
-		// `to_container` judges what is for another address, or for a container whose policies are not written yet.
+		// `to_container` checks packets for other addresses, and for containers whose policies are not written yet.
 		int is_direct = !has_policy || is_owned_by(place->ifindex, &talk.to);
 		if (has_policy && is_direct && !may_go_on(skb, host, &talk, 0))
 			return drop(DROP_POLICY);
@@ -633,7 +637,7 @@ static __always_inline int arrive(struct __sk_buff *skb, struct self *me, const 
 		struct place *place = is_group(&to) ? 0 : bpf_map_lookup_elem(&macs, &to);
 		struct home *host = my_home();
 		int is_host = host && is_for_host(host, &to);
-		// The kernel and the sleeve answer "too big" to frames of this host. These answers arrive here with our own id.
+		// The kernel and the sleeve send "too big" errors for this host's frames. They arrive here with our own ID.
 		if (!is_too_big(skb) || !(come->target == me->id || is_host || (place && !place->peer)))
 			return drop(DROP_LOOP);
 		return is_host ? enter_stack(skb, host, 0) : hand_in(skb, me, come);
@@ -822,7 +826,7 @@ SEC("tc/tap_in") int tap_in(struct __sk_buff *skb)
 	return arrive(skb, me, &come);
 }
 
-// Take VXLAN from a neighbour past the VXLAN device. All other packets on the device go on as if this program were not there.
+// Decapsulate VXLAN from a neighbour, bypassing the VXLAN device. All other packets continue unchanged.
 SEC("tc/underlay_in") int underlay_in(struct __sk_buff *skb)
 {
 	struct outer outer;
@@ -872,8 +876,8 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 	if (evades_policy(host, skb->ifindex, &talk))
 		return drop(DROP_POLICY);
 	learn(&from, 0, skb->ifindex);
-	// No policy holds for names. So these packets go nowhere else, whatever their MAC address says.
-	// Replies to the server's ARP probes have only its MAC address.
+	// DNS is exempt from network policy, so these packets must go only to the DNS server, whatever their destination MAC.
+ // Replies to the server's ARP probes are recognised by its MAC address alone.
 	if (host && host->names && (is_name_server(&talk.to) || (talk.kind == ABOUT && is_name_servers_mac(&to)))) {
 		bpf_skb_change_type(skb, PACKET_HOST);
 		return bpf_redirect_peer(host->names, 0);
@@ -935,7 +939,7 @@ SEC("tc/to_container") int to_container(struct __sk_buff *skb)
 	return TC_ACT_OK;
 }
 
-// Answers go straight into the container that has asked. Only questions for a MAC address take the bridge.
+// Redirect DNS responses straight into the container. Only ARP requests and neighbour solicitations use the bridge.
 SEC("tc/from_names") int from_names(struct __sk_buff *skb)
 {
 	struct mac to = {}, from = {};

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Receives datagrams from neighbours and writes their frames to the TAP device; `frame_receiver.py` does the same for
-// unusual ones.
+// The receive fast path: decodes datagrams from neighbours and writes their frames to the TAP device.
+// `frame_receiver.py` handles all other datagrams.
 //
-// `receive` takes what waits on a neighbour's socket. The slices of a super-frame become one frame again, and so do TCP
-// packets that follow one another.
+// `receive` drains a neighbour's socket. It reassembles the slices of a super-frame, and coalesces consecutive TCP
+// segments.
 
 static void write_frame(struct state *all, const __u8 *frame, __u32 size)
 {
@@ -26,7 +26,7 @@ static void set_neighbour(__u8 *frame, const struct lane *lane)
 	frame[TAGS_AT + 3] = lane->number;
 }
 
-// Take the small frames of a datagram; count those that are invalid.
+// Deliver the small frames of a PACK datagram, and count the invalid ones.
 static void take_small(struct state *all, struct lane *lane, struct joint *joint, size_t size)
 {
 	__u8 *body = all->body;
@@ -53,7 +53,7 @@ static void take_small(struct state *all, struct lane *lane, struct joint *joint
 	}
 }
 
-// Take a slice of a super-frame; return 0 if Python has to.
+// Add a slice of a super-frame; return 0 if Python has to handle it.
 static int take_slice(struct state *all, struct lane *lane, struct joint *joint, __u64 word, size_t size)
 {
 	if (!has_tags(all->body, size))
@@ -72,7 +72,7 @@ static int open_body(struct lane *lane, __u8 *to, const __u8 *from, __u32 size)
 		return ((open *)lane->code)(to, 0, 0, from + HEADER, size, from, lane->data_size, from + lane->nonce_at, lane->key);
 	__u8 differs = 0;
 	size -= lane->tag_size;
-	// This takes equally long wherever the first difference is.
+	// Compare in constant time.
 	for (__u32 i = 0; i < lane->tag_size; i++)
 		differs |= from[HEADER + size + i] ^ lane->key[i];
 	if (!differs)
@@ -88,7 +88,7 @@ static struct lane *lane_from(struct state *all, int fd, __u64 word)
 	return 0;
 }
 
-// Handle the datagrams in the inbox; return how many bytes of them, from the start, are done.
+// Handle the datagrams in the inbox; return how many bytes of them were consumed.
 static __u32 take_datagrams(struct state *all, struct joint *joint, int fd, __u32 size, __u32 spacing)
 {
 	struct lane *lane = 0;
@@ -101,7 +101,7 @@ static __u32 take_datagrams(struct state *all, struct joint *joint, int fd, __u3
 		memcpy(header, from, HEADER);
 		if (!lane || lane->word != (header[0] & KEY))
 			lane = lane_from(all, fd, header[0]);
-		// Only the successor of the last datagram is certain to be new.
+		// Only the next counter in sequence is certain not to be a replay.
 		if (!lane || lane->counter != header[1] || here < HEADER + (__u32)lane->tag_size)
 			return at;
 		int is_small = (header[0] & ~KEY) == (PACK | 1ull << 56);
@@ -128,7 +128,7 @@ static __u32 spacing_of(struct msghdr *message, __u32 size)
 	return size;
 }
 
-// Receive what waits on a neighbour's socket; say whether there is something for Python.
+// Receive the pending datagrams on a neighbour's socket; return whether one of them needs Python.
 static int receive(struct state *all, int fd)
 {
 	struct joint joint = { .frame = all->joined };

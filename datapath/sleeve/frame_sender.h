@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reads frames from the TAP device and sends them to neighbours; `frame_sender.py` does the same for unusual ones.
+// The transmit fast path: reads frames from the TAP device and sends them to neighbours. `frame_sender.py` handles all
+// other frames.
 //
-// `send_frames` takes what waits at the TAP, at most `FRAMES_MAX` frames. Small ones share datagrams, TCP packets that
-// follow one another become one super-frame, and that is cut into datagrams again: fewer and larger calls to the kernel.
+// `send_frames` reads up to `FRAMES_MAX` frames. Small frames share datagrams, and consecutive TCP segments are
+// coalesced into a super-frame that is then split into datagrams, which makes for fewer and larger system calls.
 
-// What has been read from the TAP and is not sent yet, for one neighbour.
+// The data for one neighbour that has been read from the TAP device but not sent yet.
 struct outbox {
 	struct lane *lane;
 	__u32 size, spacing, count;       // encrypted datagrams of one size, the last one perhaps shorter
 	__u32 used;                       // bytes of small frames for the next datagram
-	__u32 turn;                       // which joint has to make room for another connection
-	struct joint joints[JOINTS_MAX];  // one per connection; its packets are younger than its other frames here
+	__u32 turn;                       // the next joint to evict for another connection
+	struct joint joints[JOINTS_MAX];  // one per connection; its packets are newer than its other frames here
 };
 
 // Return the lane that can carry a frame; 0 if Python has to send it.
@@ -45,7 +46,7 @@ static void send_sealed(struct state *all, struct outbox *out)
 {
 	struct lane *lane = out->lane;
 	int error = out->count > 1 ? send_together(lane->fd, all->sealed, out->size, out->spacing) : 0;
-	// These errors mean that the kernel or the path cannot cut them.
+	// These errors mean that the kernel or the path does not support UDP GSO.
 	if (out->count == 1 || error == EINVAL || error == EIO || error == EOPNOTSUPP) {
 		for (__u32 at = 0; at < out->size; at += out->spacing) {
 			__u32 left = out->size - at;
@@ -100,7 +101,8 @@ static void add_small(struct state *all, struct outbox *out, const __u8 *frame, 
 	out->used += 2 + size;
 }
 
-// Cut a super-frame into datagrams, each with a copy of the headers. The copies overwrite what is encrypted already.
+// Split a super-frame into datagrams, each with a copy of the headers. The copies overwrite data that is already
+// encrypted.
 static void seal_super(struct state *all, struct outbox *out, __u8 *frame, __u32 size, __u32 head)
 {
 	__u32 slice = out->lane->room - head, count = (size - head + slice - 1) / slice;
@@ -166,7 +168,7 @@ static void send_frame(struct state *all, struct outbox *out, __u8 *frame, __u32
 		add_small(all, out, frame, size);
 }
 
-// Send the frames that wait; return the size of one that Python has to send, 0 if there is none, -1 if the TAP fails.
+// Send the pending frames; return the size of one that Python has to send, 0 if there is none, or -1 if the TAP fails.
 static long send_frames(struct state *all)
 {
 	struct outbox out = { 0 };

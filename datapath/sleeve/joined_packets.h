@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// Joins TCP packets of one connection that follow one another into one super-frame, as the kernel does for network
-// cards (GRO), because a super-frame costs the kernel hardly more than a packet.
+// Userspace GRO: coalesces consecutive TCP segments of one connection into a super-frame, which costs the kernel hardly
+// more than a single packet.
 //
-// The kernel would make the same packets again when it cuts the super-frame: all but the last have the same size, and
-// their headers differ in nothing but position, length, checksums and the flags FIN and PSH.
+// Segmenting the super-frame yields the same packets again: all but the last have the same size, and their headers
+// differ only in sequence number, length, checksums and the FIN and PSH flags.
 //
-// Frames have the form that `frame.py` describes: virtio-net header, Ethernet, three tags, IP.
+// Frames have the format that `frame.py` describes: virtio-net header, Ethernet, three VLAN tags, IP.
 #define VNET_SIZE 10
 #define L3_AT 36
 #define FRAME_MAX (L3_AT + 65535)
-#define JOINED_MAX 59700 // as containers' own super-frames: with the usual MTU, one call sends all their datagrams
+#define JOINED_MAX 59700 // like containers' own super-frames: with the usual MTU, one call sends all their datagrams
 #define HEAD_MAX 255
 #define NEEDS_CSUM 1
 #define DATA_VALID 2
@@ -26,11 +26,11 @@
 #define DONT_FRAGMENT 0x4000
 #define NEXT_IN_RUN (1ull << 48)
 
-// A frame to which packets are added.
+// A super-frame that is being coalesced.
 struct joint {
 	__u8 *frame;     // memory for `FRAME_MAX` bytes
 	__u32 size;      // 0 if there is no frame
-	__u32 l4;        // where TCP begins
+	__u32 l4;        // offset of the TCP header
 	__u32 head;      // size of all headers
 	__u32 segment;   // payload of each packet, but perhaps the last
 	__u32 next;      // sequence number of the next packet
@@ -38,7 +38,7 @@ struct joint {
 	__u64 run;       // first word of the run's next datagram; 0 if there is none
 	__u8 is_plain;   // whether the flags allow more packets
 	__u8 is_open;    // whether more packets can follow
-	__u8 is_changed; // whether the headers are still those of the first packet
+	__u8 is_changed; // whether the headers have to be rewritten
 };
 
 static __u32 get16(const __u8 *at) { return at[0] << 8 | at[1]; }
@@ -55,7 +55,7 @@ static __u32 fold(__u64 total)
 	return total;
 }
 
-// Return the sum of bytes as words of 16 bits, and of another number, in ones' complement (RFC 1071).
+// Return the ones' complement sum of `other` and the 16-bit words at `at` (RFC 1071).
 static __u32 sum(const __u8 *at, __u32 size, __u32 other)
 {
 	__u64 total = 0;
@@ -78,7 +78,7 @@ static __u32 sum_pseudo(const __u8 *frame, __u32 size, __u32 l4)
 	return sum(frame + l4 - addresses, addresses, TCP + size - l4);
 }
 
-// Return where TCP begins; 0 if this is something else, or IP has options.
+// Return the offset of the TCP header; 0 if this is not TCP, or the IP header has options.
 static __u32 tcp_at(const __u8 *frame, __u32 size)
 {
 	const __u8 *ip = frame + L3_AT;
@@ -106,15 +106,15 @@ static __u32 super_head_of(const __u8 *frame, __u32 size)
 	return head_of(frame, size, l4);
 }
 
-// Say whether the flags of TCP and IP allow a packet to be a part of a super-frame.
+// Return whether the TCP and IP flags allow a packet to be coalesced.
 static int has_plain_flags(const __u8 *frame, __u32 l4)
 {
-	// The identification may be anything in packets that must not be fragmented (RFC 6864).
+	// The IPv4 identification is meaningless in packets with DF set (RFC 6864).
 	return !(frame[l4 + 12] & 0xf) && (frame[l4 + 13] & ~(FIN | PSH | ECE)) == ACK &&
 	       (l4 != L3_AT + 20 || get16(frame + L3_AT + 6) == DONT_FRAGMENT);
 }
 
-// Say whether a packet is correct, so that its length and checksums may be written anew.
+// Return whether a packet's length and checksums are valid, so that they may be rewritten.
 static int is_correct(const __u8 *frame, __u32 size, __u32 l4)
 {
 	const __u8 *ip = frame + L3_AT;
@@ -135,7 +135,7 @@ static int is_same_connection(const struct joint *joint, const __u8 *frame, __u3
 	return l4 == joint->l4 && is_same(joint->frame, frame, l4 - (l4 == L3_AT + 20 ? 8 : 32), l4 + 4);
 }
 
-// Say whether a packet follows the frame.
+// Return whether a packet is the next segment of the frame.
 static int follows(const struct joint *joint, const __u8 *frame, __u32 size, __u32 l4, __u32 head)
 {
 	const __u8 *first = joint->frame;
@@ -176,11 +176,11 @@ static void add(struct joint *joint, const __u8 *payload, __u32 size, __u8 flags
 	joint->is_changed = 1;
 }
 
-// Add a packet, or begin with it if there is no frame. Return 0 if it does not follow, or if none can follow it.
+// Append a packet, or start a frame with it. Return 0 if it is not the next segment, or if none can follow it.
 static int join(struct joint *joint, const __u8 *frame, __u32 size)
 {
 	__u32 l4 = frame[1] ? 0 : tcp_at(frame, size), head = head_of(frame, size, l4);
-	// After PSH the sender has nothing more for the moment. Such a packet must not wait for another.
+	// PSH means that the sender has nothing more for now, so such a packet must not wait for another.
 	if (!head || (!joint->size && frame[l4 + 13] & (FIN | PSH)) || !has_plain_flags(frame, l4) ||
 	    (joint->size && (size - head > joint->segment || !follows(joint, frame, size, l4, head))) ||
 	    !is_correct(frame, size, l4))
@@ -192,8 +192,8 @@ static int join(struct joint *joint, const __u8 *frame, __u32 size)
 	return 1;
 }
 
-// Do the same with a slice of a super-frame behind the headers, as a datagram carries it (`datagram.py`, SEG). `word` is
-// the datagram's first. Also return 0 if a correct sender would not have made it.
+// Like `join`, for the headers and slice in a SEG datagram (`datagram.py`). `word` is the first word of the datagram's
+// header. Also return 0 if a correct sender would not have produced it.
 static int join_slice(struct joint *joint, __u64 word, const __u8 *frame, __u32 size)
 {
 	__u32 head = word >> 8 & 0xff, position = word >> 48 & 0xff, total = word >> 56, payload = size - head;

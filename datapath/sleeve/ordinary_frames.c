@@ -1,22 +1,23 @@
 // SPDX-License-Identifier: Apache-2.0
-// Carries frames between the TAP device and neighbours, in place of Python code, which needs several times as long.
+// The sleeve's fast path: forwards frames between the TAP device and neighbours several times as fast as the Python
+// code.
 //
-// `ordinary_frames.py` lends this code the keys and counters of a neighbour in a `lane`, calls `carry`, and takes them
-// back before any Python code uses them. `carry` returns as soon as something comes that it does not know: then Python
-// handles that frame or datagram, which is in the buffer already. So everything unusual is decided in Python alone:
-// messages, frames in pieces, super-frames of UDP, lost, repeated and forged datagrams, new keys and new addresses.
+// `ordinary_frames.py` lends this code a neighbour's keys and counters in a `lane`, calls `carry`, and takes them back
+// before any Python code uses them. `carry` returns as soon as it reads a frame or datagram that it does not handle,
+// and leaves that in the buffer for Python. All exceptional cases are therefore handled only in Python: control
+// messages, fragments, UDP super-frames, lost, replayed and forged datagrams, rekeying and address changes.
 //
-// There is no memory management, no global state, and no library but the C library of the process.
+// There is no memory allocation, no global state, and no dependency but the process's libc.
 #include <linux/eventpoll.h>
 #include <linux/types.h>
 
-#define FRAMES_MAX 64 // frames read from the TAP before the others have their turn
+#define FRAMES_MAX 64 // frames read from the TAP before the sockets are served
 #define RECEIVES_MAX 64 // the same for datagrams of a neighbour; a super-frame is received to its end
 #define LANES_MAX 64
-#define JOINTS_MAX 8 // connections whose packets are joined at a time, since those of several senders come mixed
+#define JOINTS_MAX 8 // connections that are coalesced at a time, since the packets of several senders interleave
 #define HEADER 16
 #define TAGS_AT 22
-#define EVENTS_MAX 1 // so that all descriptors have their turn
+#define EVENTS_MAX 1 // so that all descriptors are served in turn
 #define SEG 1
 #define PACK 2
 #define KIND 7
@@ -78,12 +79,12 @@ struct lane {
 };
 
 struct state {
-	// What Python has to handle:
+	// Output: what Python has to handle.
 	__s32 fd;         // the descriptor that is ready; -1 for none
 	__u32 size;       // bytes that were read from it; 0 if nothing was
 	__u32 spacing;    // bytes of each datagram but the last
 	__u32 at;         // offset in the inbox
-	// What Python says:
+	// Input, set by Python.
 	__u32 outs, ins;  // number of lanes
 	__s32 poll, tap;  // descriptors
 	__u8 *frame;      // memory for a frame from the TAP
@@ -93,9 +94,9 @@ struct state {
 	__u8 *body;       // memory for the content of one datagram
 	__u8 *joined;     // memory for `JOINTS_MAX` super-frames
 	__u8 *sealed;     // memory for datagrams, `SEND_MAX` bytes
-	// What was dropped:
-	__u64 refused;    // frames that the kernel did not take
-	__u32 refusals;   // errors on a socket: the kernel reports there that a datagram sent earlier was refused (ICMP)
+	// Drop counters.
+	__u64 refused;    // frames that the TAP device rejected
+	__u32 refusals;   // socket errors, which report ICMP errors for datagrams that were sent earlier
 	__u32 empty;      // datagrams without content
 	struct lane out[LANES_MAX], in[LANES_MAX];
 };
@@ -120,7 +121,7 @@ static int has_tags(const __u8 *frame, size_t size)
 #include "frame_sender.h"
 #include "frame_receiver.h"
 
-// Carry frames until Python has something to do or the time is over.
+// Forward frames until something needs Python, or until `until_ms`.
 void carry(struct state *all, __u64 until_ms)
 {
 	struct epoll_event event;

@@ -1,14 +1,14 @@
-"""The agent's side of the sleeve: sends tunnels to the worker process, and reads which transports work.
+"""The agent's side of the sleeve: configures tunnels in the worker process, and reads which transports work.
 
-The kernel driver calls `start`, `set_tunnel` and `remove_tunnel`. The agent waits on `fileno`, and `read` then returns
-the events `PathUp` and `PathDown`.
+The kernel driver calls `start`, `set_tunnel` and `remove_tunnel`. The agent polls `fileno`, and `read` then returns
+`PathUp` and `PathDown` events.
 
-If the worker dies or hangs, another one is started, without tunnels. `tunnels` then shows that they are missing, and
-the reconciler sets them again. Link secrets are not stored here. The methods may be called from any thread. Only
-`close` and `close_worker` wait for the worker.
+If the worker dies or hangs, it is restarted without tunnels. `tunnels` then shows that they are missing, and the
+reconciler recreates them. Link secrets are not stored here. The methods are thread-safe, and only `close` and
+`close_worker` wait for the worker.
 
-The worker outlives its agent, and the next agent's worker takes over from it (`handover`). `tunnels` does not show
-tunnels that were taken over, because they are kept only until this agent has set its own tunnel to the same neighbour.
+The worker outlives its agent, and the next agent's worker takes over from it (`handover`). `tunnels` omits inherited
+tunnels, because they are kept only until this agent has set its own tunnel to the same neighbour.
 """
 
 from __future__ import annotations
@@ -54,32 +54,33 @@ from datapath.sleeve.sockets import unbound_socket
 from datapath.sleeve.stall_detection import Silence
 
 RESTART_MS = 1_000
-"""Shortest time between two starts, so that a worker that cannot run does not keep the host busy."""
+"""The minimum interval between two starts, so that a crash loop does not keep the host busy."""
 SESSIONS_MAX = 8_192
 """Limit on the sessions whose key epochs are remembered for a later worker; twice the number of possible tunnels."""
 EXIT_S = 2.0
-"""How long a worker may take to end."""
+"""How long a worker may take to exit."""
 SEND_S = 2
 """How long the worker may take to accept a message. It reads its socket in each turn of its loop."""
 MESSAGES_MAX = 1_000
 """Messages read at a time; the others wait for the next call."""
 CHECK_MS = 500
-"""Time between checks of the worker while its heartbeat is late. Each heartbeat puts the next check off."""
+"""The interval between checks of the worker while its heartbeat is overdue. Each heartbeat postpones the next check."""
 SILENT_CHECKS = 2
 """Checks without a heartbeat after which the state of all paths is unknown: two seconds after the last one. Neighbours
 miss the worker's probes after 2.5 s."""
 HUNG_CHECKS = 5
-"""Checks without a heartbeat after which the worker is replaced, not counting those at which it was held up…"""
+"""The number of checks without a heartbeat after which the worker is replaced. Checks at which it was blocked do not
+count."""
 START_CHECKS = 60
-"""…and the same for one that has just been started, perhaps on a host that is busy booting."""
+"""The same limit for a worker that has just been started, perhaps on a host that is busy booting."""
 _CLOCK_MONOTONIC = 1
 _TIMER_FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
-_LIBRARY = ctypes.CDLL(None, use_errno=True)
+_libc = ctypes.CDLL(None, use_errno=True)
 _TUNNEL_FIELDS = tuple(field.name for field in fields(Tunnel))
 
 
 class Process(Protocol):
-    """Starts and ends the worker's process; the agent does this for all its processes in the same way."""
+    """Starts and stops the worker's process, in the same way as the agent's other helper processes."""
 
     pid: int | None
 
@@ -89,10 +90,11 @@ class Process(Protocol):
 
 
 class Sleeve:
-    """Talks with the worker, and has another one started when it has died."""
+    """Communicates with the worker, and restarts it when it dies."""
 
     def __init__(self, process: Process, directory: FilePath) -> None:
-        """`process` runs the module `datapath.sleeve`. Workers meet in `directory`, which only root may enter."""
+        """`process` runs the module `datapath.sleeve`. `directory` holds the handover socket, and only root may enter
+        it."""
         self._process = process
         self._directory = directory
         self.is_over = False
@@ -104,7 +106,7 @@ class Sleeve:
         self._missed = 0
         """Checks since the last heartbeat."""
         self._excused = 0
-        """Those of them at which the worker was held up."""
+        """The number of those checks at which the worker was blocked."""
         self._silence = Silence(0)
         self._has_begun = False
         """Whether the worker has sent a heartbeat."""
@@ -116,15 +118,15 @@ class Sleeve:
         self._epochs: OrderedDict[str, Epochs] = OrderedDict()
         self._incarnation = 0
         self.counters: dict[str, int] = {}
-        """How much the worker has dropped and refused, by reason."""
+        """The worker's drop and error counts, by reason."""
         self.deaths = 0
         """Number of workers that have died unexpectedly."""
         self.trouble = ""
-        """Why the last worker died, if it could say so; empty otherwise."""
+        """Why the last worker died, if it reported a reason; otherwise empty."""
 
     @property
     def pid(self) -> int | None:
-        """Process id of the worker; None when there is none."""
+        """Process ID of the worker; None when there is none."""
         return self._process.pid
 
     def start(self, tap: str, port: int, host: str = "") -> None:
@@ -150,7 +152,7 @@ class Sleeve:
             self._set(tunnel, secret)
 
     def remove_tunnel(self, peer: PeerName) -> bool:
-        """Remove the tunnel to a peer; say whether there was one. Raises: OSError."""
+        """Remove the tunnel to a peer; return whether there was one. Raises: OSError."""
         with self._lock:
             tunnel = self._tunnels.get(peer)
             if tunnel is None:
@@ -162,12 +164,13 @@ class Sleeve:
             return True
 
     def take_stream(self, tag: bytes, connection: socket.socket) -> bool:
-        """Pass the connection of a host that asks for a TCP stream to the worker; say whether the worker accepted it.
+        """Pass the connection of a host that asks for a TCP stream to the worker; return whether the worker accepted
+        it.
 
         `tag` identifies the tunnel. The caller's own descriptor stays open. Never waits.
         """
         try:
-            self._pass(TakeStream(tag.hex()), connection)
+            self._send_with_fd(TakeStream(tag.hex()), connection)
         except OSError:
             # The worker is busy or gone. The other host will ask again.
             return False
@@ -179,7 +182,7 @@ class Sleeve:
             return tuple(self._tunnels.values())
 
     def is_running(self, tap: str, port: int) -> bool:
-        """Say whether a worker serves a device and a port."""
+        """Return whether a worker serves a device and a port."""
         arguments = self._arguments
         return self._socket is not None and arguments is not None and (arguments[0], arguments[2]) == (tap, port)
 
@@ -196,16 +199,16 @@ class Sleeve:
             return iter(tuple(self._read()))
 
     def close_worker(self) -> None:
-        """End the worker together with its tunnels, and do not start another one."""
+        """Stop the worker and its tunnels, and do not restart it."""
         with self._lock:
             self._arguments = None
-            self._end()
+            self._stop_worker()
 
     def close(self) -> None:
-        """Disconnect from the worker, and end it unless another agent will take it over."""
+        """Disconnect from the worker, and stop it unless another agent will take it over."""
         with self._lock:
             if self.is_over:
-                self._end()
+                self._stop_worker()
             elif self._socket is not None:
                 self._disconnect()
             os.close(self._timer)
@@ -266,21 +269,21 @@ class Sleeve:
         if self._socket is not None:
             return
         if self._arguments is None:
-            raise OSError(errno.EAGAIN, "the sleeve was not started yet: its device does not exist")
+            raise OSError(errno.EAGAIN, "the sleeve has not been started yet: its TAP device does not exist")
         now_ms = time.monotonic_ns() // 1_000_000
         if self._started_ms and now_ms - self._started_ms < RESTART_MS:
-            raise OSError(errno.EAGAIN, f"the sleeve's process died a moment ago ({self.trouble or 'no reason given'})")
+            raise OSError(errno.EAGAIN, f"the sleeve process died a moment ago ({self.trouble or 'no reason given'})")
         self._started_ms = now_ms
         tap, host, port = self._arguments
-        ours = self._process.spawn(tap, host, str(port), str(self._directory), kind=socket.SOCK_SEQPACKET)
+        control = self._process.spawn(tap, host, str(port), str(self._directory), kind=socket.SOCK_SEQPACKET)
         # Python's own timeout would also apply to `read`, which must not wait.
-        ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
+        control.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
         self._missed, self._has_begun = 0, False
-        self._socket = ours
-        self._poll.register(ours, select.EPOLLIN)
+        self._socket = control
+        self._poll.register(control, select.EPOLLIN)
 
     def _set(self, tunnel: Tunnel, secret: bytes) -> None:
-        assert self._incarnation < INCARNATION_MAX, "a tunnel set a million times"
+        assert self._incarnation < INCARNATION_MAX, "the tunnel incarnations are exhausted"
         values = {name: getattr(tunnel, name) for name in _TUNNEL_FIELDS}
         known = self._epochs.get(tunnel.session, Epochs(tunnel.session, 0, 0, 0))
         message = SetTunnel(
@@ -303,21 +306,21 @@ class Sleeve:
 
     def _send(self, packet: bytearray) -> None:
         if self._socket is None:
-            raise OSError(errno.EAGAIN, "the sleeve's process is gone")
+            raise OSError(errno.EAGAIN, "the sleeve process is not running")
         try:
             self._socket.send(packet)
         except BlockingIOError:
-            raise OSError(errno.EAGAIN, "the sleeve's process takes no messages") from None
+            raise OSError(errno.EAGAIN, "the sleeve process is not accepting messages") from None
 
-    def _pass(self, message: Message, held: socket.socket) -> None:
+    def _send_with_fd(self, message: Message, sock: socket.socket) -> None:
         """Send a message with a descriptor; never waits. Raises: OSError."""
         if self._socket is None:
-            raise OSError(errno.EAGAIN, "the sleeve's process is gone")
+            raise OSError(errno.EAGAIN, "the sleeve process is not running")
         # `socket.send_fds` ignores its flags, and would wait.
-        rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", held.fileno()))
+        rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", sock.fileno()))
         self._socket.sendmsg([encode(message)], [rights], socket.MSG_DONTWAIT)
 
-    def _end(self) -> None:
+    def _stop_worker(self) -> None:
         if self._socket is not None:
             self._disconnect()
         # The worker has nothing to finish.
@@ -327,7 +330,7 @@ class Sleeve:
         self._working_paths.clear()
 
     def _disconnect(self) -> None:
-        assert self._socket is not None, "there is a worker"
+        assert self._socket is not None, "a worker must be connected"
         _timer(CHECK_MS, self._timer)
         self._poll.unregister(self._socket)
         self._socket.close()
@@ -363,11 +366,11 @@ class Sleeve:
                 family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
                 # If this fails, the worker asks again with its next heartbeat.
                 with contextlib.suppress(OSError), unbound_socket(family) as unbound:
-                    self._pass(message, unbound)
+                    self._send_with_fd(message, unbound)
             case Failed(why):
                 self.trouble = why
             case _:
-                raise AssertionError(f"a worker does not say {type(message).__name__}")
+                raise AssertionError(f"unexpected message from the worker: {type(message).__name__}")
 
     def _report_unknown(self, why: str) -> Iterator[PathDown]:
         for tunnel in self._tunnels.values():
@@ -377,7 +380,7 @@ class Sleeve:
         self.deaths += 1
         why = f"the sleeve's process died ({self.trouble})" if self.trouble else "the sleeve's process died"
         yield from tuple(self._report_unknown(why))
-        self._end()
+        self._stop_worker()
 
 
 def _timer(every_ms: int, timer: int = -1, first_ms: int = 0) -> int:
@@ -385,13 +388,13 @@ def _timer(every_ms: int, timer: int = -1, first_ms: int = 0) -> int:
 
     Source: timerfd_create(2), for which Python 3.13 has its own function. Raises: OSError.
     """
-    fd = timer if timer >= 0 else int(_LIBRARY.timerfd_create(_CLOCK_MONOTONIC, _TIMER_FLAGS))
+    fd = timer if timer >= 0 else int(_libc.timerfd_create(_CLOCK_MONOTONIC, _TIMER_FLAGS))
     if fd < 0:
         raise OSError(ctypes.get_errno(), "timerfd_create")
     # Interval, and time until the first expiry, in seconds and nanoseconds.
     (every_s, rest_ms), (first_s, first_rest_ms) = divmod(every_ms, 1000), divmod(first_ms or every_ms, 1000)
     times = (ctypes.c_long * 4)(every_s, rest_ms * 1_000_000, first_s, first_rest_ms * 1_000_000)
-    if _LIBRARY.timerfd_settime(fd, 0, times, None) < 0:
+    if _libc.timerfd_settime(fd, 0, times, None) < 0:
         os.close(fd)
         raise OSError(ctypes.get_errno(), "timerfd_settime")
     return fd

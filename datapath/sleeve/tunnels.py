@@ -1,9 +1,9 @@
-"""The tunnels of a worker, with an index for each number by which frames, datagrams and probes name them.
+"""A worker's tunnels, indexed by each identifier with which frames, datagrams and probes refer to them.
 
-Two hosts may have two tunnels for a while, because a restarted agent agrees on a new session with each neighbour. The
-rule is **make before break**: both tunnels receive, and the old one goes on sending until the new one has proved to
-work in both directions. The old one then stays for `LINGER_MS`, because the neighbour may need longer for the same
-proof. Both ends follow this rule, so no frame has to wait for a new session.
+Two hosts may briefly have two tunnels, because a restarted agent negotiates a new session with each neighbour. The rule
+is **make before break**: both tunnels receive, and the old one keeps sending until the new one is confirmed to work in
+both directions. The old one then lingers for `LINGER_MS`, because the neighbour may take longer to confirm that. Both
+ends follow this rule, so no frame has to wait for a new session.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from datapath.sleeve.encoder import SendState
 from datapath.sleeve.neighbour import SLEEVE, STREAM, Neighbour
 
 LINGER_MS = 10_000
-"""How long the old tunnel goes on receiving after the new one has replaced it."""
+"""How long the old tunnel keeps receiving after the new one has replaced it."""
 HOLD_MS = 70_000
 """How long a tunnel of an earlier agent waits for a new session with its neighbour. That is a little longer than the
 neighbour's agent keeps the link (`core.mesh.sessions.HOLD_MS`)."""
 GROW_MS = 1_000
-"""How long a new tunnel that works may take to find out that it carries datagrams as large as the old one does."""
+"""How long a working new tunnel may take to confirm the same path MTU as the old one."""
 
 
 class Tunnels:
-    """The newest tunnel to each neighbour, and the former one while there is one."""
+    """The newest tunnel to each neighbour, and the previous one while it exists."""
 
     def __init__(self) -> None:
         self.by_number: dict[int, Neighbour] = {}
-        """The tunnel that carries frames to a neighbour, by short id."""
+        """The tunnel that carries frames to a neighbour, by short ID."""
         self.by_receiver: dict[int, Neighbour] = {}
         """The tunnel that a received datagram belongs to."""
         self.by_tag: dict[bytes, Neighbour] = {}
@@ -38,9 +38,9 @@ class Tunnels:
         self.secrets: dict[Neighbour, bytearray] = {}
         """The link secrets, for the next worker. The agent keeps them for as long."""
         self._newest: dict[str, Neighbour] = {}
-        self._former: dict[str, Neighbour] = {}
+        self._previous: dict[str, Neighbour] = {}
         self._until_ms: dict[Neighbour, int] = {}
-        self._proved_ms: dict[Neighbour, int] = {}
+        self._confirmed_ms: dict[Neighbour, int] = {}
         self._working: dict[tuple[str, str], None] = {}
 
     def __iter__(self) -> Iterator[Neighbour]:
@@ -55,7 +55,7 @@ class Tunnels:
         return self._newest.get(peer)
 
     def carries(self, neighbour: Neighbour) -> bool:
-        """Say whether a tunnel works in both directions, by UDP or by its TCP stream."""
+        """Return whether a tunnel works in both directions, by UDP or by its TCP stream."""
         session = neighbour.wanted.session
         return (session, SLEEVE) in self._working or (session, STREAM) in self._working
 
@@ -71,10 +71,10 @@ class Tunnels:
         )
 
     def previous_in_use(self, session: str) -> Neighbour | None:
-        """Return the former tunnel, if it still carries the frames because this session is not proved yet."""
+        """Return the previous tunnel, if it still carries the frames because this session is not confirmed yet."""
         for peer, new in self._newest.items():
             if new.wanted.session == session:
-                old = self._former.get(peer)
+                old = self._previous.get(peer)
                 is_in_use = old is not None and self.by_number.get(new.wanted.number) is old
                 return old if old is not None and is_in_use and self.carries(old) else None
         return None
@@ -86,30 +86,30 @@ class Tunnels:
         else:
             self._working.pop((path.session, path.transport), None)
 
-    def add(self, made: Neighbour, secret: bytearray) -> tuple[Neighbour, ...]:
+    def add(self, tunnel: Neighbour, secret: bytearray) -> tuple[Neighbour, ...]:
         """Add a new tunnel to a neighbour; return the old ones that are no longer needed."""
-        peer = made.wanted.peer
-        before = [item for item in (self._former.pop(peer, None), self._newest.pop(peer, None)) if item is not None]
+        peer = tunnel.wanted.peer
+        older = [item for item in (self._previous.pop(peer, None), self._newest.pop(peer, None)) if item is not None]
         # If there are two old tunnels, only the one in use carries frames.
-        kept = next((item for item in before if self._is_worth_keeping(item, made)), None)
-        self._newest[peer] = made
-        self._register(made, secret)
+        kept = next((item for item in older if self._is_worth_keeping(item, tunnel)), None)
+        self._newest[peer] = tunnel
+        self._register(tunnel, secret)
         if kept is not None:
-            self._former[peer] = kept
-        self._use(made if kept is None else kept, made.wanted.number)
-        return tuple(item for item in before if item is not kept)
+            self._previous[peer] = kept
+        self._use(tunnel if kept is None else kept, tunnel.wanted.number)
+        return tuple(item for item in older if item is not kept)
 
-    def add_inherited(self, made: Neighbour, secret: bytearray, now_ms: int) -> None:
+    def add_inherited(self, tunnel: Neighbour, secret: bytearray, now_ms: int) -> None:
         """Add a tunnel of the previous worker. It stays until the agent sets a new one to that neighbour. If there are
         two to one neighbour, the one added last carries frames, and both receive."""
-        self._former[made.wanted.peer] = made
-        self._until_ms[made] = now_ms + HOLD_MS
-        self._register(made, secret)
-        self._use(made, made.wanted.number)
+        self._previous[tunnel.wanted.peer] = tunnel
+        self._until_ms[tunnel] = now_ms + HOLD_MS
+        self._register(tunnel, secret)
+        self._use(tunnel, tunnel.wanted.number)
 
-    def renumber(self, known: Neighbour, number: int) -> None:
-        """Set the short id of a neighbour."""
-        self._use(self._in_use(known.wanted.peer) or known, number)
+    def renumber(self, tunnel: Neighbour, number: int) -> None:
+        """Set the short ID of a neighbour."""
+        self._use(self._in_use(tunnel.wanted.peer) or tunnel, number)
 
     def of(self, peer: str) -> tuple[Neighbour, ...]:
         """Return all tunnels to a neighbour."""
@@ -119,30 +119,30 @@ class Tunnels:
         """Return all tunnels, those that carry frames last."""
         return tuple(sorted(self, key=lambda item: item in self.by_number.values()))
 
-    def remove(self, gone: Neighbour) -> None:
+    def remove(self, tunnel: Neighbour) -> None:
         """Remove a tunnel from all indexes, and overwrite its secret."""
-        peer, receiver = gone.wanted.peer, gone.receiving.receiver
-        for table in (self._newest, self._former):
-            if table.get(peer) is gone:
+        peer, receiver = tunnel.wanted.peer, tunnel.receiving.receiver
+        for table in (self._newest, self._previous):
+            if table.get(peer) is tunnel:
                 del table[peer]
-        for number in [number for number, item in self.by_number.items() if item is gone]:
+        for number in [number for number, item in self.by_number.items() if item is tunnel]:
             del self.by_number[number]
-        del self.by_sending[gone.sending]
-        if self.by_receiver.get(receiver) is gone:
-            del self.by_receiver[receiver], self.by_tag[gone.in_tag]
+        del self.by_sending[tunnel.sending]
+        if self.by_receiver.get(receiver) is tunnel:
+            del self.by_receiver[receiver], self.by_tag[tunnel.in_tag]
         for transport in (SLEEVE, STREAM):
-            self._working.pop((gone.wanted.session, transport), None)
-        self._until_ms.pop(gone, None)
-        self._proved_ms.pop(gone, None)
-        secret = self.secrets.pop(gone)
+            self._working.pop((tunnel.wanted.session, transport), None)
+        self._until_ms.pop(tunnel, None)
+        self._confirmed_ms.pop(tunnel, None)
+        secret = self.secrets.pop(tunnel)
         secret[:] = bytes(len(secret))
-        left = self._newest.get(peer)
-        if left is not None and self._in_use(peer) is None:
-            self._use(left, left.wanted.number)
+        remaining = self._newest.get(peer)
+        if remaining is not None and self._in_use(peer) is None:
+            self._use(remaining, remaining.wanted.number)
 
     def settle(self, now_ms: int) -> tuple[Neighbour, ...]:
-        """Switch to new tunnels that have proved to work; return the former ones whose time is over."""
-        for peer, old in tuple(self._former.items()):
+        """Switch to new tunnels that are confirmed to work; return the previous ones that have expired."""
+        for peer, old in tuple(self._previous.items()):
             new = self._newest.get(peer)
             if new is not None and self.by_number.get(new.wanted.number) is old and self._is_better(new, old, now_ms):
                 self._use(new, new.wanted.number)
@@ -164,17 +164,19 @@ class Tunnels:
         if not self.carries(old):
             return True
         if not self.carries(new):
-            self._proved_ms.pop(new, None)
+            self._confirmed_ms.pop(new, None)
             return False
-        proved_ms = self._proved_ms.setdefault(new, now_ms)
-        return new.sending.capacity >= old.sending.capacity or now_ms - proved_ms >= GROW_MS
+        confirmed_ms = self._confirmed_ms.setdefault(new, now_ms)
+        return new.sending.capacity >= old.sending.capacity or now_ms - confirmed_ms >= GROW_MS
 
-    def _register(self, made: Neighbour, secret: bytearray) -> None:
-        self.by_sending[made.sending] = self.by_receiver[made.receiving.receiver] = self.by_tag[made.in_tag] = made
-        self.secrets[made] = secret
+    def _register(self, tunnel: Neighbour, secret: bytearray) -> None:
+        self.by_sending[tunnel.sending] = self.by_receiver[tunnel.receiving.receiver] = self.by_tag[tunnel.in_tag] = (
+            tunnel
+        )
+        self.secrets[tunnel] = secret
 
-    def _use(self, used: Neighbour, number: int) -> None:
-        for other in [other for other, item in self.by_number.items() if item.wanted.peer == used.wanted.peer]:
+    def _use(self, tunnel: Neighbour, number: int) -> None:
+        for other in [other for other, item in self.by_number.items() if item.wanted.peer == tunnel.wanted.peer]:
             del self.by_number[other]
-        used.receiving.number = number
-        self.by_number[number] = used
+        tunnel.receiving.number = number
+        self.by_number[number] = tunnel

@@ -52,10 +52,10 @@ def has_other_server(host: str, own_inodes: Collection[int]) -> bool:
 
     A test bind would also show this, but would make a program that starts at the same moment fail.
     """
-    wanted = ipaddress.ip_address(host)
-    others = (each for each in listening_sockets("udp") if each.port == DNS_PORT and each.inode not in own_inodes)
+    address = ipaddress.ip_address(host)
+    others = (sock for sock in listening_sockets("udp") if sock.port == DNS_PORT and sock.inode not in own_inodes)
     # A socket bound to `::` usually accepts IPv4 as well.
     return any(
-        each.address == wanted or (each.address.is_unspecified and each.address.version >= wanted.version)
-        for each in others
+        sock.address == address or (sock.address.is_unspecified and sock.address.version >= address.version)
+        for sock in others
     )

@@ -80,7 +80,7 @@ class Listeners:
     def inherit(self, sockets: Mapping[str, socket.socket]) -> None:
         """Adopt the sockets and the network namespace of a previous DNS server process. Raises: OSError."""
         self.sockets = sockets
-        self._inherited_inodes = tuple(os.fstat(one.fileno()).st_ino for one in sockets.values())
+        self._inherited_inodes = tuple(os.fstat(sock.fileno()).st_ino for sock in sockets.values())
         for host in self._fixed[:1]:
             if inside := sockets.get(socket_names((host, DNS_PORT))[0]):
                 self._namespace.adopt(inside)
@@ -92,22 +92,22 @@ class Listeners:
         """
         options, hosts = self._options, host_addresses(self._options, self.host)
         is_redirected = bool(hosts) and not options.host and options.port == DNS_PORT and self._redirect.is_supported()
-        sockets, addresses, troubles = dict[str, socket.socket](), list[SocketAddress](), list[str]()
+        sockets, addresses, problems = dict[str, socket.socket](), list[SocketAddress](), list[str]()
         for host in (*hosts, *self._fixed):
-            asked = bound = (host, DNS_PORT if host in self._fixed else options.port)
+            queried = bound = (host, DNS_PORT if host in self._fixed else options.port)
             if is_redirected and host in hosts:
                 bound = (host, DNS_SERVER_HOST_PORT)
                 if has_other_server(host, self._inherited_inodes):
-                    troubles.append(f"{host_port_text(asked)}: Address already in use")
+                    problems.append(f"{host_port_text(queried)}: Address already in use")
                     continue
             try:
                 sockets.update(zip(socket_names(bound), self._pair(bound), strict=True))
             except OSError as error:
-                troubles.append(f"{host_port_text(bound)}: {os.strerror(error.errno or 0)}")
+                problems.append(f"{host_port_text(bound)}: {os.strerror(error.errno or 0)}")
                 continue
             if host != DNS_NO_RECURSION_ADDRESS:
-                addresses.append(asked)
-        self.sockets, self.addresses, self.trouble = sockets, tuple(addresses), "; ".join(troubles)
+                addresses.append(queried)
+        self.sockets, self.addresses, self.trouble = sockets, tuple(addresses), "; ".join(problems)
         if is_serving:
             redirected = tuple(host for host, _ in addresses if is_redirected and host in hosts)
             docker = docker_address(options, self.host)
@@ -117,8 +117,8 @@ class Listeners:
 
     def close(self) -> None:
         """Close this process's descriptors. The worker has its own."""
-        for one in self.sockets.values():
-            one.close()
+        for sock in self.sockets.values():
+            sock.close()
 
     def _pair(self, address: SocketAddress) -> Pair:
         udp, tcp = map(self.sockets.get, socket_names(address))
@@ -129,9 +129,9 @@ class Listeners:
         return open_sockets(address)
 
 
-def _has_new_interface(address: SocketAddress, made: socket.socket) -> bool:
+def _has_new_interface(address: SocketAddress, sock: socket.socket) -> bool:
     """Return whether the interface of a link-local address was replaced. The socket still belongs to the old one."""
-    number = made.getsockname()[3] if "%" in address[0] else 0
+    number = sock.getsockname()[3] if "%" in address[0] else 0
     try:
         return bool(number) and number != socket_address(address)[-1]
     except OSError:

@@ -1,17 +1,17 @@
 """The TCP connections to other agents, which carry control messages.
 
-The loop calls `dial`, `send` and `hangup` for the effects of those names. What happens to connections goes to the
-replica as events: `LinkUp`, `Received`, `ProtocolViolated`, `LinkDown`, `DialFailed`. No decisions are made here.
+The loop calls `dial`, `send` and `hangup` for the effects of those names. Connection events are reported to the replica
+as `LinkUp`, `Received`, `ProtocolViolated`, `LinkDown` and `DialFailed`. No decisions are made here.
 
-A connection is reported after its handshake has succeeded. Both ends then share a secret; it is in the keyring under
-the session name that `LinkUp` contains. If the handshake of an outgoing connection fails, `DialFailed` reports it. For
-an incoming one, `LinkUp` and `LinkDown` report it together, so that the status shows the reason.
+A connection is reported after its handshake has succeeded. Both ends then share a secret, which is in the keyring under
+the session name in `LinkUp`. A failed handshake is reported as `DialFailed` for an outbound connection, and as `LinkUp`
+followed by `LinkDown` for an inbound one, so that the status shows the reason.
 
-Strangers cannot keep peers out: when there are too many handshakes, the one that has taken longest is ended.
+Unauthenticated clients cannot lock out peers: when there are too many handshakes, the oldest is aborted.
 
-Flow control: the replica has handled an event when `report` returns, so messages are not read faster than they are
-handled. The rest waits in the kernel, and then at the sender. A peer that does not read is disconnected when more than
-`UNSENT_SIZE_MAX` bytes wait for it.
+Backpressure: the replica has handled an event when `report` returns, so messages are not read faster than they are
+handled, and TCP flow control slows down the sender. A peer that does not read is disconnected when more than
+`UNSENT_SIZE_MAX` bytes are queued for it.
 """
 
 from __future__ import annotations
@@ -42,12 +42,12 @@ from core.protocol.wire import encode
 from core.types import HostPort, LinkId, host_port_of
 
 DIAL_TIMEOUT_S = 5.0
-"""For the name lookup and the TCP handshake together. TCP repeats a lost SYN after 1 and 3 s."""
+"""The timeout for the DNS lookup and the TCP handshake together. TCP retransmits a lost SYN after 1 and 3 s."""
 CLOSE_TIMEOUT_S = 2.0
 """How long a closed connection may take to send its remaining data."""
 READ_SIZE = 65_536
 UNSENT_SIZE_MAX = 64 * 1024 * 1024
-"""Bytes that may wait for a peer to read. A new host requests the whole store at once: 20 MiB with 1,000 hosts."""
+"""The maximum send queue per peer in bytes. A new host requests the whole store at once: 20 MiB with 1,000 hosts."""
 CONNECTIONS_MAX = 2_048
 """Twice as many connections as the replica keeps. More are closed at once."""
 STRANGERS_MAX = 256
@@ -108,7 +108,7 @@ class Transport(AgentPart):
         self._host = host
         self._port = port
         self._connections: dict[LinkId, _Connection] = {}
-        self._strangers: dict[LinkId, None] = {}
+        self._unverified: dict[LinkId, None] = {}
         self._dials: dict[str, asyncio.Task[None]] = {}
         self._handshakes: dict[asyncio.Task[None], asyncio.StreamWriter] = {}
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -120,11 +120,11 @@ class Transport(AgentPart):
     @property
     def port(self) -> int:
         """The port on which the agent listens. If port 0 was requested, the kernel has chosen it."""
-        assert self._server is not None, "started"
+        assert self._server is not None, "the transport must be started"
         return int(self._server.sockets[0].getsockname()[1])
 
     def effects(self) -> Mapping[type[Effect], Callable[[Any], None]]:
-        """Carry out what concerns connections."""
+        """Handle `Send`, `Dial` and `Hangup`."""
         return {
             Send: lambda effect: self.send(effect.link, effect.message),
             Dial: lambda effect: self.dial(effect.target),
@@ -162,9 +162,9 @@ class Transport(AgentPart):
 
     def dial(self, target: str) -> None:
         """Open a connection; reports `LinkUp` or `DialFailed`. An earlier attempt to the same target is cancelled."""
-        before = self._dials.get(target)
-        if before is not None:
-            before.cancel()
+        previous = self._dials.get(target)
+        if previous is not None:
+            previous.cancel()
         task = self._dials[target] = self._spawn(self._dial(target), self._tasks)
         task.add_done_callback(partial(self._on_dial_end, target))
 
@@ -200,7 +200,7 @@ class Transport(AgentPart):
             self._report(DialFailed(target, refused.reason, refused.code))
 
     async def _connect(self, target: str, attempt: int) -> Refused | None:
-        """Make one connection and report it; return why not, if it fails."""
+        """Dial one connection and report it; return the reason if it fails."""
         try:
             host, port = parse_target(target, self._port or PORT)
             async with asyncio.timeout(DIAL_TIMEOUT_S):
@@ -219,21 +219,21 @@ class Transport(AgentPart):
         return refused
 
     def _on_accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        unknown = len(self._handshakes) + len(self._strangers)
-        if len(self._connections) + len(self._handshakes) >= CONNECTIONS_MAX or unknown >= STRANGERS_MAX:
+        unverified = len(self._handshakes) + len(self._unverified)
+        if len(self._connections) + len(self._handshakes) >= CONNECTIONS_MAX or unverified >= STRANGERS_MAX:
             if not self._handshakes:
                 writer.transport.abort()
                 return
-            # The slowest handshake is ended. A real peer needs only one or two round trips, so it is hardly ever hit.
+            # Abort the oldest handshake. A real peer needs only one or two round trips, so it is rarely affected.
             slowest, slowest_writer = next(iter(self._handshakes.items()))
             del self._handshakes[slowest]
             slowest.cancel()
             slowest_writer.transport.abort()
-        task = self._spawn(self._answer(reader, writer), self._tasks)
+        task = self._spawn(self._handle_inbound(reader, writer), self._tasks)
         self._handshakes[task] = writer
         task.add_done_callback(lambda done: self._handshakes.pop(done, None))
 
-    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _handle_inbound(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Report an incoming connection, or why it was refused."""
         peer = writer.get_extra_info("peername")
         # Without an address, the connection was reset before this task started.
@@ -253,7 +253,8 @@ class Transport(AgentPart):
         target: str | None,
         attempt: int = 0,
     ) -> Refused | None:
-        """Carry out the handshake, and put the connection to use or return the refusal. No `target`: it came in."""
+        """Run the handshake, then start using the connection or return the refusal. `target` is None if it is
+        inbound."""
         _set_socket_options(writer.get_extra_info("socket"))
         try:
             outcome = await self._authenticator.authenticate(
@@ -290,7 +291,7 @@ class Transport(AgentPart):
             reader, writer, _channel(agreed, is_dialler=is_dialler), session
         )
         if not is_dialler:
-            self._strangers[link] = None
+            self._unverified[link] = None
         self._report(LinkUp(link, is_dialler, remote, target, session, agreed.is_sealed, local, agreed.by_old_password))
         if link in self._connections:
             connection.reading = self._spawn(self._read(link, connection), self._tasks)
@@ -312,7 +313,7 @@ class Transport(AgentPart):
                 return
             try:
                 for message in frames.feed(data):
-                    self._strangers.pop(link, None)
+                    self._unverified.pop(link, None)
                     self._report(Received(link, message))
                     if link not in self._connections:
                         return
@@ -329,7 +330,7 @@ class Transport(AgentPart):
             self._report(LinkDown(link, reason, code))
 
     def _remove(self, link: LinkId) -> _Connection | None:
-        self._strangers.pop(link, None)
+        self._unverified.pop(link, None)
         connection = self._connections.pop(link, None)
         if connection is not None:
             self._keyring.discard(connection.session)
@@ -362,7 +363,8 @@ def _listen(port: int) -> socket.socket:
 
 
 def _address(host: str, port: int, _flow: int = 0, zone: int = 0) -> HostPort:
-    """Return the address of an end of a connection. The kernel gives IPv4 callers as IPv4-mapped IPv6 addresses."""
+    """Return the address of one end of a connection. The kernel reports IPv4 clients with IPv4-mapped IPv6
+    addresses."""
     return host_port_of(str(HostPort(f"{host}%{zone}" if zone else host, port)))
 
 

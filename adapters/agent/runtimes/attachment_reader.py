@@ -55,8 +55,8 @@ class AttachmentReader:
     def interfaces_of(self, container: str) -> tuple[str, ...]:
         """Return the names of a container's interfaces. O(interfaces)."""
         records = self._replica.facts.of(self.config.peer, AttachmentRecord)
-        found = (read_attachment_key(key) for key, _ in records)
-        return tuple(ifname for name, ifname in found if name == container)
+        keys = (read_attachment_key(key) for key, _ in records)
+        return tuple(ifname for name, ifname in keys if name == container)
 
     def addresses(self) -> frozenset[str]:
         """Return the addresses of all local containers, without prefix lengths. O(interfaces)."""
@@ -67,8 +67,10 @@ class AttachmentReader:
         """Return the destinations that a container routes through its other interfaces. O(interfaces)."""
         container, own = attachment
         keys = (interface_key(container, ifname) for ifname in self.interfaces_of(container) if ifname != own)
-        found = (self._replica.facts.get(self.config.peer, key, InterfaceRecord) for key in keys)
-        return tuple(route.partition(" ")[0] for settings in found if settings is not None for route in settings.routes)
+        records = (self._replica.facts.get(self.config.peer, key, InterfaceRecord) for key in keys)
+        return tuple(
+            route.partition(" ")[0] for settings in records if settings is not None for route in settings.routes
+        )
 
     def made_for(self, network: str) -> Iterator[AttachmentId]:
         """Yield the attachments that runtimes have created in a CNI network. O(interfaces)."""
@@ -85,7 +87,7 @@ class AttachmentReader:
 
     async def lacks(self, attachment: AttachmentId) -> str:
         """Compare an attachment with the kernel's state; return the missing objects, or an empty string."""
-        wanted = self._replica.desired((attachment,))
-        there = await self._kernel.observe(Part((host_ifname(*attachment),)))
-        missing = [item for item in wanted if attachment_of(item) == attachment and item not in there]
+        desired = self._replica.desired((attachment,))
+        observed = await self._kernel.observe(Part((host_ifname(*attachment),)))
+        missing = [item for item in desired if attachment_of(item) == attachment and item not in observed]
         return ", ".join(" ".join((item.key[0], *item.key[3:])) for item in missing)

@@ -32,10 +32,10 @@ class Sleeve(Protocol):
 class SleeveWatch(AgentPart):
     """Reads the messages of the sleeve process."""
 
-    def __init__(self, sleeve: Sleeve, report: Callable[[Event], None], note: WriteLog) -> None:
+    def __init__(self, sleeve: Sleeve, report: Callable[[Event], None], log: WriteLog) -> None:
         self._sleeve = sleeve
         self._report = report
-        self._note = note
+        self._log = log
 
     async def start(self) -> None:
         """Start reading messages."""
@@ -52,5 +52,5 @@ class SleeveWatch(AgentPart):
             self._report(event)
         if self._sleeve.deaths > deaths:
             why = self._sleeve.trouble or "no reason given"
-            self._note(LogLevel.WARNING, f"the sleeve process died and is being restarted: {why}")
+            self._log(LogLevel.WARNING, f"the sleeve process died and is being restarted: {why}")
             self._report(KernelChanged(HOST_SCOPE))
