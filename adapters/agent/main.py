@@ -115,8 +115,8 @@ READY_TIMEOUT_S = 15.0
 RETRY_S = 5.0
 """The delay before a component that failed with an OSError is run again."""
 COLLECT_AFTER = 10_000
-"""New objects between two garbage collections. The facts of a large network are a million objects without cycles, which
-Python's default of 700 has searched again and again."""
+"""The garbage collector's generation 0 threshold. The facts of a large network are a million objects without cycles,
+which Python's default of 700 would scan over and over."""
 MIGRATION_KERNEL = Kernel(pod_adoption, gateway_uplink, adopted_connections.adopt)
 
 
@@ -135,7 +135,7 @@ def run(start: Start, ready_fd: int | None = None) -> int:
         settings, switch = await_switch(_adapted_to_host(settings), MIGRATION_KERNEL, sleeve.preload)
         start = replace(start, settings=settings)
         if not await_turn(start.settings.runtime, sleeve.preload):
-            raise StartError("'weave import' has ended before it stopped Weave Net")
+            raise StartError("'weave import' exited before it stopped Weave Net")
         if start.settings.config.dns:
             check_address(start.settings.name_server, start.settings.runtime, host_addresses)
         asyncio.run(_serve(start, warning, lambda text: report_to_launcher(ready_fd, text), sleeve, switch))
@@ -193,9 +193,9 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
 
 
 async def _serve(
-    start: Start, warning: str, tell: Callable[[str], None], worker: ChildProcess, switch: Switch | None
+    start: Start, warning: str, notify: Callable[[str], None], worker: ChildProcess, switch: Switch | None
 ) -> None:
-    """Start all parts, run until the agent is told to stop, then close them. `tell` is for who launches it.
+    """Start all components, run until the agent is stopped, then close them. `notify` reports to the launching command.
 
     Raises: StartError.
     """
@@ -256,7 +256,7 @@ async def _serve(
         Checker(loop.report),
         Housekeeping(replica, log, loop.report),
         UnderlayWatch(replica, read_underlay, loop.report),
-        *user_facing_parts(settings, replica, journal, loop, driver, log, *upkeep, configuration, switch=switch),
+        *user_facing_parts(settings, replica, journal, loop, driver, log, *periodic_jobs, configuration, switch=switch),
         *recording,
     ]
     try:

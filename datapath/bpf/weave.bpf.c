@@ -16,7 +16,7 @@
 //   underlay_in     ingress of an underlay device: VXLAN that bypasses the VXLAN device, see underlay.h
 //   from_container  ingress of the host side of a container's veth pair: known unicast bypasses the bridge
 //   to_container    egress of the same interface: frames that the bridge sends to a container
-//   from_names      ingress of the name server's port, see `datapath/devices/dns_port.py`
+//   from_names      ingress of the DNS server's port, see `datapath/devices/dns_port.py`
 //   to_gateway      egress of the migration gateway's port, see `datapath/devices/gateway_link.py`
 //   from_gateway    ingress of the same port
 //

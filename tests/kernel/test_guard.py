@@ -239,7 +239,7 @@ def test_users_who_are_not_root_reach_containers_from_their_host(world: World) -
 
 
 def test_the_bit_is_the_one_that_the_programs_set() -> None:
-    source = Path(overlay_firewall.__file__).parent / "bpf" / "weave.bpf.c"
+    source = Path(overlay_firewall.__file__).parents[1] / "bpf" / "weave.bpf.c"
     assert f"#define OURS {overlay_firewall.MARK:#x}\n" in source.read_text()
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from datapath.bpf import elf
 
-BUILD = Path(elf.__file__).parent / "bpf" / "build.sh"
+BUILD = Path(elf.__file__).parent / "build.sh"
 
 
 @pytest.mark.skipif(shutil.which("clang") is None, reason="clang is not installed: the object is not compared")

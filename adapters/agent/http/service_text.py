@@ -12,7 +12,7 @@ from core.services.status import EndpointStatus, ServiceStatus
 from core.types import address_text
 from core.views.status import Status
 
-HEAD = ("NAME", "KIND", "PORT", "HOSTS", "ENDPOINTS")
+HEAD = ("NAME", "KIND", "PORT", "HOSTS", "TARGETS")
 
 
 def services_text(status: Status, name: str = "") -> str:

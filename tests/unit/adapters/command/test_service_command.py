@@ -110,7 +110,7 @@ def test_services_are_shown_with_hosts_endpoints_and_what_is_wrong(say: Say) -> 
     assert asked == []
     web = "nothing answers at 3f3f3f3f3f3f:8080: attach a container of that name or address on any host"
     assert shown.splitlines() == [
-        "NAME  KIND    PORT     HOSTS  ENDPOINTS",
+        "NAME  KIND    PORT     HOSTS  TARGETS",
         "time  import  123/udp  me     192.0.2.7:123",
         "  ! nothing answers at 192.0.2.7:123; 'weave service ls' says why on a host that serves it",
         "web   export  80/tcp   all    3f3f3f3f3f3f:8080",

@@ -53,7 +53,7 @@ def test_what_is_late_is_said_and_comes_later(tmp_path: Path, monkeypatch: pytes
         async with asyncio.timeout(LIMIT_S):
             beside = Launch(tmp_path, "--proxy", "--plugin")
             what = "the Docker proxy and the Docker plugin"
-            assert await beside.start() == f"ok\nnot ready yet: {what}; who asks for it waits"
+            assert await beside.start() == f"ok\nnot ready yet: {what}; requests will wait"
             assert (tmp_path / "run/weave.sock").is_socket(), "clients may come, and wait"
             while not beside.log.getvalue().endswith(": ready\n"):
                 await asyncio.sleep(0.02)

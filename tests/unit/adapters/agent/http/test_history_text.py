@@ -109,7 +109,7 @@ def ask(path: Path, second: int, what: str, argument: str = "") -> str:
 def test_services_are_as_they_were(path: Path) -> None:
     before, after = (ask(path, second, "status", "services").splitlines() for second in (65, 75))
     assert before[1:] == ["# the reasons for failed health checks are not recorded"]
-    assert after[2:4] == ["NAME  KIND    PORT    HOSTS  ENDPOINTS", "web   export  80/tcp  all    app:80"]
+    assert after[2:4] == ["NAME  KIND    PORT    HOSTS  TARGETS", "web   export  80/tcp  all    app:80"]
     assert "bob defined it (service export)" in ask(path, 75, "why", "web")
 
 
