@@ -93,7 +93,7 @@ class Config:
     esp_ipv6: bool = False
     """The kernel can encrypt VXLAN by IPv6, too."""
     dns: bool = True
-    """Run a name server."""
+    """Run a DNS server."""
     domain: str = "weave.local."
     """The weave domain, absolute and in lower case."""
     dns_ttl_s: int = 1
@@ -109,7 +109,7 @@ class Config:
     squared over 2^129) stays at 2^-65; what passes until the kernel is looked at again, a minute at worst, costs some
     bits of that. They are also at most 2^30 packets, because a VXLAN packet has at least 64 bytes."""
     name_server_addresses: tuple[str, ...] = ()
-    """Where attached containers reach the name server, ascending; empty without one."""
+    """Where attached containers reach the DNS server, ascending; empty without one."""
     guards_macs: bool = False
     """Containers cannot send from MAC addresses of others. Recordings of older versions do not say so."""
     guards_ports: bool = False

@@ -33,7 +33,7 @@ from crdt.store import Joined, JoinResult, Stale, Store
 KEPT = 16
 """This fraction of our stream is reserved for facts that this host must write whatever others do: one part in 16."""
 RESERVE = 10
-"""This fraction of our stream is reserved for facts that no request writes, such as links, ring and short ids: one part
+"""This fraction of our stream is reserved for facts that no request writes, such as links, ring and short IDs: one part
 in 10."""
 
 
@@ -53,7 +53,7 @@ class Network(Protocol):
         """By destination that frames reach: the neighbour to send them to. A new object whenever they differ."""
 
     def reachable(self, peer: PeerName) -> bool:
-        """Say whether messages can reach a peer."""
+        """Return whether messages can reach a peer."""
 
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
         """Send a message to any peer, over other hosts if need be; return False if no session leads towards it."""
@@ -157,7 +157,7 @@ class Context:
     def room(self) -> int:
         """Bytes that may be written in reaction to what others say.
 
-        A stream that outgrows its limits ends the agent. Requests of people are refused before that. But other hosts
+        A stream that outgrows its limits ends the agent. Requests of users are refused before that. But other hosts
         could make us write without end, so whatever reacts to them asks here first.
         """
         if self.count_left <= STREAM_FACTS_MAX // KEPT:
@@ -165,7 +165,7 @@ class Context:
         return max(0, self.size_left - STREAM_SIZE_MAX // KEPT)
 
     def excess(self, changes: Collection[Change] = ()) -> str:
-        """Say why our stream may not grow by these changes on anybody's request; empty if it may.
+        """Return why our stream may not grow by these changes on anybody's request; empty if it may.
 
         Changes without a number count, too.
         """
@@ -184,7 +184,7 @@ class Context:
     def barred(self) -> str:
         """Why the network keeps this host out, for people; empty as a rule.
 
-        Requests that wait for the network would then wait for ever, so they are refused with this reason.
+        Requests that wait for the network would then wait forever, so they are refused with this reason.
         """
         why, until_ms = self._barred
         return why if self.at.mono_ms < until_ms else ""

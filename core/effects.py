@@ -44,9 +44,9 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Dial:
-    """Connect to another agent, then report `LinkUp` or `DialFailed`. Names are resolved anew each time.
+    """Connect to another agent, then report `LinkUp` or `DialFailed`. Names are resolved again each time.
 
-    An attempt for the same target that is still under way is given up, and not reported.
+    An attempt for the same target that is still in progress is given up, and not reported.
     """
 
     target: str
@@ -116,7 +116,7 @@ class Announce:
 
 @dataclass(frozen=True, slots=True)
 class ServeNames:
-    """Give the name server new answers."""
+    """Give the DNS server new answers."""
 
     names: tuple[NameAnswers, ...]
     """Each replaces what the server knew of its name."""

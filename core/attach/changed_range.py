@@ -3,8 +3,8 @@
 People change the range because it hides other machines, so its route must not stay. An address is outdated in two
 cases:
 
-- It was allocated from a range that no longer contains it. It is removed. Addresses that were given by hand outside any
-  range have no lease, so they stay.
+- It was allocated from a range that no longer contains it. It is removed. Addresses that were given manually outside
+  any range have no lease, so they stay.
 - It is still in the range, but has the prefix length of an earlier one. It gets the new prefix length. If the range has
   grown, that happens only on a Kubernetes node, because elsewhere the old range may now be a subnet on purpose.
 

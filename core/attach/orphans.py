@@ -137,7 +137,7 @@ class Orphans(Component):
         self._ended_containers.clear()
 
     def container_gone(self, event: ContainerGone) -> None:
-        """Forget the orphans of a container that has ended: their records are being deleted, and nobody needs them
+        """Forget the orphans of a container that has exited: their records are being deleted, and nobody needs them
         back."""
         container = event.container
         if self._found is None:

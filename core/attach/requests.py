@@ -63,7 +63,7 @@ class PendingDetach:
     requests: tuple[RequestId, ...]
     """Requests that are answered when it is done."""
     is_ended: bool = False
-    """The container has ended, so its addresses are released after a delay."""
+    """The container has exited, so its addresses are released after a delay."""
     undone: AttachRequested | None = None
     """The failed request that is being rolled back, or None for a detach request or a reset."""
 

@@ -1,1 +1,1 @@
-"""Names of containers and services, and what the name server answers for them."""
+"""DNS records of containers and services: registration, replication, and the zone that the DNS server serves."""

@@ -1,7 +1,7 @@
-"""What the name server is told: for each name, all its answers, in the order in which it should give them.
+"""The resource records that the agent pushes to the DNS server, grouped by name and in response order.
 
-The name server is a process of its own, and holds nothing else of weavenet's. It never asks the agent while a resolver
-waits: `zone` sends it every change at once (`effects.ServeNames`).
+The DNS server is a separate process with no other state. It never queries the agent while a client waits: `zone` pushes
+every change immediately (`effects.ServeNames`).
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from core.types import Address
 
 @dataclass(frozen=True, slots=True)
 class HostAnswer:
-    """One address under a name, for A, AAAA and PTR."""
+    """An A or AAAA record, which also serves PTR queries."""
 
     name: str
-    """The absolute name as it was registered, with its case: `Web.weave.local.`."""
+    """The fully qualified name, in the case in which it was registered: `Web.weave.local.`."""
     address: Address
     """An IPv4 address is an A record, an IPv6 address an AAAA record."""
     ttl_s: int
-    """How long resolvers may keep it."""
+    """The TTL in seconds."""
     rank: int
     """0 if this host has registered it, else 1. The lowest rank comes first; answers of equal rank are shuffled."""
     is_alias: bool = False
@@ -29,17 +29,17 @@ class HostAnswer:
 
 @dataclass(frozen=True, slots=True)
 class ServiceAnswer:
-    """One port of a service, for SRV."""
+    """An SRV record."""
 
     target: str
-    """The absolute name of the container that serves."""
+    """The fully qualified name of the container that provides the service."""
     port: int
     priority: int
     """RFC 2782: clients try the lowest first."""
     weight: int
     """RFC 2782: the share among answers of equal priority."""
     ttl_s: int
-    """How long resolvers may keep it."""
+    """The TTL in seconds."""
     rank: int
     """As in `HostAnswer`."""
 
@@ -51,12 +51,12 @@ class TextAnswer:
     text: str
     """At most 255 bytes of UTF-8."""
     ttl_s: int
-    """How long resolvers may keep it."""
+    """The TTL in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class NameAnswers:
-    """All answers for one name. A name without answers does not exist any more."""
+    """All records of one name. An instance without records deletes the name."""
 
     key: str
     """The name in lower case, absolute: `web.weave.local.`, `_http._tcp.web.weave.local.`."""

@@ -1,7 +1,7 @@
-"""Checks domain names that people type, completes them, and makes them comparable.
+"""Validates and normalises domain names.
 
-A name is stored absolute and as it was registered, and compared in lower case. Source: RFC 1035 §2.3.4; underscores as
-in RFC 8552, for services.
+Names are stored fully qualified and in their original case, and compared in lower case. Source: RFC 1035 §2.3.4;
+underscores are allowed as in RFC 8552.
 """
 
 from __future__ import annotations
@@ -9,19 +9,21 @@ from __future__ import annotations
 import re
 
 NAME_SIZE_MAX = 253
-"""Bytes of an absolute name with its final dot. On the wire it then fits into 255."""
+"""Bytes of a fully qualified name with its trailing dot, so that its wire format fits into 255."""
 TTL_MAX_S = 604_800
 """A week. Resolvers may shorten longer ones (RFC 2181 §8)."""
 _LABEL = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?")
 
 
 class InvalidDnsName(ValueError):
-    """A text is not a valid name, or not in the weave domain; the message says why."""
+    """A name is invalid, or is outside the weave domain."""
 
 
 def absolute(text: str, domain: str) -> str:
-    """Return the absolute name in a domain, with its case; a single label gets the domain appended. Raises:
-    InvalidDnsName."""
+    """Return the fully qualified name, preserving case.
+
+    The domain is appended to a single label. Raises: InvalidDnsName.
+    """
     name = text if text.endswith(".") else f"{text}."
     if name.count(".") == 1:
         name = f"{name}{domain}"
@@ -36,7 +38,7 @@ def absolute(text: str, domain: str) -> str:
 
 
 def problem_of(name: str) -> str:
-    """Say why an absolute name is not valid; empty if it is."""
+    """Return why an absolute name is not valid; empty if it is."""
     if not 1 < len(name) <= NAME_SIZE_MAX or not name.endswith("."):
         return f"a DNS name must be 1 to {NAME_SIZE_MAX - 1} characters long: {name[:64]!r}"
     for label in name[:-1].split("."):
@@ -49,7 +51,7 @@ def problem_of(name: str) -> str:
 
 
 def is_within(name: str, domain: str) -> bool:
-    """Say whether an absolute name is in a domain, regardless of case."""
+    """Return whether an absolute name is in a domain, regardless of case."""
     return name.lower().endswith(f".{domain.lower()}")
 
 

@@ -1,6 +1,6 @@
-"""An index of this host's own facts about names, by container and by name.
+"""An index of this host's own DNS records, by container and by name.
 
-`Registry` searches it. It follows the fact index, and a change costs only the facts that changed.
+`Registry` queries it. It is updated incrementally from the fact index.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from core.dns.records import KINDS, Record, Selection, record_of
 
 
 class LocalNames:
-    """The facts about names in this host's own stream."""
+    """The DNS facts in this host's own stream."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -42,7 +42,7 @@ class LocalNames:
         return tuple((key, self._records[key]) for key in sorted(keys) if selection.has(self._records[key]))
 
     def refresh(self) -> None:
-        """Take in changed facts. Call it often: until then, changes on other hosts are collected, too."""
+        """Process changed facts. Call it often, because changes on other hosts also accumulate until then."""
         facts, me = self._context.facts, self._context.me
         for key in self._news.get(me, ()):
             old, record = self._records.pop(key, None), record_of(facts, me, key)

@@ -1,14 +1,14 @@
-"""Decides which hosts' names are answered: those that frames reach, and for a while those that they reached lately.
+"""Decides whose DNS records are served: those of reachable hosts, with a hold-down timer for hosts that were just lost.
 
-The names of a host that is cut off are answered for `HOLD_DOWN_MS` more, because most cuts are short. After that they
-are withheld, not forgotten: once frames reach the host again, its names are answered at once, and nothing has to be
-sent for that. A host that is connected again, or that has new link facts, is held in the same way, because frames
-follow within a second or two.
+The records of an unreachable host are served for another `HOLD_DOWN_MS`, because most outages are short. After that
+they are withheld but not deleted, so they are served again as soon as the host is reachable, without any gossip. A host
+that has reconnected, or has published new link facts, gets the same hold, because its data path follows within a second
+or two.
 
-An agent that has just started holds all connected hosts for up to `START_MS`, until frames reach any host. On a busy
-host the datapath takes a while to start, and whoever has typed `weave launch` wants to reach others by name now.
+After a start, the agent holds all connected hosts for up to `START_MS`, until the first data path is up. On a busy host
+the datapath takes a while to start, and names should resolve as soon as `weave launch` returns.
 
-`Zone` calls this file when reachable peers or link facts change.
+`Zone` calls this module when reachability or link facts change.
 """
 
 from __future__ import annotations
@@ -20,14 +20,13 @@ from core.types import PeerName
 
 TIMER = "names/"
 HOLD_DOWN_MS = 5_000
-"""How long the names of a host are answered after the last path to it is lost: a change of transport takes up to 3
-s."""
+"""How long a host's records are served after its last path is lost. A transport failover takes up to 3 s."""
 START_MS = 60_000
-"""How long an agent without any reachable host may still be starting: as long as its sleeve may take."""
+"""How long an agent without any data path counts as starting: the longest that its sleeve may take."""
 
 
 class ReachabilityHold:
-    """The peers that are present, which means that their names are answered."""
+    """The peers that are present, that is, whose records are served."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -39,14 +38,14 @@ class ReachabilityHold:
 
     @property
     def is_starting(self) -> bool:
-        """Whether frames have reached no peer yet but may do so soon."""
+        """Whether no data path is up yet, but one is expected soon."""
         return self._start_ends_ms is not None and self._context.at.mono_ms < self._start_ends_ms
 
     def is_present(self, peer: PeerName) -> bool:
         return peer == self._context.me or peer in self._reached or peer in self._held
 
     def update(self, reached: Collection[PeerName], connected: frozenset[PeerName]) -> list[PeerName]:
-        """Take in which peers frames reach and which are connected; return the peers that have become present.
+        """Record which peers have a data path and which are connected; return the peers that have become present.
 
         O(peers).
         """
@@ -68,7 +67,7 @@ class ReachabilityHold:
         return returned
 
     def peer_facts_arrived(self, peers: Iterable[PeerName]) -> list[PeerName]:
-        """Hold peers that frames do not reach but that have new facts; return those that have become present."""
+        """Hold peers that have new facts but no data path; return those that have become present."""
         returned = [peer for peer in peers if not self.is_present(peer)]
         for peer in returned:
             self._hold(peer)

@@ -1,4 +1,4 @@
-"""The three kinds of facts about names (address, port, text), and selections of them for removal."""
+"""The three kinds of DNS facts (A/AAAA, SRV, TXT), and the filter that selects them for removal."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ NUMBER_MAX = 65_535
 
 
 def record_of(facts: FactIndex, peer: PeerName, key: str) -> Record | None:
-    """Return a peer's fact about names under a key; None if there is none."""
+    """Return a peer's DNS fact with this key; None if there is none."""
     for kind in KINDS:
         record = facts.get(peer, key, kind)
         if record is not None:
@@ -30,7 +30,7 @@ def record_of(facts: FactIndex, peer: PeerName, key: str) -> Record | None:
 
 @dataclass(frozen=True, slots=True)
 class Selection:
-    """Selects those of a host's facts about names that match all fields."""
+    """Selects the DNS facts of a host that match all fields."""
 
     container: str = ""
     """Empty for all containers."""
@@ -41,7 +41,7 @@ class Selection:
     kinds: tuple[type[Record], ...] = KINDS
 
     def has(self, record: Record) -> bool:
-        """Say whether a fact is selected."""
+        """Return whether a fact is selected."""
         if not isinstance(record, self.kinds) or (self.container and record.container != self.container):
             return False
         if self.name and key_of(record.name) != self.name:

@@ -1,10 +1,10 @@
-"""Writes this host's facts about names: those that people ask for, and those that come with attachments.
+"""Registers and removes this host's DNS records: those added with `weave dns-add`, and those of attached containers.
 
-A name belongs to a container, and is removed as soon as the container ends. To add an existing name again changes
-nothing. A host that has lost its journal receives the facts of its previous incarnations from other hosts, and writes
-them again. Names that were removed meanwhile are remembered until then (`withdrawn`), so that they do not come back.
+A record belongs to a container and is removed when the container exits. Adding a record is idempotent. A host that has
+lost its journal receives the facts of its previous incarnations from its peers and publishes them again. Removals in
+the meantime are remembered (`withdrawn`), so that those records do not reappear.
 
-Requests come from the replica, changes of containers from `core/attach`. Nothing else writes these facts.
+Requests come from the replica, and container changes from `core/attach`.
 """
 
 from __future__ import annotations
@@ -36,19 +36,19 @@ ATTACH, EXPOSE, DNS_ADD = Reason(Cause.ATTACH), Reason(Cause.EXPOSE), Reason(Cau
 ALIAS = ATTACH.marked(Mark.ALIAS)
 """For all names of a container but the first, which is the one that reverse lookups return."""
 EXTERN = "weave:extern"
-"""The `container` of names that were given without one."""
+"""The `container` of records that were registered without one."""
 NAMES_MAX = 4096
-"""Facts about names that one host may have. Even a tenth of that would be many for the containers of one machine."""
+"""The limit of DNS facts per host. A tenth of it would already be a lot for one machine."""
 REMOVALS_MAX = 256
-"""Requests to remove names that may wait at a time until this host knows its previous incarnations."""
+"""The limit of removal requests that wait for this host to recover its previous incarnations."""
 NOTHING_REMOVED = "no matching DNS record is registered on this host, so nothing was removed; see 'weave status dns'"
 TEXTS_MAX = 32
-"""Texts of one name."""
+"""The limit of TXT records per name."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServicePort:
-    """A service's port, as people type it: `_http._tcp=80,10,5`."""
+    """The parsed form of an SRV argument: `_http._tcp=80,10,5`."""
 
     service: str
     """`_http._tcp`."""
@@ -58,14 +58,14 @@ class ServicePort:
 
 
 class ServiceNameLookup(Protocol):
-    """What the registry must know of services; see `core.services.name_conflicts`."""
+    """The registry's view of services; see `core.services.name_conflicts`."""
 
     def shadowed_service(self, name: NameRecord) -> str:
         """Return a warning if a new name hides a service of the same name; empty if not."""
 
 
 class Registry(Component):
-    """The names of this host's containers."""
+    """The DNS records of this host's containers."""
 
     def __init__(self, context: Context, zone: Zone, services: ServiceNameLookup) -> None:
         self._context = context
@@ -122,9 +122,9 @@ class Registry(Component):
         self.facts_changed()
 
     def replace_names(self, request: RequestId, command: SetNames, addresses: tuple[Address, ...]) -> None:
-        """Give these addresses of a container exactly these names in one commit, and answer once it is on disk.
+        """Replace the names of these addresses of a container in one commit, and respond once it is durable.
 
-        Names that were given by hand stay. Names outside the weave domain are left out.
+        Manually added names are kept. Names outside the weave domain are skipped.
         """
         container, wanted = command.container, dict[str, NameRecord]()
         for index, text in enumerate(command.names):
@@ -150,10 +150,9 @@ class Registry(Component):
         self._context.answer(request)
 
     def restore_names(self, request: RequestId, command: RestoreNames) -> None:
-        """Give a container that runs again the names that people had given it, and answer once that is on disk.
+        """Restore the manually added names of a restarted container, and respond once that is durable.
 
-        If the container has not got back the address of a name, nor another one in its place, that name is kept for its
-        next start.
+        If the container has neither a name's address nor a replacement for it, the name stays saved for the next start.
         """
         container, universe = command.container, self._context.config.universe
         self._context.answer(request)
@@ -180,7 +179,7 @@ class Registry(Component):
         self._kept.back(container)
 
     def cancelled(self, event: RequestCancelled) -> None:
-        """Drop the answer to a caller that has gone away. What it has removed stays removed."""
+        """Drop the response to a client that has disconnected. The removal stays in effect."""
         self._unanswered.pop(event.request, None)
 
     def lookup(self, request: RequestId, command: NameLookup) -> None:
@@ -198,9 +197,9 @@ class Registry(Component):
     # Changes of containers.
 
     def attached(self, container: str, names: tuple[str, ...], addresses: tuple[Address, ...]) -> tuple[str, ...]:
-        """Give a container's addresses its names; return the keys of new facts.
+        """Register names for a container's addresses; return the keys of the new facts.
 
-        Names outside the weave domain are left out, with a line in the log.
+        Names outside the weave domain are logged and skipped.
         """
         keys = []
         for index, text in enumerate(names):
@@ -241,9 +240,10 @@ class Registry(Component):
             self._withdraw(Selection(container, kinds=(PortRecord, TextRecord)))
 
     def container_gone(self, container: str, had: tuple[Address, ...], *, is_removed: bool) -> None:
-        """Remove all names of a container that has ended. Those given by hand come back when Docker starts it again.
+        """Remove all records of a container that has exited. `had` are the addresses that were on its interfaces.
 
-        So do those of an address that was given by hand. `had` are the addresses that it had on its interfaces.
+        Manually added records, and those of manually attached addresses, are saved for when Docker restarts the
+        container.
         """
         if DOCKER_ID.fullmatch(container) and not is_removed:
             by_hand = self._kept.addresses(container)
@@ -262,7 +262,7 @@ class Registry(Component):
     # Calls of the Replica.
 
     def has_withdrawn(self, body: object) -> bool:
-        """Say whether a fact of a previous incarnation was removed since."""
+        """Return whether a fact of a previous incarnation was removed since."""
         return isinstance(body, Record) and self._withdrawn.has(body)
 
     def facts_changed(self) -> None:
@@ -316,7 +316,7 @@ class Registry(Component):
         return len(found)
 
     def _excess(self, wanted: Sequence[tuple[str, Record]]) -> str:
-        """Say why this host may not have these names in addition; empty if it may."""
+        """Return which limit these additional records would exceed, or an empty string."""
         count = self._local_names.count
         if count + len(wanted) > NAMES_MAX:
             return (

@@ -1,4 +1,4 @@
-"""The status of names and of the name server as data, for commands and the report."""
+"""The status of the DNS records and the DNS server, for `weave status dns` and `weave report`."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from core.types import Address, PeerName
 
 STARTING = "it is starting"
-"""The one trouble of the name server's process that is no failure."""
+"""The only `trouble` of the DNS server process that is not a failure."""
 
 
 @dataclass(frozen=True, slots=True)
 class NameStatus:
-    """One address of one name."""
+    """One A or AAAA record."""
 
     name: str
     """Absolute, with its case."""
@@ -21,24 +21,24 @@ class NameStatus:
     peer: PeerName
     """The host that has registered it."""
     ttl_s: int
-    """How long resolvers may keep it."""
+    """The TTL in seconds."""
     is_present: bool
-    """It is answered. Names of hosts that are cut off are withheld."""
+    """The record is served. Records of unreachable hosts are withheld."""
     why: str
-    """Why it exists, as text for people."""
+    """Why it exists, as text for users."""
     at_ms: int
     """When it was registered, on the wall clock of that host."""
 
 
 @dataclass(frozen=True, slots=True)
 class DnsServerStatus:
-    """The name server of a host."""
+    """The DNS server of a host."""
 
     addresses: tuple[str, ...]
-    """`ip:port` at which it answers; empty while it has no address."""
+    """The `ip:port` pairs on which it listens; empty while it has no address."""
     upstreams: tuple[str, ...]
     """The upstream servers, as `ip:port`."""
     trouble: str = ""
-    """Why it does not answer; empty if it does."""
+    """Why it is not serving queries; empty if it is."""
     has_failed: bool = False
-    """Its process is in trouble, not just one of its addresses."""
+    """The whole process has failed, not just one listener."""

@@ -1,9 +1,8 @@
-"""Remembers which names were removed while other hosts may still send facts of this host's previous incarnations.
+"""Tombstones for DNS records that were removed while peers may still send facts of this host's previous incarnations.
 
-When such facts arrive, the Replica takes them over into the new stream, except for those that are removed here. The
-removals are kept in memory only. That loses nothing that was promised: a request to remove names is answered only once
-no earlier facts can arrive any more. And if the attachment of an ended container comes back after a crash, the end of
-the container is reported again.
+When such facts arrive, the replica copies them into the new stream unless they match a tombstone. Tombstones are kept
+in memory only. This is safe, because a removal is acknowledged only once no older facts can arrive, and if an exited
+container's attachment reappears after a crash, its exit is reported again.
 """
 
 from __future__ import annotations
@@ -36,6 +35,6 @@ class Withdrawn:
         self._by_container.setdefault(selection.container, {})[selection] = None
 
     def has(self, record: Record) -> bool:
-        """Say whether a fact of a previous incarnation was removed."""
+        """Return whether a fact of a previous incarnation was removed."""
         containers = (record.container, "")
         return any(selection.has(record) for place in containers for selection in self._by_container.get(place, ()))

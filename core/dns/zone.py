@@ -1,11 +1,11 @@
-"""Computes what every name answers on this host, and sends changes to the name server.
+"""Builds the DNS zone from the records of all hosts, and pushes changes to the DNS server.
 
-The answers to a name are those of all hosts that are present (`reachability_hold`). Of each host, only the facts of its
-newest incarnation count. So a name that was removed, or that was right only before a restart, never returns. If a
-container has a name, or if it was given by hand, then it leads there, and not to a service of the same name.
+The records of a name are the union over all present hosts (`reachability_hold`). Only each host's newest incarnation
+counts, so removed or stale records never reappear. A container's name or a manually added name shadows a service of the
+same name.
 
-The Replica calls `facts_changed` whenever something may have changed. A change costs only the facts under the names
-that it touches; a host that comes or goes costs its own names.
+The replica calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
+change affects are recomputed.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from core.facts.types import LinkRecord, MigrationRecord, NameRecord, PortRecord
 from core.types import V4_MAPPED, Address, PeerName
 
 ANSWERS_MAX = 1_024
-"""Answers of one kind for one name. They fit into the largest message of DNS over TCP, with room to spare."""
+"""The limit of records of one type per name. They fit comfortably into a DNS message over TCP."""
 
 
 class Zone(Component):
-    """All names, and what the name server was told about them."""
+    """All DNS records, and the state that was last pushed to the DNS server."""
 
     timers = (TIMER,)
 
@@ -65,12 +65,12 @@ class Zone(Component):
         return self._told.get(key)
 
     def asked(self, _event: DnsServerStarted) -> None:
-        """Send everything to the name server, because it has just started."""
+        """Push the whole zone to a DNS server that has just started."""
         self._is_asked = True
         self._send_changes()
 
     def facts_changed(self) -> None:
-        """Take in changed facts and paths, and send changed answers to the name server."""
+        """Process changes of facts and reachability, and push the changed records to the DNS server."""
         reached, connected = self._context.network.next_hops, self._context.network.reached
         if reached is not self.reached or connected is not self.connected:
             self.reached, self.connected = reached, connected
@@ -115,7 +115,7 @@ class Zone(Component):
         )
 
     def _read(self, peer: PeerName, keys: Iterable[str]) -> None:
-        """Take in a peer's facts under some keys."""
+        """Update the index from a peer's facts with these keys."""
         facts, domain = self._context.facts, self._context.config.domain
         records = self._by_peer.setdefault(peer, {})
         for key in keys:
@@ -239,7 +239,7 @@ def _name_of(record: Record) -> str:
 
 
 def _is_sound(record: Record) -> bool:
-    """Say whether a fact is valid. Any host may have written it."""
+    """Validate a fact, which may come from any peer."""
     if problem_of(record.name) or not -1 <= record.ttl_s <= TTL_MAX_S:
         return False
     match record:

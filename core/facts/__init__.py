@@ -1,1 +1,1 @@
-"""The facts that hosts share: their types, their keys, and the index in which all parts look them up."""
+"""The schema of the replicated state: fact types, their keys, and the index through which components query them."""

@@ -1,9 +1,9 @@
-"""The reasons why a host has leased an address or registered a name: typed for code, and in words for people.
+"""The reason recorded with an address lease or DNS record: the request that created it, and later state changes.
 
-A fact stores its reason as one text: the cause, then marks for what has happened since, separated by commas (`attach,
-adopted, ended`). `Reason.stored` writes that text, and `reason_of` parses it. Version 0.1.0 uses the same text and
-makes decisions by it, so the values of `Cause` and `Mark` are part of the format of facts and never change. People are
-shown `str(reason)`. No code parses that, so its wording is free.
+A fact stores its reason as one comma-separated string: the cause, then the marks (`attach, adopted, ended`).
+`Reason.stored` encodes it and `reason_of` parses it. Released versions make decisions based on this string, so the
+values of `Cause` and `Mark` are part of the wire format and must never change. `str(reason)` is for display only, and
+no code parses it.
 """
 
 from __future__ import annotations
@@ -13,46 +13,46 @@ from enum import Enum
 from functools import lru_cache
 
 SEED = "seed"
-"""Reason of a claim to a range that the owner got in the initial division."""
+"""The reason in a claim to a range that its owner received in the initial division."""
 REASONS_MAX = 256
-"""Parsed reasons in the cache. There are some twenty, unless peers invent others."""
+"""The size of the parse cache. Well-behaved peers use about twenty distinct reasons."""
 SEPARATOR = ", "
 
 
 class Cause(Enum):
-    """The request that led to an address or a name."""
+    """The request that created a lease or DNS record."""
 
     ALLOCATE = "allocate"
-    """A script or plugin asked for any address of a subnet."""
+    """A script or plugin requested any address in a subnet."""
     CLAIM = "claim"
-    """A script or plugin asked for that very address."""
+    """A script or plugin requested this specific address."""
     ATTACH = "attach"
-    """A container was put on the network."""
+    """A container was attached."""
     EXPOSE = "expose"
-    """The host itself was put on the network."""
+    """The host itself was attached (`weave expose`)."""
     DNS_ADD = "dns-add"
-    """A user registered the name by hand."""
+    """A user registered the name manually."""
     SERVICE = "service"
     """The name belongs to a service."""
     OTHER = ""
-    """A cause that this version does not know; the text of the reason has the words of the writer."""
+    """A cause that this version does not know. `Reason.text` holds the original string."""
 
 
 class Mark(Enum):
-    """What has happened to an address since it was requested."""
+    """A state change of a lease or record since it was created."""
 
     FOUND = "found in the kernel"
-    """No journal had the lease: the agent found the address on an interface in use."""
+    """The lease was not in the journal: the agent adopted the address from an existing interface."""
     ADOPTED = "adopted"
-    """An previous incarnation of the host leased it, and a later one has adopted the lease."""
+    """A previous incarnation of the host created the lease, and a later one has adopted it."""
     ENDED = "ended"
-    """The container that had it has ended. It is released unless the container comes back soon."""
+    """The container has exited. The address is released unless the container restarts soon."""
     PROVISIONAL = "from an abandoned ring"
-    """The host leased it before it gave way to an older ring. A container of that ring has the prior right to it."""
+    """The host leased it from a ring that it later abandoned for an older one, whose containers take precedence."""
     RENUMBERED = "renumbered"
-    """It replaces a provisional address that was in use; the text of the reason names that one."""
+    """It replaces a provisional address that was already in use. `Reason.text` names that address."""
     ALIAS = "alias"
-    """Of a DNS record: a further name of a container. Reverse lookups prefer names without this mark."""
+    """For a DNS record: an additional name of a container. Reverse lookups prefer names without this mark."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class Reason:
     marks: tuple[Mark, ...] = ()
     """Oldest first."""
     text: str = ""
-    """Words that the writer added for people; normally empty."""
+    """Additional text for display; normally empty."""
 
     def __str__(self) -> str:
         return self.stored

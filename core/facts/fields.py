@@ -1,6 +1,6 @@
-"""Converts the fields of facts to and from MessagePack values, by their types; `types` calls it for every fact.
+"""Converts the fields of facts to and from MessagePack values, according to their type annotations.
 
-Readers accept anything that a peer may have written, and return None for a value that does not fit the type.
+The input comes from peers and is untrusted: readers never raise, and return None for a value of the wrong type.
 """
 
 from __future__ import annotations

@@ -1,14 +1,13 @@
-"""The index of all live facts, parsed, in which all parts of the Replica look facts up by kind, peer and key.
+"""An index of all live facts in parsed form, which the replica's components query by kind, peer and key.
 
-The Replica feeds it (`absorb`, `preview`): our own facts appear when they are written, before they are durable, and
-facts of other hosts when they are joined into the store. The index holds no state of its own. It can be rebuilt from
-the fact streams at any time, and must then be equal. Rules:
-
-- Of each peer it shows the facts of the newest incarnation only. Ring claims of older incarnations stay until a newer
+The replica updates it (`absorb`, `preview`): local facts appear when they are written, before they are durable, and
+remote facts when they are joined into the store. The index is derived state: rebuilding it from the fact streams must
+give the same result. Rules:
+- Only the facts of each peer's newest incarnation are visible. Ring claims of older incarnations remain until a newer
   one has adopted them, because no address may lose its owner when a host loses its disk.
-- A claim for us by a fenced peer does not count if it was written after the fence: it is shown as a claim for nobody,
-  see `core.ipam.takeover_votes`.
-- Views cache what they compute and compare `version(kind)`, so a change only costs the views that depend on it.
+- A grant to this host that a fenced peer wrote after the fence is void, and appears as a claim for `NOBODY`; see
+  `core.ipam.takeover_votes`.
+- Views cache their results and compare `version(kind)`, so a change only invalidates the views that depend on it.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ class FactIndex:
         self._claim_seqs: dict[PeerName, dict[int, dict[str, int]]] = {}
         self._fences: Mapping[PeerName, Mapping[int, int]] = {}
         self.revision = 0
-        """Rises with every change of the index."""
+        """Incremented on every change to the index."""
 
     @property
     def me(self) -> Origin:
@@ -99,7 +98,7 @@ class FactIndex:
                     news.setdefault(peer, {}).update(keys)
 
     def preview(self, change: Change) -> None:
-        """Show a change of our own stream before it has a sequence number."""
+        """Apply a change to this host's own stream before it has a sequence number."""
         self.absorb(self._me, (Fact(0, change.key, change.kind, change.body),))
 
     def forget(self, peer: PeerName) -> None:
@@ -113,12 +112,12 @@ class FactIndex:
 
     @property
     def fences(self) -> Mapping[PeerName, Mapping[int, int]]:
-        """Fenced peers, and for each of their incarnations the last sequence number whose claims still count."""
+        """The fenced peers, with the last sequence number of each incarnation whose claims are still valid."""
         return self._fences
 
     @property
     def are_claims_complete(self) -> bool:
-        """Say whether `of` returns all ring claims as they count: no peer is fenced, and no old claim is left over."""
+        """Whether `of` returns all effective ring claims: no peer is fenced, and no unadopted claim remains."""
         return not self._fences and not any(self._unadopted.values())
 
     def fence(self, fences: Mapping[PeerName, Mapping[int, int]]) -> None:
@@ -134,15 +133,15 @@ class FactIndex:
         self._me = me
 
     def version(self, *kinds: type[Body]) -> tuple[int, ...]:
-        """Return a value that differs whenever facts of these kinds do."""
+        """Return a value that changes whenever facts of these kinds change."""
         return tuple([self._versions[kind] for kind in kinds])
 
     def has(self, kind: type[Body]) -> bool:
-        """Say whether there is any fact of a kind."""
+        """Return whether there is any fact of a kind."""
         return self._writer_counts.get(kind, 0) > 0
 
     def version_of_ours(self, kind: type[Body]) -> int:
-        """Return a value that differs whenever our own facts of this kind do."""
+        """Return a value that changes whenever this host's own facts of this kind change."""
         return self._own_versions[kind]
 
     def watch(self, kind: type[Body]) -> dict[PeerName, None]:
@@ -214,7 +213,7 @@ class FactIndex:
                         yield peer, key, self._as_it_counts(peer, incarnation, key, claim)
 
     def _as_it_counts(self, peer: PeerName, incarnation: int, key: str, body: B) -> B:
-        """Return a fact as it counts: a claim that a fenced peer wrote after the fence has no owner."""
+        """Return the effective form of a fact: a claim that a fenced peer wrote after the fence has no owner."""
         fence = self._fences.get(peer)
         if fence is None or not isinstance(body, RingClaim) or body.owner != self._me.peer:
             return body

@@ -1,8 +1,8 @@
-"""Builds and parses the keys of facts; `types` describes the kinds of facts.
+"""Builds and parses the keys of facts; `types` describes their bodies.
 
-Each kind has its own form of key, and no other module knows these forms. There is a parser where other code needs a
-part of a key. A peer may write any fact under any key, so parsers accept every text, and return empty parts for a key
-of another kind. Keys are part of the format of facts: version 0.1.0 writes the same ones.
+Each kind has its own key format, which no other module knows. A peer may write any fact under any key, so the parsers
+accept any string and return empty parts for a key of another kind. Keys are part of the wire format and must never
+change.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ FORGOTTEN_PREFIX = "forgotten/"
 HOME_PREFIX = "home/"
 INTERFACE_PREFIX = "interface/"
 KEPT_PREFIX = "kept"
-"""It has no slash, because a shortened key has none in this place."""
+"""Without a slash, so that it also matches hashed keys, which keep only the first four characters."""
 LINK_PREFIX = "link/"
 NAME_PREFIX = "dns/"
 PEER_PREFIX = "peer/"
@@ -45,12 +45,12 @@ def peer_key() -> str:
 
 
 def short_id_key() -> str:
-    """Key of the writer's number in the datapath."""
+    """Key of the writer's short ID."""
     return f"{SHORT_ID_PREFIX}self"
 
 
 def target_key(target: str) -> str:
-    """Key of a target that the operator told this host to connect to."""
+    """Key of a configured connection target."""
     return _fitting(f"target/{target}")
 
 
@@ -75,7 +75,7 @@ def link_key(peer: PeerName) -> str:
 
 
 def read_link_key(key: str) -> PeerName:
-    """Return the peer that a link leads to."""
+    """Return the peer at the other end of a link."""
     # This does not use `_after`, because it runs for every link in the network whenever one changes.
     return PeerName(key[len(LINK_PREFIX) :] if key.startswith(LINK_PREFIX) else "")
 
@@ -118,7 +118,7 @@ def interface_key(container: str, ifname: str) -> str:
 
 
 def turn_key(address: Address) -> str:
-    """Key of the counter that the writer stores with an address that other hosts have, too."""
+    """Key of the writer's conflict counter for an address that other hosts also use."""
     return f"{TURN_PREFIX}{address:x}"
 
 
@@ -198,7 +198,7 @@ def decided_key(universe: object) -> str:
 
 
 def is_decided_key(key: str) -> bool:
-    """Say whether a key is that of a decision, for any range."""
+    """Return whether a key is that of a decision, for any range."""
     return key.startswith(_DECIDED)
 
 
@@ -249,7 +249,7 @@ def enforced_key() -> str:
 
 
 def workload_key(container: str) -> str:
-    """Key of what runs in a container."""
+    """Key of a container's workload metadata."""
     return f"{WORKLOAD_PREFIX}{container}"
 
 
@@ -269,7 +269,7 @@ def underlay_key() -> str:
 
 
 def node_key() -> str:
-    """Key of what the writer is in a Kubernetes cluster."""
+    """Key of the writer's Kubernetes node identity."""
     return "node/self"
 
 
@@ -279,7 +279,7 @@ def _after(prefix: str, key: str) -> str:
 
 
 def _address_in(text: str) -> Address | None:
-    """Parse an address as it stands in keys."""
+    """Parse an address in the hexadecimal form that keys use."""
     try:
         address = int(text, 16)
     except ValueError:

@@ -1,10 +1,9 @@
-"""The parsed facts of one fact stream, which is one incarnation of one peer.
+"""The parsed facts of one fact stream, that is, of one incarnation of one peer.
 
-The fact index holds one `ParsedStream` for each peer and moves it on with each change of the stream. It follows from
-the content of the stream alone, so all hosts of a simulation that hold one `Stream` share its parsed form, which is
-kept in `Stream.reading`. A shared one must never change: `next` and `changed_copy` return a new one, and
-`change_in_place` is only for one that nobody else has. Each key has one fact, whatever its kind. Facts that cannot be
-parsed are left out.
+The fact index holds one `ParsedStream` per peer and advances it with each change. It depends only on the stream's
+content, so simulated hosts that share a `Stream` also share its parsed form, which is cached in `Stream.reading`. A
+shared instance is immutable: `next` and `changed_copy` return a new one, and `change_in_place` is only for unshared
+instances. Each key has at most one fact, of any kind. Facts that cannot be parsed are skipped.
 """
 
 from __future__ import annotations

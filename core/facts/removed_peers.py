@@ -1,7 +1,7 @@
-"""Peers whose addresses were taken over (`weave rmpeer`), and whether they have come back.
+"""Tracks the peers whose addresses were taken over (`weave rmpeer`), and detects when they come back.
 
-A takeover leaves a `RetiredRecord` that says how much of the peer's stream was known. As long as the peer has written
-nothing more, it counts as removed: it owns and uses nothing. IPAM, attachments and `weave why` ask here.
+A takeover leaves a `RetiredRecord` with the last known position in the peer's stream. Until the peer publishes anything
+beyond that, it counts as removed: it owns no ranges and holds no leases.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from core.types import PeerName
 from crdt.fact import Change, Origin
 
 Position = tuple[int, int]
-"""Incarnation and sequence number: how far a peer's facts are known."""
+"""A position in a peer's stream: incarnation and sequence number."""
 
 
 def retire(context: Context, peer: PeerName, missing: tuple[str, ...]) -> Change:
-    """Return the change that records that this host has taken over a peer's addresses, and how far it knew the peer."""
+    """Return the change that records the takeover of a peer's addresses, with the last known position in its stream."""
     incarnation, seq = position(context, peer)
     return put(retired_key(peer), RetiredRecord(incarnation, seq, context.at.wall_ms, missing))
 
 
 def position(context: Context, peer: PeerName) -> Position:
-    """Return how far a peer's facts are known here; zeros for an unknown peer."""
+    """Return the last known position in a peer's stream; zeros for an unknown peer."""
     incarnation = context.facts.incarnation(peer)
     if incarnation is None:
         return (0, 0)

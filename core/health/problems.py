@@ -1,7 +1,7 @@
 """Codes for the problems that an agent reports.
 
 The code is assigned where the cause is known: at the socket, in the handshake, in the prober. It travels with the
-message for people, and `core.views.advice` selects the advice by the code alone. Recordings and `weave doctor --json`
+message for users, and `core.views.advice` selects the advice by the code alone. Recordings and `weave doctor --json`
 contain the values, so a released value never changes.
 """
 

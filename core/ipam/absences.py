@@ -1,4 +1,4 @@
-"""Tracks since when peers have been unreachable, so that advice to remove one can say if that is only minutes.
+"""Tracks how long peers have been unreachable, so that advice to run `weave rmpeer` can warn about recent outages.
 
 The times are kept in memory. A peer that this agent has never reached counts as unreachable since the agent started.
 """
@@ -40,7 +40,8 @@ class Absences(Component):
 
 
 def removal_caveat(context: Context, peers: Iterable[PeerName]) -> str:
-    """Return the words to append to any advice to run `weave rmpeer` on these peers; empty if all are long gone."""
+    """Return a warning to append to advice to run `weave rmpeer` on these peers; empty if all have been down for
+    long."""
     lost = (peer for peer in peers if not context.network.reachable(peer))
     absent_ms = {peer: context.at.mono_ms - context.lost_ms.get(peer, context.started_ms) for peer in lost}
     recent = [peer for peer, span_ms in absent_ms.items() if span_ms < RECENT_MS]

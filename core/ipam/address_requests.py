@@ -1,6 +1,7 @@
-"""Carries out what people and scripts ask of the allocator: give, claim, show and free addresses.
+"""Handles the IPAM API: allocate, claim, look up and free addresses.
 
-`core/replica.py` lists the commands. Each is answered here: at once, or when the allocator has found an address.
+`core/replica.py` dispatches the commands. Each gets its response immediately, or when the allocator has found an
+address.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ ALLOCATE, CLAIM = Reason(Cause.ALLOCATE), Reason(Cause.CLAIM)
 
 
 class AddressRequests(Component):
-    """Requests for addresses that come with no interface."""
+    """Address requests that do not create an interface."""
 
     def __init__(self, context: Context, allocator: Allocator) -> None:
         self._context = context
@@ -92,7 +93,7 @@ class AddressRequests(Component):
         self._context.answer(request, " ".join(map(str, self._allocator.release_unattached(ident))))
 
     def docker_seen(self, request: RequestId, command: SetDockerState) -> None:
-        """Pass on what is known of Docker, and answer at once."""
+        """Forward Docker's state to the allocator, and respond immediately."""
         try:
             named = [address_of(text) for text in command.named]
         except ValueError as error:
@@ -102,7 +103,7 @@ class AddressRequests(Component):
         self._context.emit(Answer(request, Ok("")))
 
     def cancelled(self, event: RequestCancelled) -> None:
-        """Drop a request whose caller has gone away."""
+        """Drop a request whose client has disconnected."""
         self._allocator.cancel_wait(_key(event.request))
 
 

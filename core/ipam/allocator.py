@@ -1,14 +1,13 @@
-"""The address allocator (IPAM) of one host: assigns addresses to containers, and free ranges to other hosts.
+"""The address allocator (IPAM) of one host: leases addresses to containers, and grants free ranges to other hosts.
 
-The Replica calls it with requests of users and scripts, with messages of other allocators, with timers, and whenever
-facts or reachability have changed. Attachments ask it for the addresses of containers. It writes facts and answers.
+The replica calls it with API requests, messages from other allocators, timers, and changes of facts or reachability.
+Attachments request container addresses from it. `space` tracks the ranges that this host owns, `leases` the addresses
+in use, `space_requests` obtains more space from other hosts, and `space_grants` serves their requests.
 
-`space` knows which addresses this host may use, `leases` who has them, `space_requests` which host to ask for more,
-`space_grants` what other hosts may have.
-This module decides when to act. It assigns nothing, to containers or to hosts, before this host has caught up with a
-neighbour and has adopted the facts of its previous incarnations. A request that cannot be answered now stays pending
-until facts change. An answer leaves when its facts are durable; other hosts see only durable facts, so a host cannot
-forget a range that it has granted.
+This module decides when to act. It allocates and grants nothing until this host has synchronised with a neighbour and
+adopted the facts of its previous incarnations. A request that cannot be served yet stays pending until facts change.
+Responses are sent, and facts are gossiped, only once they are durable, so a host cannot forget a range that it has
+granted.
 """
 
 from __future__ import annotations
@@ -71,7 +70,7 @@ from core.types import Address, Cidr, PeerName, RequestId, Subnet
 
 ATTACH = Reason(Cause.ATTACH)
 EARLY_REQUESTS_MAX = 256
-"""Requests of other hosts that are kept until this host knows the ring, which it does within a second of the first."""
+"""The limit of space requests that are queued until this host learns the ring, which takes about a second."""
 START_MS = 30_000
 """Time for an ephemeral host to reach the others after its start."""
 CUT_OFF = (
@@ -185,12 +184,12 @@ class Allocator(Component):
         self._serve_pending()
 
     def spare(self, peers: list[PeerName], why: str) -> None:
-        """End the removal of these peers, if it waits for hosts that are away."""
+        """Cancel the removal of these peers, if it is waiting for unreachable hosts."""
         if self._parts is not None:
             self._parts.takeover.spare(peers, why)
 
     def cancelled(self, event: RequestCancelled) -> None:
-        """Drop a request whose caller has gone away."""
+        """Drop a request whose client has disconnected."""
         self._prime_requests.pop(event.request, None)
         if self._parts is not None:
             self._parts.decommission.cancel(event.request)
@@ -219,14 +218,14 @@ class Allocator(Component):
 
     @property
     def suspension(self) -> str:
-        """Why this host is suspended, for people."""
+        """The message that explains why this host is suspended."""
         return SHUTTING_DOWN if self._is_shutting_down else CUT_OFF
 
     # For `founder`.
 
     @property
     def may_switch(self) -> bool:
-        """Whether this host acts on its ring, and no reset, shutdown or removal is under way that depends on it."""
+        """Whether this host acts on its ring, and no reset, shutdown or removal is in progress that depends on it."""
         parts, context = self._ready(), self._context
         is_removing = context.facts.get(context.me, takeover_key(), TakeoverRecord) is not None
         return not (parts is None or parts.decommission.is_under_way or self._is_shutting_down or is_removing)
@@ -244,7 +243,7 @@ class Allocator(Component):
     ) -> None:
         """Assign the lowest free address in each subnet to `ident`, now or later.
 
-        `callback` is called once, possibly before this returns, with the addresses or with an error for people. The
+        `callback` is called once, possibly before this returns, with the addresses or with an error for users. The
         facts are written by then but not yet durable, so answer through `Context.answer`. An ident that already has an
         address in a subnet gets the same one again. `why` is recorded with each address.
         """
@@ -306,7 +305,7 @@ class Allocator(Component):
         return self.leases.of(ident)
 
     def container_gone(self, event: ContainerGone) -> None:
-        """Refuse the pending requests of a container that has ended, and release its addresses after a delay."""
+        """Refuse the pending requests of a container that has exited, and release its addresses after a delay."""
         container = event.container
         dead = [allocation for allocation in self._pending.values() if allocation.ident == container]
         for allocation in dead:
@@ -317,7 +316,7 @@ class Allocator(Component):
         self._serve_pending()
 
     def docker_seen(self, named: list[Address], *, is_answering: bool) -> None:
-        """Note whether Docker answers, and which addresses its containers ask for."""
+        """Record whether Docker is responding, and which static addresses its containers are configured with."""
         self.leases.named = sorted(dict.fromkeys(named))
         self._delayed_release.docker_seen(is_answering=is_answering)
 
@@ -335,7 +334,8 @@ class Allocator(Component):
             return
         parts = self._ready()
         if parts is None:
-            # A host that learns of the ring before us asks at once, and would wait long for an answer that never comes.
+            # A peer that learns the ring first requests space immediately. Dropping the request would cost it a
+            # timeout.
             if isinstance(body, SpaceAsk) and len(self._early_requests) < EARLY_REQUESTS_MAX:
                 self._early_requests[source, body] = None
             return
@@ -376,7 +376,7 @@ class Allocator(Component):
             self._serve_pending()
         for source, ask in early_requests:
             self.received(source, ask)
-        # This stands before the shortcut below, because reachability may change without any fact.
+        # This precedes the early return below, because reachability can change without any change of facts.
         parts.takeover.step()
         parts.hand_backs.facts_changed()
         facts = self._context.facts
@@ -423,7 +423,7 @@ class Allocator(Component):
     def adopt(self) -> bool:
         """Re-assert the facts about ring and addresses of previous incarnations; return whether those may be dropped.
 
-        The Replica calls it when it is in sync, after the first fact of this incarnation, in the `apply` that writes
+        The replica calls it when it is in sync, after the first fact of this incarnation, in the `apply` that writes
         `PeerRecord.adopts`. Until then nothing is assigned.
         """
         self._has_resumed_releases = False
@@ -518,7 +518,7 @@ class Allocator(Component):
             allocation.callback(answer)
 
     def _is_held_up(self, allocation: PendingAllocation) -> bool:
-        """Say whether a request needs a new address while this host is suspended."""
+        """Return whether a request needs a new address while this host is suspended."""
         if not self.is_suspended or allocation.is_in_use:
             return False
         held = self.leases.of(allocation.ident) if allocation.replaces is None else ()
@@ -528,7 +528,7 @@ class Allocator(Component):
         )
 
     def _take_from_ended(self, address: Address) -> None:
-        """Release an address that somebody asks for, if it is only kept for a container that has ended."""
+        """Release a specifically requested address if it is only reserved for a container that has exited."""
         holder = self.leases.at(address)
         if (
             holder is not None
@@ -589,9 +589,9 @@ class Allocator(Component):
         return self._parts
 
     def _ready(self) -> RingParts | None:
-        """Return what acts on the ring; None while this host may not act on it."""
+        """Return the components that act on the ring; None while this host must not use it."""
         if self.bootstrap is None or self.bootstrap.ring is None or not self._may_act:
-            # Once it may, everything is to be done, even if no fact has changed since.
+            # Force a full update once the host is ready, even if no fact has changed by then.
             self._seen = ()
             return None
         return self._make_parts()

@@ -1,31 +1,29 @@
-"""Creates the ring: the hosts agree once on the names among which the address range is first divided.
+"""Initialises the ring: the hosts agree once on the peers among which the allocation range is first divided.
 
-The allocator calls `need` with its first request, and `step` whenever facts have changed. When the names are known,
-`ring` is set. The sorted names and the range determine the ring id and the initial division.
+The allocator calls `need` on its first request, and `step` whenever facts have changed. Once the peers are known,
+`ring` is set. Their sorted names and the range determine the ring ID and the initial division.
 
-`--ipalloc-init` chooses how the names are found. With `seed` they are configured. With `consensus` the hosts decide
-them by single-decree Paxos, and only when a host first needs a ring. The messages of Paxos are facts: each proposer and
-acceptor writes only its own stream, gossip carries it, and a fact is durable before another host sees it. An `observer`
-never votes. To request a ring, it writes a proposal of round 0, which acceptors ignore, and electors start an
-agreement.
+`--ipalloc-init` selects the method. With `seed`, the names are configured. With `consensus`, the hosts run
+single-decree Paxos when one of them first needs a ring. The Paxos messages are facts: each proposer and acceptor writes
+only its own stream, gossip delivers it, and a fact is durable before any other host sees it. An `observer` never votes.
+It requests a ring with a proposal of round 0, which acceptors ignore but which makes electors start a ballot.
 
 Rules:
-
-- An acceptor that has lost its journal neither votes nor counts, because it may have voted before.
-- Ephemeral hosts vote, but get no share of the range while a permanent host votes, too.
+- An acceptor that has lost its journal neither votes nor counts towards the quorum, because it may have voted before.
+- Ephemeral hosts vote, but get no share of the range if a permanent host also votes.
 - The low bits of a round hold the proposer's incarnation, so two incarnations of a host never share a ballot.
-- A few hosts write the decision down (`seed/decided/…`). A written decision takes precedence over everything else.
-  In a large network most hosts wait before they do, and surplus copies are deleted: each has up to 9 KB.
-- The nodes of a Kubernetes cluster do not vote. Their API server keeps the decision, and only its first one counts
-  (`adapters/agent/kubernetes/range_division.py`). So there is one, whichever nodes are away or cut off, and while nodes
-  come and go. No vote of nodes could do that: the lists of two nodes may differ, and two majorities need not overlap
-  then. A node that may decide when others are silent may be the one that is cut off.
-- Rings with different ids are never mixed, see `ring_membership`.
-- Each range has its own agreement, because the keys of all these facts end in the range. So the votes, proposals and
-  decisions of hosts with another range do not count for ours, whether they belong to another network that was connected
-  too early, or to ours while it moves to a new range. A host that gets its old range back finds its old votes.
+- A few hosts record the decision (`seed/decided/…`), and a recorded decision overrides everything else. A copy takes up
+  to 9 KB, so in a large network most hosts wait before they write one, and surplus copies are deleted.
+- Kubernetes nodes do not vote. The API server stores the decision, and the first write wins
+  (`adapters/agent/kubernetes/range_division.py`). A vote would be unsafe there: two nodes may see different node lists,
+  so their majorities need not overlap, and a node that decides alone after a timeout may be the one that is
+  partitioned.
+- Rings with different IDs are never merged; see `ring_membership`.
+- Each allocation range has its own Paxos instance, because the range is part of every key. Votes of hosts with another
+  range are therefore ignored, whether they belong to another network or to this one during a change of range. A host
+  that returns to its old range finds its old votes.
 
-Source: Lamport, "Paxos Made Simple" (2001). Weave Net's `ipam/paxos` does the same, but keeps acceptors in memory.
+Source: Lamport, "Paxos Made Simple" (2001). Weave Net's `ipam/paxos` does the same, but keeps acceptor state in memory.
 """
 
 from __future__ import annotations
@@ -49,13 +47,13 @@ RING_REQUEST = SeedProposal(0, ())
 """The proposal by which an observer requests a ring."""
 TIMER = "ipam/seed"
 RETRY_MS = 5_000
-"""How long a proposer waits for a rival before it proposes a higher round. Source: the tick of Weave Net."""
+"""How long a proposer waits for a competing proposer before it tries a higher round. Source: Weave Net's tick."""
 JITTER_MS = 2_500
-"""Random extra delay, so that rivals do not outbid each other for ever."""
+"""A random extra delay that prevents livelock between proposers."""
 STEPS_MAX = 16
 """Limit of one call, which may go through propose, promise, propose, accept and learn a few times."""
 COPIES_WANTED = 5
-"""Hosts that write the decision down: fewer could all be lost together, more only cost space."""
+"""The number of hosts that record the decision. Fewer copies could all be lost together, and more only cost space."""
 COPY_AFTER_MS, COPY_SPREAD_MS = 2_000, 40
 """A host of a large network waits so long for the copies of others, and a random time up to so much for each name."""
 NAMES_MAX = 512
@@ -70,7 +68,7 @@ Share = tuple[Address, Address, PeerName]
 
 
 class Bootstrap:
-    """This host's part in the agreement, and the ring when it is known."""
+    """This host's role in the consensus, and the ring once it is known."""
 
     def __init__(self, context: Context, universe: Universe) -> None:
         self._context = context
@@ -120,17 +118,17 @@ class Bootstrap:
                 return
 
     def decided(self, names: tuple[str, ...]) -> None:
-        """Take in the decision that the API server keeps."""
+        """Process the decision that the API server keeps."""
         self._kept = names if self.is_kept_by_api_server else ()
         self.step()
 
     def recognise(self) -> None:
-        """Find the ring from the facts and write nothing; for views of the past."""
+        """Derive the ring from the facts without writing any; used for views of the history."""
         if self.ring is None:
             self._learn()
 
     def recall(self, decision: SeedAccepted) -> None:
-        """Write down again the decision of a previous incarnation; names given at launch take precedence."""
+        """Record the decision of a previous incarnation again, unless seed names were configured at launch."""
         if self._context.config.seed.mode == "seed":
             return
         if self._context.facts.get(self._context.me, self.decided_key, SeedAccepted) is None:
@@ -138,7 +136,7 @@ class Bootstrap:
             self._context.write(put(self.decided_key, decision))
 
     def timer(self) -> None:
-        """Propose a higher round than a rival that has got nowhere, or stop waiting for copies of the decision."""
+        """Propose a higher round if a competing proposer has stalled, or stop waiting for copies of the decision."""
         if self._awaits_copies:
             self._awaits_copies, self._recorded_version = False, None
             self.step()
@@ -165,7 +163,7 @@ class Bootstrap:
         return expected // 2 + 1
 
     def status(self) -> str:
-        """Return the state of the agreement, in Weave Net's words; empty when there is a ring."""
+        """Return the state of the consensus in Weave Net's format; empty once there is a ring."""
         if self.ring is not None:
             return ""
         if not self._is_needed:
@@ -177,9 +175,9 @@ class Bootstrap:
         return f"awaiting consensus (quorum: {self.quorum()}, known: {len(self._acceptors())})"
 
     def deadlock(self) -> str:
-        """Return why the known hosts can never agree, and what to do; empty while they can.
+        """Return an alarm if the known hosts can never reach a quorum; otherwise an empty string.
 
-        A host that has lost its journal never votes again, because it may have voted for something else before.
+        A host that has lost its journal never votes again, because it may already have voted for another value.
         """
         if self.ring is not None or not self._is_needed or not self._is_voter():
             return ""
@@ -198,7 +196,7 @@ class Bootstrap:
         )
 
     def other_ring_ids(self) -> list[tuple[str, ...]]:
-        """Return the names of all other rings of our range that any host has written down."""
+        """Return the seed names of every other ring for this range that any host has recorded."""
         return [names for names in dict.fromkeys(names for _, names in self._decisions()) if names != self.names]
 
     def switch(self, names: tuple[str, ...]) -> None:
@@ -213,7 +211,7 @@ class Bootstrap:
         self.step()
 
     def leave(self) -> None:
-        """Delete our facts about the ring, so that the next incarnation of this host learns it anew."""
+        """Delete our facts about the ring, so that the next incarnation of this host learns it again."""
         self.membership.withdraw()
         for key, _ in tuple(self._context.facts.of(self._context.me, SeedAccepted)):
             if is_decided_key(key):
@@ -246,10 +244,10 @@ class Bootstrap:
             self.has_founded = self.ring is not None and not written and not self.is_kept_by_api_server
 
     def _prevailing(self) -> tuple[str, ...]:
-        """Return the written decision that counts; empty when there is none.
+        """Return the effective recorded decision; empty if there is none.
 
-        Normally there is one at most. Of several, the one of our previous incarnation counts, else the one that most
-        hosts follow.
+        Normally there is at most one. Otherwise that of this host's previous incarnation wins, then the one with the
+        most members.
         """
         decisions = dict.fromkeys(names for _, names in self._decisions())
 
@@ -271,7 +269,7 @@ class Bootstrap:
         self._awaits_copies = len(names) > self._context.config.full_mesh_max
 
     def _record(self) -> None:
-        """Write the decision down unless enough hosts have, and withdraw our proposal."""
+        """Record the decision unless enough hosts have done so, and withdraw this host's proposal."""
         facts, me = self._context.facts, self._context.me
         if not self._context.in_sync or self.membership.is_withdrawn:
             return
@@ -299,7 +297,7 @@ class Bootstrap:
     def _advance(self) -> bool:
         """Take one step as acceptor or proposer; return whether anything was written."""
         if self.is_kept_by_api_server:
-            # Observers, and nodes of version 0.2.0, say by a proposal that they need a ring.
+            # Observers, and nodes of version 0.2.0, request a ring by writing a proposal.
             if self._all_proposals():
                 self._begin()
             return False
@@ -425,7 +423,7 @@ class Bootstrap:
         return self._context.config.seed.mode == "consensus" and not self.is_kept_by_api_server
 
     def _may_vote(self, peer: PeerName) -> bool:
-        """Say whether a peer is in its first incarnation, by its own facts and by the streams that we hold."""
+        """Return whether a peer is in its first incarnation, by its own facts and by the streams that we hold."""
         record = self._context.facts.get(peer, peer_key(), PeerRecord)
         if record is not None and record.adopts:
             return False

@@ -1,16 +1,15 @@
-"""Hands all address ranges of this host over to another one, the successor, before this host is reset (`weave reset`).
+"""Transfers all address ranges of this host to a successor before the host is reset (`weave reset`).
 
-`leave` starts the handover, `facts_changed` and `timer` continue it, and the request is answered at the end. There are
+`leave` starts the handover, `facts_changed` and `timer` advance it, and the response is sent at the end. There are
 three steps:
-
-1. Find a successor. A reachable peer of our ring is granted one free address and must claim it in its own stream. If it
-   is silent for `SUCCESSOR_MS`, the next peer is tried.
-2. Grant all free addresses to the successor. Its claim to them shows that it holds our whole stream, including grants
-   that other hosts have not claimed yet, so nothing is lost that only this host knows. Until then containers keep their
-   addresses, and the reset can still be cancelled.
-3. Remove the interfaces of all containers. When the kernel has removed the last address, the successor is granted the
-   rest of our addresses; it may assign them at once. This host also deletes its facts about the ring, so that its next
-   incarnation starts anew.
+1. Find a successor. A reachable peer in the same ring is granted one free address and must claim it in its own stream.
+   If it does not within `SUCCESSOR_MS`, the next peer is tried.
+2. Grant all free addresses to the successor. Its claim proves that it holds this host's whole stream, including grants
+   that other hosts have not claimed yet, so no state is lost. Until then containers keep their addresses, and the reset
+   can be cancelled.
+3. Remove all container interfaces. Once the last address has left the kernel, the remaining addresses are granted to
+   the successor, which may allocate them immediately. This host also deletes its ring facts, so that its next
+   incarnation starts from scratch.
 """
 
 from __future__ import annotations
@@ -30,13 +29,13 @@ TIMER = "ipam/leave"
 SUCCESSOR_MS = 10_000
 """How long to wait for a successor: grant and claim must each cross the mesh and be written to a disk."""
 SUCCESSORS_MAX = 3
-"""Peers that are tried. If all of them are silent, it is this host that is cut off."""
+"""The number of peers that are tried. If none responds, this host is probably the one that is partitioned."""
 LAST_FACTS_MS = 1_000
 """Without a successor: time in which the last facts can reach a neighbour."""
 
 
 class ContainerDetacher(Protocol):
-    """Whoever can remove the interfaces of all containers: the replica."""
+    """Removes the interfaces of all containers; implemented by the replica."""
 
     def vacate(self, then: Callable[[], None]) -> None:
         """Remove services, names and interfaces. Call `then` when the kernel has no interface left."""
@@ -155,7 +154,7 @@ class Decommission:
         self._context.timer(TIMER, SUCCESSOR_MS)
 
     def _is_waiting(self) -> bool:
-        """Say whether a grant has not been claimed yet, so that only this host may know of it."""
+        """Return whether a grant has not been claimed yet, so that only this host may know of it."""
         successors = [grant.owner for grant in self._space.pending_grants()]
         return self._successor in successors if self._has_granted else bool(successors)
 

@@ -1,18 +1,18 @@
-"""Releases the addresses of ended containers after a delay, because a container may be restarted.
+"""Releases the addresses of exited containers after a grace period, so that a restarted container keeps its address.
 
-The allocator calls it when a container has ended (`container_ended`), when one asks for addresses again
-(`container_restarted`), when the timer of a container fires (`expired`), and after the agent has started (`resume`).
+The allocator calls it when a container exits (`container_ended`), when one requests addresses again
+(`container_restarted`), when a container's timer fires (`expired`), and after the agent has started (`resume`).
 
-An address is left behind if it is on no interface and its container has ended, or if the agent died between assigning
-the address and recording the interface. Addresses that scripts and plugins requested by themselves are not left behind
-while no container of that name has ended, because only the client knows whether they are in use. The lease records
-which sort it is, so a restarted agent continues from there, with the full delay again.
+An address is left behind if it is on no interface and either its container has exited, or the agent died between
+allocating the address and recording the interface. Addresses allocated directly by scripts and plugins are not left
+behind until a container of that name exits, because only the client knows whether they are in use. The lease records
+this, so a restarted agent resumes with a full grace period.
 
-A container that is back in time keeps its addresses, except those that another host owns or uses by now. So restarting
-a container resolves an address conflict. Source: Weave Net keeps addresses for the same time.
+A container that restarts in time keeps its addresses, except those that another host now owns or uses. Restarting a
+container therefore resolves an address conflict. Source: Weave Net has the same grace period.
 
-Whoever asks for a particular address gets it at once if it is only kept (`is_held_for_restart`). Docker's containers
-cannot come back while Docker is away, so their delay begins anew when it answers (`docker_seen`).
+A claim for a specific address ends its grace period immediately (`is_held_for_restart`). Docker's containers cannot
+restart while the Docker daemon is down, so their grace period starts again when it responds.
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ TIMER = "ipam/gone/"
 RELEASE_DELAY_MS = 30_000
 """Enough to stop a container, pull an image and start it again."""
 DOCKER_AWAY_MAX_MS = 24 * 3_600_000
-"""How long addresses wait for Docker, which may have been removed."""
+"""How long addresses are reserved while Docker is down. It may have been uninstalled."""
 
 
 class DelayedRelease:
-    """Containers that have ended lately, or are found to have ended."""
+    """The containers whose grace period is running."""
 
     def __init__(self, context: Context, leases: Leases) -> None:
         self._context = context
@@ -44,7 +44,8 @@ class DelayedRelease:
         self._ended: dict[str, list[Address]] = {}
         """Each with the addresses that it has been given again since; their interface may not be recorded yet."""
         self._awaiting_docker: dict[str, int] = {}
-        """Containers that had addresses when Docker went away, and until when they keep them (monotonic ms)."""
+        """Containers that had addresses when Docker stopped responding, and until when they keep them (monotonic
+        ms)."""
         self._returned: dict[str, None] = {}
         self.found = 0
         """Count of addresses that were left behind when the agent started."""
@@ -69,7 +70,7 @@ class DelayedRelease:
                 self._schedule_release(ident)
 
     def docker_seen(self, *, is_answering: bool) -> None:
-        """Suspend the delay of Docker's containers while Docker is away, and start it anew when it answers."""
+        """Suspend the grace period of Docker's containers while Docker is down, and restart it when Docker responds."""
         if not is_answering:
             until_ms = self._context.at.mono_ms + DOCKER_AWAY_MAX_MS
             self._awaiting_docker = {ident: until_ms for _, ident in self._leases.items() if DOCKER_ID.fullmatch(ident)}
@@ -80,16 +81,16 @@ class DelayedRelease:
         self._awaiting_docker = {}
 
     def is_held_for_restart(self, ident: str, address: Address) -> bool:
-        """Say whether an ident holds an address only in case its container comes back."""
+        """Return whether an ident holds an address only in case its container restarts."""
         if ident not in self._ended or address in self._ended[ident]:
             return False
         return any(cidr.address == address for cidr in self.left_behind_by(ident))
 
     def container_restarted(self, ident: str, space: Space | None) -> None:
-        """Note that a container is back, if it had ended. `space` is None while this host may not act on its ranges.
+        """Record that an exited container has restarted. `space` is None while this host must not use its ranges.
 
-        In that case `check_returned` checks the addresses later, as they may be from another ring than the one that
-        this host is going to join.
+        In that case `check_returned` validates the addresses later, because they may come from a different ring than
+        the one that this host will join.
         """
         if ident not in self._ended:
             return
@@ -181,7 +182,7 @@ def _addresses_on_interfaces(context: Context) -> dict[str, dict[str, None]]:
 
 
 def _may_be_left_behind(record: AddressRecord) -> bool:
-    """Say whether a lease was made for an interface, or belongs to a container that has ended."""
+    """Return whether a lease was made for an interface, or belongs to a container that has exited."""
     return record.why.cause is Cause.ATTACH or Mark.ENDED in record.why.marks
 
 

@@ -1,16 +1,15 @@
-"""Probes the network for devices that use an address already, before the address is assigned for the first time.
+"""Duplicate address detection: probes the network for an address before it is leased.
 
-The allocator calls `check` with the addresses it has found, and `answered` with the result of the probe. The ring keeps
-hosts from assigning an address twice. It knows nothing of machines that somebody has connected with an address of their
-own choice, nor of containers that a host has forgotten. So this host sends a probe from the bridge (ARP, or neighbour
-discovery for IPv6) for every address that it has not leased yet, and reserves the address meanwhile. If a device
-answers, the allocator takes the next free address. A request for that one address is refused, with the MAC address of
-the device.
+The allocator calls `check` with the candidate addresses, and `answered` with the result of the probe. The ring prevents
+two hosts from allocating the same address, but it knows nothing about statically configured devices, or containers that
+a host has lost track of. This host therefore reserves each new address and sends a probe from the bridge (ARP, or
+neighbour discovery for IPv6). If a device replies, the allocator moves on to the next free address, and a claim for
+that specific address is rejected with the device's MAC address.
 
-No answer within some milliseconds means that the address is free: devices on this bridge answer within one, and those
-on other hosts within the round trip. A later answer cannot change the assignment, but the status shows it.
+An address counts as free if there is no reply within a few milliseconds: local devices reply within one, and remote
+ones within the round-trip time. A late reply cannot change the allocation, but appears in the status.
 
-Source: RFC 5227 §2.1 for the probe. The seconds that it waits are for networks without an allocator.
+Source: RFC 5227 §2.1. Its timeouts of several seconds are meant for networks without an allocator.
 """
 
 from __future__ import annotations
@@ -35,8 +34,7 @@ TIMER = "ipam/squatter"
 REMEMBERED_MS = 300_000
 """How long an address in use by a device is skipped without another probe."""
 FOREIGN_ADDRESSES_MAX = 256
-"""Foreign addresses that are remembered. If there are so many, some device answers for all addresses, and the operator
-must find it."""
+"""The limit of remembered foreign addresses. Reaching it suggests that a device replies for every address."""
 PROBED_MAX = 256
 """Addresses in one probe."""
 
@@ -65,7 +63,7 @@ class _Probe:
 
 
 class DuplicateAddressDetection:
-    """The probes under way, and the devices that answered lately."""
+    """The probes in progress, and the devices that answered lately."""
 
     def __init__(self, context: Context, leases: Leases) -> None:
         self._context = context
@@ -76,7 +74,7 @@ class DuplicateAddressDetection:
         """By address; the device that answered last is at the end. Always the same dict."""
 
     def is_probing(self, key: str) -> bool:
-        """Say whether a pending request waits for the result of a probe."""
+        """Return whether a pending request waits for the result of a probe."""
         probe = self._probes.get(key)
         return probe is not None and probe.number != 0
 
@@ -94,7 +92,7 @@ class DuplicateAddressDetection:
         return "" if probe is None else probe.refusal
 
     def check(self, key: str, found: AddressesFound) -> AddressesFound | AllocationFailed | None:
-        """Return the found addresses if they may be assigned now; None while a probe for them is under way."""
+        """Return the found addresses if they may be assigned now; None while a probe for them is in progress."""
         if not self._context.config.datapath:
             return found
         universe = self._context.config.universe
@@ -160,7 +158,7 @@ class DuplicateAddressDetection:
         self._set_timer()
 
     def describe(self) -> tuple[str, ...]:
-        """Return a line for people for each foreign address."""
+        """Return a line for users for each foreign address."""
         lines = []
         for address, device in sorted(self.foreign_addresses.items()):
             line, holder = self._describe_use(address, device.mac), self._leases.at(address)
@@ -174,7 +172,7 @@ class DuplicateAddressDetection:
         return tuple(lines)
 
     def _is_own(self, container: str, mac: str) -> bool:
-        """Say whether a container on this host has an interface with this MAC address, or is about to get one."""
+        """Return whether a container on this host has an interface with this MAC address, or is about to get one."""
         context = self._context
         if any(
             isinstance(item, Endpoint) and (item.container, item.mac) == (container, mac)

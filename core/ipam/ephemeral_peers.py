@@ -22,5 +22,5 @@ def timeout_of(facts: FactIndex, peer: str) -> int:
 
 
 def is_ephemeral(facts: FactIndex, peer: str) -> bool:
-    """Say whether a peer is removed automatically when it has vanished."""
+    """Return whether a peer is removed automatically when it has vanished."""
     return timeout_of(facts, peer) > 0

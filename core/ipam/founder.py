@@ -1,19 +1,18 @@
-"""Lets a reinstalled first host give way to the ring of the network that it belonged to.
+"""Lets a reinstalled first host abandon its new ring and rejoin the ring of its former network.
 
-The first host is launched without peers. If it is reinstalled, and a container starts before another host has connected
-to it, it founds a second ring. It cannot wait for others, because it may really be the first. So it abandons that ring
-later, if all of this holds:
-
+The first host is launched without peers. If it is reinstalled, and a container starts before any peer has reconnected,
+it founds a second ring. It cannot wait for peers, because it may really be the first host. Instead it abandons that
+ring later, if all of these conditions hold:
 - It was launched without peers and without `--ipalloc-init` (`Config.may_give_way`), and founded the ring alone.
 - That was less than `WINDOW_MS` ago.
 - It has never shared the ring: no other host has joined it or was granted a part of it.
 - It reaches a host in a ring of the same range that has had several owners.
 
-A host that has kept its peer name may have founded the older ring alone, too. Then both have the same id, and the host
-only learns from its previous incarnation that parts of the ring belong to others.
+A host that has kept its peer name may also have founded the older ring alone. Both rings then have the same ID, and the
+host only learns from its previous incarnation that other hosts own parts of it.
 
-In both cases its leases stay, and are marked as provisional. Other hosts assign no address that is known to be in use.
-`core.attach.renumbering` replaces those that they had assigned already.
+In both cases its leases are kept and marked as provisional. Other hosts do not allocate addresses that are known to be
+in use, and `core.attach.renumbering` replaces those that they had already allocated.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ WINDOW_MS = 600_000
 
 
 class CatchesUp(Protocol):
-    """What this module must know of gossip."""
+    """This module's view of gossip."""
 
     has_caught_up: bool
 
@@ -58,7 +57,7 @@ class Founder(Component):
         self._seen: tuple[object, ...] = ()
 
     def facts_changed(self) -> None:
-        """Record a ring that was just founded, and give way when an older one is met. Cheap after the window."""
+        """Record a newly founded ring, and abandon it when an older one appears. Cheap once the window has closed."""
         context, bootstrap = self._context, self._allocator.bootstrap
         if bootstrap is None or bootstrap.ring is None:
             return
@@ -84,11 +83,11 @@ class Founder(Component):
                 self._meet(bootstrap)
 
     def timer(self, _name: str) -> None:
-        """Keep the ring for good."""
+        """Close the window, which makes the ring permanent."""
         self._close()
 
     def _meet(self, bootstrap: Bootstrap) -> None:
-        """Give way if an older ring is known, unless ours has been shared."""
+        """Switch to an older ring if one is known, unless this host's ring has been shared."""
         context, facts = self._context, self._context.facts
         if facts.adopted(context.me) and self._has_had_several_owners(bootstrap, bootstrap.names):
             self._give_way(bootstrap.names)

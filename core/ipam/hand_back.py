@@ -1,7 +1,8 @@
-"""Grants all free addresses of an ephemeral host to another host, when its machine shuts down.
+"""Returns the free addresses of an ephemeral host to another host when its machine shuts down.
 
-The allocator calls `start`, and `facts_changed` until the other host has claimed them. Unlike a reset (`decommission`)
-this changes nothing else: containers keep their addresses, and the host stays in the ring, so it can return.
+The allocator calls `start`, and then `facts_changed` until the other host has claimed them. Unlike a reset
+(`decommission`), this changes nothing else: containers keep their addresses, and the host stays in the ring so that it
+can come back.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ CONFIRM_MS = 5_000
 
 
 class HandBacks:
-    """The hand-back that is under way, if any."""
+    """The hand-back that is in progress, if any."""
 
     def __init__(self, context: Context, membership: RingMembership, space: Space) -> None:
         self._context = context

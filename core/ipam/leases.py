@@ -1,13 +1,14 @@
-"""The leases of this host (`Leases`): which container has which address. And those of all others (`RemoteLeases`).
+"""The address leases of this host's containers (`Leases`) and of all other hosts (`RemoteLeases`).
 
-`Leases` is a view of our own `ip/…` facts, and their only writer. All of IPAM reads it; it is kept up to date step by
-step and reads the facts again only if something else has changed them. An address is leased to one ident at most.
-Leases do not depend on who owns the range: if another host takes the range over, the container keeps its address.
+`Leases` is an incrementally updated view of this host's `ip/…` facts, and their only writer. An ident is the holder of
+a lease, usually a container ID; an address is leased to at most one. Leases are independent of range ownership: if
+another host takes over the range, the container keeps its address.
 
-`RemoteLeases` keeps this host from assigning an address that is in use elsewhere. A host may have leases in ranges that
-it does not own: its range was taken over while it was alive, or it was launched with another range or in another ring,
-and its containers kept their addresses. Leases of removed peers do not count. But an ephemeral host is removed without
-anybody's word that it is dead, so its last leases are `doubtful`: they are assigned only when nothing else is free.
+`RemoteLeases` prevents this host from allocating an address that is in use elsewhere. A host can have leases in ranges
+that it does not own, if its range was taken over while it was alive, or if it was relaunched with another range or ring
+while its containers kept running. Leases of removed peers are ignored. However, an ephemeral host is removed on a
+timeout, without confirmation that it is dead, so its last leases are `doubtful`: they are allocated only when nothing
+else is free.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ class Leases:
             self._note_change(address)
 
     def is_reserved(self, address: Address) -> bool:
-        """Say whether an address is kept for a request."""
+        """Return whether an address is kept for a request."""
         return address in self._reserved
 
     def count(self, lo: int, hi: int) -> int:
@@ -117,13 +118,13 @@ class Leases:
         return self._context.facts.get(self._context.me, address_key(ident, address), AddressRecord)
 
     def set_reason(self, ident: str, cidr: Cidr, why: Reason) -> None:
-        """Change the reason of a lease, but not its time."""
+        """Change the reason of a lease without changing its timestamp."""
         record = self.record(ident, cidr.address)
         assert record is not None, f"{ident} holds {cidr}"
         is_read = self._version == self._context.facts.version_of_ours(AddressRecord)
         self._context.write(put(address_key(ident, cidr.address), replace(record, why=why)))
         if is_read:
-            # No address has changed hands, so there is nothing to read again.
+            # The holders are unchanged, so the view need not be reloaded.
             self._version = self._context.facts.version_of_ours(AddressRecord)
 
     def drop(self, ident: str, address: Address) -> None:
@@ -165,7 +166,7 @@ class Leases:
 
 
 def is_ident(text: str) -> bool:
-    """Say whether a text can be the ident of a lease."""
+    """Return whether a string is a valid ident for a lease."""
     return 0 < len(text.encode("utf-8", "surrogatepass")) <= IDENT_SIZE_MAX and "\0" not in text
 
 
@@ -188,7 +189,7 @@ class RemoteLeases:
 
     @property
     def version(self) -> int:
-        """Rises whenever the leases of other hosts change."""
+        """Incremented whenever the leases of other hosts change."""
         self._catch_up()
         return self._version
 

@@ -1,7 +1,7 @@
-"""Codes for what keeps a request for addresses pending; people also get a sentence.
+"""Machine-readable reasons why an address request is pending.
 
-The report of the agent contains the values of `Obstacle`. The proxy for Docker is a separate process, which reads them
-with `obstacle_of` and decides by them whether to go on waiting.
+The values of `Obstacle` appear in the agent's report. The Docker proxy, a separate process, reads them to decide
+whether to keep waiting.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ from __future__ import annotations
 from enum import Enum
 
 RANGE_FULL_HINT = "free some or use another subnet"
-"""End of the sentence for `Obstacle.FULL`. A proxy of version 0.1.0 decides by it and may run with this agent."""
+"""The end of the message for `Obstacle.FULL`. A proxy of version 0.1.0 matches this text, so it must not change."""
 
 
 class Obstacle(Enum):
-    """Why a request has not been answered yet."""
+    """Why a request is still pending."""
 
     NONE = ""
     """No reason is known."""
@@ -22,11 +22,11 @@ class Obstacle(Enum):
     NO_RING = "no-ring"
     """The hosts have not agreed yet among whom the address range is divided."""
     DISAGREED = "disagreed"
-    """The hosts cannot agree on that until somebody launches some of them anew; an alarm says which."""
+    """The hosts cannot agree on the division until some are relaunched; an alarm names them."""
     PROBING = "probing"
     """The network is being probed for devices that use the address."""
     ASKED = "asked"
-    """Another host was asked to grant space, or will be in a moment."""
+    """Space has been requested from another host, or is about to be."""
     UNOWNED = "unowned"
     """The address was granted to another host, and its owner is not known here."""
     UNREACHABLE = "unreachable"

@@ -1,6 +1,6 @@
-"""The names of peers in messages for people: the nickname if only one peer has it, else the unique peer name.
+"""Formats peers for messages: by nickname if that is unique, and otherwise by peer name.
 
-Whatever is shown can be typed in a command, because `weave rmpeer` accepts both.
+`weave rmpeer` accepts both forms, so the output can be pasted into a command.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from core.types import PeerName
 SHOWN_MAX = 10
 """Peers that one message names."""
 TYPED_MAX = 100
-"""Peers in a command that people are to type. The limit is higher, as such a command usually needs all of them."""
+"""The limit of peers in a suggested command. It is higher, because such a command usually needs all of them."""
 
 
 class PeerLabels:
-    """Names for people. Nicknames are counted again only when a peer's own record has changed."""
+    """The display names of peers. The nickname counts are cached until a `PeerRecord` changes."""
 
     def __init__(self, context: Context) -> None:
         self._facts = context.facts
@@ -32,13 +32,13 @@ class PeerLabels:
         return "" if record is None else record.nickname
 
     def of(self, peer: str) -> str:
-        """Return the name of a peer for people."""
+        """Return a peer's display name."""
         self._load()
         nickname = self.nickname(PeerName(peer))
         return nickname if self._counts.get(nickname) == 1 else peer
 
     def listed(self, peers: Iterable[str]) -> str:
-        """Return names of peers for a sentence; of many the first ones, and dots."""
+        """Return a comma-separated list of display names, truncated with an ellipsis."""
         return self._joined(tuple(peers), ", ", SHOWN_MAX)
 
     def typed(self, peers: Iterable[str]) -> str:

@@ -1,12 +1,11 @@
-"""Pending requests for addresses, and the search for the addresses that one of them wants.
+"""Pending address requests, and the search for addresses that satisfy them.
 
-The allocator keeps a `PendingAllocation` for each request and calls `AddressFinder.look` whenever something may have
-changed. The search returns the addresses, an error, or the ranges to request from other hosts. It never changes
-anything, so a request that is cancelled leaves nothing behind.
+The allocator keeps a `PendingAllocation` per request and calls `AddressFinder.look` whenever something may have
+changed. The search returns the addresses, an error, or the ranges to request from other hosts. It has no side effects,
+so a cancelled request needs no cleanup.
 
-`AllocationTimeouts` logs what old requests wait for, and refuses those that can never be served. Most requests are
-answered at once. The others wait for other hosts, which the client cannot see, so the log says it. Requests are refused
-if the network keeps this host out because another host has its name: they would wait for ever.
+`AllocationTimeouts` logs why slow requests are waiting, because the client cannot see that. It also rejects them if the
+network refuses this host because of a duplicate peer name, since they would otherwise wait forever.
 """
 
 from __future__ import annotations
@@ -45,13 +44,13 @@ class PendingAllocation:
     """A request that waits for addresses."""
 
     key: str
-    """Cancels the request."""
+    """Identifies the request, for cancellation."""
     ident: str
-    """Who gets the addresses."""
+    """The future holder of the leases."""
     wants: tuple[Subnet | Cidr, ...]
-    """A subnet stands for any address in it, a CIDR for that one address."""
+    """A subnet requests any address in it, and a CIDR requests that specific address."""
     callback: Callback
-    """Called once, with the addresses in the order of `wants`, or with an error for people."""
+    """Called once, with the addresses in the order of `wants`, or with an error for users."""
     why: Reason
     """Recorded with each address."""
     is_in_use: bool = False
@@ -61,7 +60,7 @@ class PendingAllocation:
 
     @property
     def is_claim(self) -> bool:
-        """Say whether particular addresses are wanted."""
+        """Return whether particular addresses are wanted."""
         return any(isinstance(want, Cidr) for want in self.wants)
 
 
@@ -78,7 +77,7 @@ class AllocationFailed:
     """The request can never be satisfied."""
 
     why: str
-    """For people."""
+    """For display."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,9 +85,9 @@ class Delay:
     """Why a request is still pending."""
 
     obstacle: Obstacle
-    """For programs."""
+    """The machine-readable reason."""
     why: str
-    """For people, with what to do; empty when there is nothing to say."""
+    """The message, with advice; empty if no reason is known."""
 
 
 NO_DELAY = Delay(Obstacle.NONE, "")
@@ -176,7 +175,7 @@ class AddressFinder:
             return AddressesFound((Cidr(address, subnet.prefix),))
         key = (*hosts, False)
         delay = self._shortage(subnet, key)
-        # An address that a stopped container asks for is given only when no other host has granted any.
+        # A stopped container's static address is used only if no other host can grant space.
         address = None if delay.obstacle is Obstacle.ASKED else self._space.lowest_free(*hosts, used)
         if address is None and (delay.obstacle is Obstacle.FULL or self._space.has_only_possibly_used(*hosts)):
             address = self._space.lowest_possibly_used(*hosts, used)
@@ -198,7 +197,7 @@ class AddressFinder:
             )
         owner = self._ring.view().owner_at(address)
         if owner == WEAVE_NET:
-            # Whoever inherits the address later sees our lease, and does not allocate it.
+            # The host that later inherits the address sees this lease, and does not allocate it.
             why = f"address {text} belongs to {WEAVE_NET}: {STILL_ON_WEAVE_NET}"
             return AddressesFound((cidr,)) if is_in_use else AllocationFailed(why)
         key = (address, Address(address + 1), True)

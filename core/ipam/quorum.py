@@ -1,12 +1,11 @@
-"""Which peers must agree before the addresses of dead peers are taken over.
+"""Computes which peers must agree before the addresses of dead peers are taken over.
 
-`takeover` asks these peers, and `takeover_votes` checks on each of them that it was asked for the right set. All peers
-that may own addresses have to agree: those known here, those that a ring claim names as an owner, and those among which
-the ring was first divided. Not asked are the peers that are being removed, and those removed earlier that have written
-nothing since.
+`takeover` requests their votes, and `takeover_votes` verifies the set on each voter. Every peer that may own addresses
+must agree: all known peers, all owners named in ring claims, and all members of the initial division. The peers being
+removed are excluded, as are previously removed peers that have published nothing since.
 
-The set follows from facts alone, so hosts with the same facts compute the same set. The ballot of a takeover is a hash
-of it, by which hosts find out whether they agree.
+The set depends only on facts, so hosts with the same facts compute the same set. A takeover's ballot is a hash of it,
+which lets hosts detect disagreement.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from core.facts.types import NOBODY, RingClaim, SeedAccepted
 from core.types import PeerName
 
 TARGETS_MAX = 512
-"""Peers in a takeover that waits: so many names and numbers fit into a fact."""
+"""The limit of targets in a takeover without a timeout, so that its record fits into a fact."""
 
 
 def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName, ...]:
@@ -36,7 +35,7 @@ def required_voters(context: Context, targets: Iterable[str]) -> tuple[PeerName,
 
 
 def waits_indefinitely(context: Context, targets: Collection[str]) -> bool:
-    """Say whether a takeover that begins now waits for absent hosts without a time limit.
+    """Return whether a takeover that begins now waits for absent hosts without a time limit.
 
     It does in a large network, whose hosts are never all there at once. Safety does not depend on the majority: it only
     keeps a host that is cut off from starting a second takeover beside that of the others.

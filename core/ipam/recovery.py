@@ -1,8 +1,8 @@
-"""Restores ring, ranges and leases of this host after the loss of its disk, from the streams that other hosts hold.
+"""Restores this host's ring, ranges and leases after it has lost its disk, from the streams that its peers hold.
 
-The allocator calls this when the host is in sync. The functions write the facts of previous incarnations
-again in the present stream, before these are forgotten: ranges that the host owned or had granted, in any ring, and
-leases of containers. The host also returns to the ring in which it was, unless it was reset.
+The allocator calls this once the host is in sync. The functions copy the facts of previous incarnations into the
+current stream before the old streams are dropped: the ranges that the host owned or granted, in any ring, and its
+containers' leases. The host also rejoins its former ring, unless it was reset.
 """
 
 from __future__ import annotations

@@ -1,23 +1,23 @@
-"""Which host owns which addresses: a view computed from the ring claims of all hosts.
+"""The ring: which host owns which address ranges, computed from the claims of all hosts.
 
-`Ring.view` reads the claims from the fact index and returns a `RingView`, which answers who owns an address or a range.
-It is called whenever somebody needs an owner, and does work only if claims have changed.
+`Ring.view` reads the claims from the fact index and returns a `RingView`, which looks up the owner of an address or
+range. The view is updated only when claims have changed.
 
-An address belongs to the owner that the highest claim for it names. Claims are compared by generation, epoch and owner,
-in this order. Only the owner writes the next epoch, and no host ever lowers a claim in its own stream, so a host that
-has granted an address to another never takes itself for the owner again, whatever it has or has not heard. Two claims
-with equal generation and epoch but different owners are a conflict (two hosts made the same takeover). It is no error:
-the higher name wins, and the status shows it.
+An address belongs to the owner named in the highest claim that covers it. Claims are ordered by generation, epoch and
+owner. Only the owner writes the next epoch, and no host ever lowers a claim in its own stream, so a host that has
+granted an address never considers itself the owner again, whichever streams it has received. Two claims with the same
+generation and epoch but different owners are a conflict, caused by two concurrent takeovers. The higher name wins, and
+the status reports it.
 
-A host that grants a range keeps its claim for ever, as a record that the range is no longer its own. Streams arrive one
-by one, so a reader may see the receiver's next grant before it sees who the receiver was. Old grants may be merged into
-a single claim to `NOBODY`, see `space`.
+A host that grants a range keeps that claim forever, as a record that it no longer owns the range. Streams arrive
+independently, so a reader may see the recipient's next grant before it sees who the recipient was. Old grants may be
+compacted into a single claim for `NOBODY`; see `space`.
 
-The initial division of the universe needs no claims. It follows from the names on which the hosts agreed (see
-`bootstrap`), and has generation 0 and epoch 0.
+The initial division needs no claims. It follows from the seed names (see `bootstrap`), and has generation 0 and epoch
+0.
 
-Source: research §3.3. Ranges are half-open intervals, not tokens as in Weave Net, where the end of a range depends on
-streams that may not have arrived.
+Ranges are half-open intervals rather than Weave Net's tokens, because the end of a token's range depends on streams
+that may not have arrived.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ Rank = tuple[int, int, str]
 WrittenClaim = tuple[PeerName, RingClaim]
 """The writer of a claim, and the claim."""
 ClaimPart = tuple[int, int, RingClaim]
-"""A range, and which claim of one writer counts in it."""
+"""A range, and the claim of one writer that is effective in it."""
 RANK_MAX = 1 << 62
 """Claims with a higher generation or epoch are ignored: no honest host gets that far."""
 
@@ -52,9 +52,9 @@ class OwnedRange:
     lo: Address
     hi: Address
     generation: int
-    """Raised by takeovers only."""
+    """Incremented only by takeovers."""
     epoch: int
-    """Raised by the owner."""
+    """Incremented by the owner."""
     owner: PeerName
 
     @property
@@ -89,7 +89,7 @@ class RingView:
         self._cached_runs: tuple[OwnedRange, ...] | None = None
         self._cached_conflicts: tuple[Conflict, ...] | None = None
         self.version = 0
-        """Rises with every change."""
+        """Incremented with every change."""
         for lo, hi, owner in division:
             self._layers.add(lo, hi, Layer((0, 0, owner), ("",), None))
         by_writer: dict[PeerName, list[RingClaim]] = {}
@@ -282,7 +282,7 @@ class Ring:
 
 
 def is_sound(claim: RingClaim, universe: Universe) -> bool:
-    """Say whether a claim fits this universe; others are ignored."""
+    """Return whether a claim is valid for this universe. Invalid claims are ignored."""
     return (
         universe.within(claim.lo, claim.hi)
         and 0 <= claim.generation < RANK_MAX
@@ -305,9 +305,10 @@ def _claim_order(claim: RingClaim) -> tuple[int, int, str]:
 
 
 def _parts_of(claims: tuple[RingClaim, ...]) -> list[ClaimPart]:
-    """Return the ranges in which each claim of one writer counts, disjoint.
+    """Return the disjoint ranges in which each claim of one writer is effective.
 
-    Claims of honest writers are disjoint already. Those of others could all overlap, and each would be one more layer.
+    A well-behaved writer's claims are already disjoint. A malicious writer's could all overlap, and each would add a
+    layer.
     """
     parts: list[ClaimPart] = sorted(((claim.lo, claim.hi, claim) for claim in claims), key=_bounds)
     if all(one[1] <= other[0] for one, other in pairwise(parts)):

@@ -1,10 +1,9 @@
-"""Which hosts allocate from our ring, and which from another range or ring.
+"""Tracks which hosts allocate from this host's ring, and detects a split into several rings or ranges.
 
-Hosts may have been launched with different `--ipalloc-range` or `--ipalloc-init`. Each host publishes its range and its
-ring in one fact. From these facts this module computes who is elsewhere: hosts with another range or none, or in
-another ring. A host asks none of them for addresses and grants none to them. It also assigns no address that a host
-elsewhere is known to use. Connections do not depend on any of this. When the hosts are split, `alarm` tells the
-operator which host is on which side, and what to do.
+Hosts may have been launched with different `--ipalloc-range` or `--ipalloc-init`. Each host publishes its range and
+ring in one fact. A host neither requests space from nor grants space to hosts with another ring, another range or no
+range, and it does not allocate addresses that they are known to use. Connections are not affected. During a split,
+`alarm` reports which host is on which side, and how to recover.
 """
 
 from __future__ import annotations
@@ -38,19 +37,19 @@ class RingMembership:
         """The host is being reset, so it publishes no ring any more."""
 
     def publish(self) -> None:
-        """Publish our range and ring, unless the fact says so already. Cheap."""
+        """Publish this host's range and ring if they have changed. Cheap."""
         record = HomeRecord(self._universe, self.ring)
         if not self.is_withdrawn and self._context.facts.get(self._context.me, home_key(), HomeRecord) != record:
             self._context.write(put(home_key(), record))
 
     def withdraw(self) -> None:
-        """Delete the fact that says which ring we are in."""
+        """Delete this host's ring membership fact."""
         self.is_withdrawn = True
         if self._context.facts.get(self._context.me, home_key(), HomeRecord) is not None:
             self._context.write(gone(home_key(), HomeRecord))
 
     def is_on_other_ring(self, peer: PeerName) -> bool:
-        """Say whether a peer has another range, none, or another ring."""
+        """Return whether a peer has another range, none, or another ring."""
         record = self._context.facts.get(peer, home_key(), HomeRecord)
         return record is not None and self._is_other_ring(record)
 
@@ -88,7 +87,7 @@ class RingMembership:
         return sum(1 for _, _, record in every if (record.universe, record.ring) == (self._universe, ring))
 
     def alarm(self) -> str:
-        """Describe the sides of a split, and say what to do; empty when all hosts share one ring."""
+        """Return an alarm that describes the sides of a split and the remedy; empty if all hosts share one ring."""
         peers_on_other_rings = self.peers_on_other_rings()
         if not peers_on_other_rings:
             return ""
@@ -97,7 +96,7 @@ class RingMembership:
         for peer, record in peers_on_other_rings.items():
             sides.setdefault((record.universe, record.ring), []).append(peer)
         labels = PeerLabels(self._context)
-        # The order is the same on all hosts, so that people recognise the message.
+        # The order is the same on all hosts, so that operators recognise the message.
         texts = [
             f"{labels.listed(peers)} {'have' if len(peers) > 1 else 'has'} {universe}"
             f"{self._division(labels, universe, ring)}"
@@ -153,7 +152,7 @@ class RingMembership:
 
 
 def publish_no_ring(context: Context) -> None:
-    """Publish that this host allocates no addresses, unless the fact says so already."""
+    """Publish that this host allocates no addresses, unless that is already published."""
     record = HomeRecord("", "")
     if context.facts.get(context.me, home_key(), HomeRecord) != record:
         context.write(put(home_key(), record))

@@ -1,17 +1,15 @@
-"""The ranges of the ring that this host owns: which of their addresses are free, and grants of ranges to other hosts.
+"""The address ranges that this host owns: finds free addresses in them, and grants ranges to other hosts.
 
-The allocator takes free addresses from here. It reads the view of the ring, our leases and those of other hosts, and
-writes the ring claims in our own fact stream. These are disjoint and of two sorts: claims for ourselves, with a hint of
-how much is free, and grants, which name another host as the owner. Invariants:
+It reads the ring view and the local and remote leases, and writes this host's ring claims. These are disjoint, and are
+of two kinds: claims for this host, with a hint of the free space, and grants, which name another owner. Invariants:
+- A new claim never ranks lower at any address than an earlier claim of this host: `_restate` takes the pointwise
+  maximum.
+- An address is used only if the view assigns it to this host and none of this host's grants ranks as high as that
+  claim. A grant is therefore irrevocable, whichever streams have been received.
 
-- A new claim never ranks lower at an address than an earlier claim of ours did: `_restate` takes the maximum at each.
-- We use an address only if the view says that it is ours, and no grant of ours ranks as high as that claim. So what we
-  have granted stays granted, whichever streams we have seen.
-
-The host that receives a range claims it again in its own stream, merged with adjacent ranges, so in the end the claims
-of every owner are in its own stream. Grants that higher claims of others have replaced may be merged into one grant to
-nobody. That still forbids us what we had granted, and it changes nobody's view, because it ranks lower than the claims
-of the owners.
+The recipient of a range claims it again in its own stream, merged with adjacent ranges, so eventually every owner's
+claims are in its own stream. Grants that higher claims have superseded may be compacted into one grant to `NOBODY`.
+That still excludes this host from the range, and changes no other view, because it ranks below the owners' claims.
 """
 
 from __future__ import annotations
@@ -33,11 +31,11 @@ from crdt.fact import size_of
 from crdt.intervals import IntervalMap
 
 CLAIMS_TIDY = 128
-"""From this many claims of ours on, grants are merged; with fewer it is not worth writing a fact."""
+"""The number of own claims at which grants are compacted. Below it, compaction is not worth a write."""
 ASSERT_STEP = 2
 """Epochs from a grant to the receiver's own claim: one is enough to win, one leaves room for the merged grant."""
 HINT_STEP = 2
-"""Powers of two by which free space must change before its hint is corrected. To become full, or not, always counts."""
+"""The change in log2 of the free space that updates a hint. Becoming full, or no longer full, always updates it."""
 
 _NO_FLOOR = (RANK_MAX, RANK_MAX)
 
@@ -83,7 +81,7 @@ class Space:
         return self._ring.view().shares()
 
     def owns(self, address: Address) -> bool:
-        """Say whether this host may assign an address."""
+        """Return whether this host may assign an address."""
         return any(self._ranges_in(address, address + 1))
 
     def free_runs(self, lo: int, hi: int) -> Iterator[Range]:
@@ -132,7 +130,7 @@ class Space:
         return next((at for at in doubtful if at not in without and self.free_count(at, at + 1)), None)
 
     def has_only_possibly_used(self, lo: int, hi: int) -> bool:
-        """Say whether all addresses in `[lo, hi)` that no host uses are doubtful, whichever host owns them."""
+        """Return whether all addresses in `[lo, hi)` that no host uses are doubtful, whichever host owns them."""
         doubtful = self._remote_leases.doubtful(lo, hi)
         if not doubtful:
             return False
@@ -153,7 +151,7 @@ class Space:
         return next((peer for _, peer in self._remote_leases.between(address, address + 1)), None)
 
     def has_pending_grant(self, peer: PeerName, lo: int, hi: int) -> bool:
-        """Say whether the peer has yet to claim something in `[lo, hi)` that we granted to it."""
+        """Return whether the peer has yet to claim something in `[lo, hi)` that we granted to it."""
         return any(grant.owner == peer and grant.lo < hi and lo < grant.hi for grant in self.pending_grants())
 
     def pending_grants(self) -> Iterator[RingClaim]:
@@ -231,7 +229,7 @@ class Space:
         self._restate(self._within_room(additions))
 
     def _within_room(self, additions: Iterable[Addition]) -> Iterator[Addition]:
-        """Yield the additions that fit into our stream, since others can cut our ranges into any number of pieces."""
+        """Yield the additions that fit into this host's stream, because peers can fragment its ranges arbitrarily."""
         left = self._context.room
         for lo, hi, (generation, epoch, owner, why, at) in additions:
             claim = RingClaim(lo, hi, generation, epoch, owner, 0, why, -at)
@@ -308,9 +306,9 @@ class Space:
                 yield run.lo, run.hi, statement
 
     def _first_claims(self, ranges: Iterable[OwnedRange]) -> Iterator[Addition]:
-        """Yield claims to parts of the initial division that have become much fuller.
+        """Yield claims to parts of the initial division whose free space has shrunk considerably.
 
-        Other hosts take a part without a claim for empty.
+        Other hosts assume that a part without a claim is entirely free.
         """
         for run in ranges:
             if run.rank[:2] != (0, 0):
@@ -431,7 +429,7 @@ def _neighbours(runs: Iterable[OwnedRange]) -> list[list[OwnedRange]]:
 
 
 def _is_claimed(own: tuple[RingClaim, ...], run: OwnedRange) -> bool:
-    """Say whether our claims, ascending and disjoint, cover a run with its rank."""
+    """Return whether our claims, ascending and disjoint, cover a run with its rank."""
     size = 0
     for index in range(max(bisect_right(own, int(run.lo), key=_claim_lo) - 1, 0), len(own)):
         claim = own[index]

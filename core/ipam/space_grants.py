@@ -1,10 +1,10 @@
-"""Grants free address space of this host to others that ask for it, or says why not.
+"""Serves other hosts' requests for address space.
 
-The allocator calls `answer` for each `SpaceAsk` of another host. A grant is a fact, which the other host sees and
-claims; only a refusal is sent as a message.
+The allocator calls `answer` for each `SpaceAsk`. A grant is published as a fact, which the requester then claims; only
+a refusal is sent as a message.
 
-Grants are sized by need, because a host may vanish with all that it owns. A host first gets a small block. Each time it
-asks again it gets twice as much as it owns, so a busy host asks only a few times.
+Grants are sized by demand, because a host may disappear with everything that it owns. A host first gets a small block,
+and then twice what it already owns with each request, so a busy host needs only a few requests.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ GROWTH = 2
 
 
 class SpaceGrants:
-    """Decides what other hosts get."""
+    """Chooses the ranges to grant."""
 
     def __init__(self, context: Context, ring: Ring, membership: RingMembership, space: Space, leases: Leases) -> None:
         self._context = context
@@ -37,11 +37,11 @@ class SpaceGrants:
         self._leases = leases
 
     def answer(self, asker: PeerName, request: SpaceAsk) -> str:
-        """Grant some of our free space to the asker. Return why not; empty when a grant was made, or none is needed.
+        """Grant free space to a peer. Return the reason for a refusal; empty if a grant was made or none is needed.
 
-        The request names the asker's ring, because it may arrive before the asker's facts. An asker that has not yet
-        claimed an earlier grant gets no second one: the first is on its way. An asker that wants an address which is
-        not ours has old facts and will learn the owner from newer ones, so it gets no answer.
+        The request names the peer's ring, because it may arrive before the peer's facts. A peer with an unclaimed grant
+        gets no second one, because the first is still in transit. A request for an address that this host does not own
+        is ignored: the peer's facts are stale, and it will learn the owner from newer ones.
         """
         if self._membership.is_on_other_ring(asker) or request.ring not in ("", self._ring.ring_id):
             return "you share another range, or in another way"
@@ -74,7 +74,7 @@ class SpaceGrants:
         return ""
 
     def _spare_runs(self, lo: Address, hi: Address) -> list[Range]:
-        """Return the free ranges to grant from. Addresses that somebody may want, or may still use, come last."""
+        """Return the free ranges to grant from. Static addresses, and addresses that may still be in use, come last."""
         space = self._space
         runs = list(space.preferred_runs(lo, hi, self._leases.named)) or list(space.preferred_runs(lo, hi))
         return runs or (list(space.free_runs(lo, hi)) if space.has_only_possibly_used(lo, hi) else [])

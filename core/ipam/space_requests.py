@@ -1,14 +1,15 @@
-"""Requests address space from other hosts, one owner after the other, until one grants some.
+"""Requests address space from other hosts, trying one owner after another until one grants some.
 
 The allocator calls `keep` with the ranges that its pending requests need. This module sends a `SpaceAsk` to the owner
-that seems to have the most free addresses. If that refuses, or is silent for `SILENCE_MS`, it tries the next one. When
-all have refused, the request rests. A new round starts after `REST_MS`, or earlier if the ring or reachability changes.
-In a large network it draws the owner, weighted by free addresses, because hundreds of new hosts may ask at once.
+that appears to have the most free addresses. If that owner refuses, or does not respond within `SILENCE_MS`, the next
+one is tried. When all have refused, the request backs off for `REST_MS`, or until the ring or reachability changes. In
+a large network the owner is chosen at random, weighted by free space, because hundreds of new hosts may send requests
+at once.
 
-A host that has just vanished counts as reachable for a minute. So in a small network the owners to which this host has
-a connection come first. And while other owners are left, one that does not answer within `PROMPT_MS` is put last.
+A host that has just failed still counts as reachable for a minute. In a small network, directly connected owners are
+therefore tried first, and an owner that does not respond within `PROMPT_MS` moves to the end of the queue.
 
-A grant arrives as a fact, not as an answer to the message; the allocator then no longer needs the range.
+A grant arrives as a fact rather than as a response; the allocator then stops requesting the range.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ from core.types import Address, PeerName
 
 TIMER = "ipam/ask"
 SILENCE_MS = 10_000
-"""Request and grant must each cross the mesh and be written to a disk. Weave Net waited for ever."""
+"""Request and grant must each cross the mesh and be written to a disk. Weave Net waited forever."""
 PROMPT_MS = 1_000
 """A host that is up normally answers within this time. If it is only slow, two hosts grant a block."""
 REST_MS = 15_000
-"""Ask again after this time, because an owner may release addresses without telling anybody."""
+"""The backoff between rounds. Polling is needed, because an owner may release addresses without updating its hint."""
 AGAIN_MS = 500
 """Pause after a grant: our claim to it must reach the grantor before that grants more."""
 CLAIM_ROUNDS_MAX = 5
@@ -166,7 +167,7 @@ class SpaceRequests:
         return None if request is None else request.donor
 
     def is_on_other_ring(self, owner: PeerName) -> bool:
-        """Say whether an owner cannot be asked because it has moved to another ring."""
+        """Return whether an owner cannot be asked because it has moved to another ring."""
         return self._membership.is_on_other_ring(owner)
 
     def void_grant(self, address: Address) -> tuple[PeerName | None, PeerName | None]:

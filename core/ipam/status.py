@@ -1,6 +1,6 @@
-"""The status of IPAM as data, for `weave status ipam`, `weave report`, metrics and views of the past.
+"""The status of IPAM, for `weave status ipam`, `weave report`, the metrics and views of the history.
 
-`describe` computes it from facts and from the parts of the allocator, and changes nothing. Other modules format it.
+`describe` computes it from the facts and the allocator's components, without side effects. Other modules format it.
 """
 
 from __future__ import annotations
@@ -68,9 +68,9 @@ class EntryStatus:
     is_known: bool
     """Whether this host holds facts of that peer."""
     generation: int
-    """Raised by takeovers only."""
+    """Incremented only by takeovers."""
     epoch: int
-    """Raised by the owner."""
+    """Incremented by the owner."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +83,9 @@ class PendingStatus:
     is_claim: bool
     """Whether particular addresses are wanted."""
     why: str
-    """What it waits for and what to do, for people."""
+    """The message that explains the delay, with advice."""
     obstacle: Obstacle = Obstacle.NONE
-    """What it waits for, for programs."""
+    """The machine-readable reason."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,9 +160,9 @@ class IpamStatus:
     is_removing: bool
     """A host is removing peers, see `alarms`; until that is over, requests for addresses may wait."""
     alarms: tuple[str, ...]
-    """What the operator must settle, and what to know about removed peers, one line each."""
+    """Problems that need the operator, and notices about removed peers, one line each."""
     warnings: tuple[str, ...] = ()
-    """What may pass by itself or become a problem later, for the doctor; one line each, with what to do."""
+    """Problems for `weave doctor` that may be transient or may get worse, one line each, with advice."""
 
 
 def describe(
@@ -338,7 +338,7 @@ def _pending(allocation: PendingAllocation, delay: Delay) -> PendingStatus:
 def _conflicts(
     context: Context, labels: PeerLabels, view: RingView | None
 ) -> list[tuple[tuple[Address, Address], str]]:
-    """Return all conflicts: the range, and a line for people."""
+    """Return all conflicts: the range, and a line for users."""
     dead = removed_peers(context)
     lines = []
     for conflict in () if view is None else view.conflicts:
@@ -383,7 +383,7 @@ def _removal_text(labels: PeerLabels, peer: PeerName, taker: PeerName, record: R
 
 
 def _removals(context: Context, labels: PeerLabels, takeover: Takeover | None) -> list[str]:
-    """Return a line for each takeover under way. The removal of ephemeral hosts is routine, and no alarm."""
+    """Return a line for each takeover in progress. The removal of ephemeral hosts is routine, and no alarm."""
     lines = []
     for taker, record in sorted(takeovers(context).items()):
         if record.attempts and all(is_ephemeral(context.facts, target) for target in record.targets):

@@ -1,32 +1,32 @@
-"""Takes over the addresses of dead peers (`weave rmpeer`), after all hosts that may own addresses have agreed.
+"""Takes over the address ranges of dead peers (`weave rmpeer`), once every host that may own addresses has agreed.
 
-`remove` starts a takeover, `step` continues it whenever facts have changed, and timers end it. It writes ring claims.
+`remove` starts a takeover, `step` advances it whenever facts have changed, and timers end it.
 
-By `weave rmpeer` the operator declares that peers are dead. The remover claims their ranges with the next generation,
-which outranks anything that those peers can write. Before that, it publishes a `TakeoverRecord`, which asks all other
-hosts for a fence (see `takeover_votes`). When it has all fences, and all facts of the dead peers that the other hosts
-hold, it knows every range that the dead peers granted to a living host. These ranges stay with their owners. A removed
-peer that comes back learns of the takeover and stops assigning addresses. Addresses that its containers still use are
-not assigned again, see `space`.
+With `weave rmpeer`, the operator declares peers dead. The remover first publishes a `TakeoverRecord`, which requests a
+fence from every other host (see `takeover_votes`). Once it has all fences, and all facts of the dead peers that the
+other hosts hold, it knows every range that the dead peers granted to a live host; those ranges stay with their owners.
+It claims the rest with the next generation, which outranks anything that the dead peers can write. A removed peer that
+comes back learns of the takeover and stops allocating. Addresses that its containers still use are not allocated again;
+see `space`.
 
 Rules:
-
-- If a target turns out to be alive, the takeover ends and nothing is changed.
-- A host runs one takeover at a time. Others wait for its end, as long as it has a client who waits for the answer.
-- If two hosts remove the same peer, the one with the lower name continues, and the other one gives up.
-- Without `force`, the takeover ends with nothing changed if any host does not answer within `ANSWER_MS`.
-- In a large network it waits instead, until each host has answered once (`TakeoverRecord.attempts`). Peers that die
-  meanwhile cannot answer, so they join it as targets, and other hosts begin no takeover. Each target leaves it when it
-  is removed or back. After a restart all hosts are asked again: their fences may have passed to another remover.
+- If a target turns out to be alive, the takeover is aborted without changes.
+- A host runs one takeover at a time. Further requests are queued while a client is waiting for the current one.
+- If two hosts remove the same peer, the one with the lower name continues and the other aborts.
+- Without `force`, the takeover is aborted if any host does not respond within `ANSWER_MS`.
+- In a large network it has no timeout, and waits until each host has responded once (`TakeoverRecord.attempts`). Peers
+  that die in the meantime cannot respond, so they are added as targets, and other hosts start no takeover. A target is
+  dropped once it is removed or comes back. After a restart all hosts are queried again, because their fences may have
+  passed to another remover.
 - The takeover of ephemeral hosts (`core.membership.ephemeral_hosts`) waits in the same way, in a network of any size. A
-  target that has joined it only because it cannot answer is held until its own timeout is over.
-- With `force`, it goes on after `FORCE_MS` without the missing hosts. This is the operator's risk: addresses that the
-  dead peers granted to a missing host may be assigned twice.
+  target that was added only because it cannot respond is held until its own timeout expires.
+- With `force`, it proceeds after `FORCE_MS` without the missing hosts. The operator accepts the risk that addresses
+  which the dead peers granted to a missing host are allocated twice.
 
-Limit: a host is not asked if none of the asked hosts knows it, or if they take it for dead since an earlier removal.
-Addresses that the dead peers granted to such a host may be assigned twice, and are then shown as a conflict.
+Limitation: a host is not queried if no voter knows it, or if the voters consider it dead after an earlier removal.
+Addresses that the dead peers granted to such a host may be allocated twice, and are then reported as a conflict.
 
-Source: research §3.4. Weave Net's `rmpeer` relies on the view of one peer, and is documented as unsafe.
+Weave Net's `rmpeer` relies on a single peer's view, and is documented as unsafe.
 """
 
 from __future__ import annotations
@@ -61,9 +61,9 @@ SILENT_BACK_MS = 120_000
 """The same in a takeover without a time limit, for a target that has written nothing since it was named. The hosts that
 are waited for hold their old links to dead peers for a minute after they start."""
 FORCE_MS = 600_000
-"""How long a forced takeover waits for hosts that are only cut off for a while."""
+"""How long a forced takeover waits for hosts that may only be temporarily partitioned."""
 WAITING_MAX = 64
-"""Removals that may wait for the one that is under way."""
+"""Removals that may wait for the one that is in progress."""
 REMOVAL_SIZE = 4096
 """Bytes of our stream that must be free for each ephemeral target; it takes a tenth of that as a rule."""
 NONCE_BITS = 62
@@ -149,7 +149,7 @@ class Takeover:
         self.step()
 
     def cancel(self, request: RequestId) -> None:
-        """End a removal whose client has gone away, unless it is forced: that goes on by itself."""
+        """Abort a removal whose client has disconnected. A forced removal continues in the background."""
         self._waiting.pop(request, None)
         record = self._record()
         if request == self._request:
@@ -158,7 +158,7 @@ class Takeover:
                 self._withdraw(record, self._names, "")
 
     def spare(self, peers: Iterable[str], why: str) -> None:
-        """Take peers out of a takeover that has no time limit."""
+        """Drop these targets from a takeover that has no timeout."""
         record = self._record()
         if record is not None and record.attempts and (spared := [peer for peer in peers if peer in record.targets]):
             self._withdraw(record, spared, f"{self._called(spared)} {why}: nothing was removed")
@@ -175,7 +175,7 @@ class Takeover:
         if problem:
             self._withdraw(record, record.targets, problem)
         elif renewed and not record.force:
-            # It lives, though we may not know yet that it can be reached.
+            # The target is alive, although it may not be known to be reachable yet.
             self._context.mark("takeover.node-came-back")
             why = f"{self._called(renewed)} has registered as a new node: nothing was removed"
             self._withdraw(record, renewed, why)
@@ -188,7 +188,7 @@ class Takeover:
                 self._complete(record, group, ())
 
     def timer(self) -> None:
-        """Give up, go on in the background, or complete a forced takeover without the missing hosts."""
+        """Abort, continue in the background, or complete a forced takeover without the missing hosts."""
         record = self._record()
         if record is None:
             return
@@ -241,7 +241,7 @@ class Takeover:
     # Internal.
 
     def _let_others_in(self) -> None:
-        """Start the next removal if none is under way. Refuse those that wait if that could take minutes."""
+        """Start the next queued removal if none is in progress. Reject queued ones if the wait could take minutes."""
         while self._waiting and (self._record() is None or self._request is None):
             request = next(iter(self._waiting))
             names, force = self._waiting.pop(request)
@@ -251,7 +251,7 @@ class Takeover:
         return self._context.facts.get(self._context.me, takeover_key(), TakeoverRecord)
 
     def _obstacle(self, record: TakeoverRecord | None, peers: dict[str, str], *, force: bool) -> str:
-        """Return why a removal cannot begin beside the takeovers that are under way; empty if it can."""
+        """Return why a removal cannot begin beside the takeovers that are in progress; empty if it can."""
         if record is None:
             for taker, other in sorted(takeovers(self._context).items()):
                 if other.attempts and taker not in peers:
@@ -282,7 +282,7 @@ class Takeover:
         self._context.write(put(takeover_key(), replace(record, nonce=nonce, ballot=ballot)))
 
     def _note(self, targets: Iterable[str]) -> None:
-        """Remember what is known of new targets, to recognise signs of life."""
+        """Record the current state of new targets, to detect later that they are alive."""
         for target in targets:
             self._nodes[target] = self._node_of(target)
             self._positions[target] = position(self._context, PeerName(target))
@@ -314,11 +314,11 @@ class Takeover:
             self._withdraw(record, record.targets, "")
 
     def _problem(self, record: TakeoverRecord) -> str:
-        """Return why a takeover must not go on; empty while it may."""
+        """Return why a takeover must be aborted, or an empty string."""
         for taker, other in sorted(takeovers(self._context).items()):
             if taker < self._context.me and taker not in record.targets:
                 if record.attempts and other.attempts:
-                    # Each would wait for ever for the targets of the other.
+                    # Each would wait forever for the targets of the other.
                     return self._referral(taker, other, self._called(record.targets))
                 shared = [target for target in record.targets if target in other.targets]
                 if shared:
@@ -341,12 +341,12 @@ class Takeover:
         return glue.join(self._names.get(target) or self._labels.of(target) for target in targets)
 
     def _node_of(self, target: str) -> str:
-        """Return the identity that Kubernetes has given to a peer; empty if it has none."""
+        """Return a peer's Kubernetes node UID; empty if it has none."""
         record = self._context.facts.get(PeerName(target), node_key(), NodeRecord)
         return "" if record is None else record.uid
 
     def _is_doubtful(self, record: TakeoverRecord) -> bool:
-        """Say whether a target seems to be alive, and start the timer that will settle it."""
+        """Return whether a target seems to be alive, and start the timer that will settle it."""
         before, now_ms = self._back_since_ms, self._context.at.mono_ms
         self._back_since_ms = {target: before.get(target, now_ms) for target in self._back(record)}
         if bool(before) != bool(self._back_since_ms):
@@ -354,7 +354,7 @@ class Takeover:
         return bool(self._back_since_ms)
 
     def _has_news(self, record: TakeoverRecord) -> bool:
-        """Say whether voters or answers may have changed. A takeover may wait for days, while other facts change."""
+        """Return whether voters or answers may have changed. A takeover may wait for days, while other facts change."""
         facts, store = self._context.facts, self._context.store
         held = [store.head(origin) for target in record.targets for origin in store.incarnations(target)]
         versions = facts.version(TakeoverRecord, FenceRecord, RingClaim, SeedAccepted)
@@ -413,7 +413,7 @@ class Takeover:
         )
 
     def _answer_early(self, missing: tuple[PeerName, ...], outlook: str) -> None:
-        """Answer the operator now, since the takeover goes on by itself."""
+        """Respond to the client now, because the takeover continues in the background."""
         if self._request is None:
             return
         absent = self._labels.listed(missing) or "every host"

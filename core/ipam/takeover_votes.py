@@ -1,27 +1,26 @@
-"""Votes on the takeovers of other hosts: this host answers each with fences against the peers to be removed.
+"""Votes on other hosts' takeovers by fencing the peers that are being removed.
 
-The Replica calls `facts_changed` whenever facts have changed. It reads `TakeoverRecord`s, writes `FenceRecord`s, and
-tells the fact index which peers are fenced.
+The replica calls `facts_changed` whenever facts have changed. It reads `TakeoverRecord`s, writes `FenceRecord`s, and
+updates the fenced peers in the fact index.
 
-A fence is a vote with a promise. The host says how much it holds of the dead peer's stream. Until the takeover is over,
-it accepts no later grant of that peer, grants nothing to it, and gives no fence against it to another remover. When the
-remover has the fences of all hosts that may own addresses, and holds as much as they do, it knows every grant that a
-living host may use. Later grants cannot be used before the remover's own claims have arrived, and these outrank them.
-Everything else that the peer publishes still counts, such as its links and names: it may be alive after all.
+A fence is a vote with a promise. The voter reports how much of the dead peer's stream it holds. Until the takeover
+ends, it accepts no later grant from that peer, grants nothing to it, and gives no other remover a fence for it. Once
+the remover has fences from all hosts that may own addresses, and holds as much of the stream as they do, it knows every
+grant that a live host may use. Later grants cannot be used before the remover's own claims arrive, and those outrank
+them. The peer's other facts, such as links and DNS records, remain valid, because it may be alive after all.
 
 Rules:
-
 - A host votes only if it computes the same set of voters as the remover (equal ballots).
-- There is one fence for each dead peer. A second remover gets none, unless it removes the first remover, too. Then the
-  first one can only finish with the grants that are visible now.
-- A fence ends when the remover itself publishes that the takeover is over or withdrawn, or when the remover has been
-  removed.
-- A fence with the number of an attempt is written once, and counts for all later ballots with that number. So its
-  writer may be away when the takeover completes. A fence without one, as versions up to 0.4.0 write it, moves forward
-  with each ballot and lets later grants through. It counts for its own ballot only.
+- There is one fence per dead peer. A second remover gets none, unless it is also removing the first remover, which can
+  then only finish with the grants that are visible now.
+- A fence is lifted when the remover publishes that the takeover has completed or was aborted, or when the remover
+  itself is removed.
+- A fence with an attempt number is written once and is valid for all later ballots with that number, so its writer may
+  be down when the takeover completes. A fence without one, as written by versions up to 0.4.0, advances with each
+  ballot and lets later grants through; it is valid only for its own ballot.
 - Every host votes, even if it allocates no addresses.
 
-Source: research §3.4; promises as in Lamport's Paxos, fences as in Hunt et al., ZooKeeper (2010).
+Source: promises as in Lamport's Paxos; fences as in Hunt et al., ZooKeeper (2010).
 """
 
 from __future__ import annotations
@@ -123,7 +122,7 @@ class TakeoverVotes(Component):
 
 
 def apply_fences(context: Context) -> None:
-    """Tell the fact index which peers are fenced, and how much of their streams still counts."""
+    """Update the fact index with the fenced peers, and the positions up to which their streams are valid."""
     own = context.facts.of(context.me, FenceRecord)
     context.facts.fence(
         {read_fence_key(key): dict(zip(fence.incarnations, fence.seqs, strict=False)) for key, fence in own}
@@ -131,9 +130,9 @@ def apply_fences(context: Context) -> None:
 
 
 def _may_switch(fence: FenceRecord, taker: PeerName, standing: dict[PeerName, TakeoverRecord]) -> bool:
-    """Say whether a fence may pass from one remover to another, which it may if the second one removes the first.
+    """Return whether a fence may pass from one remover to another, which it may if the second one removes the first.
 
-    If two hosts remove each other, the one with the lower name gets it. Otherwise it would go back and forth for ever.
+    If two hosts remove each other, the one with the lower name gets it. Otherwise it would go back and forth forever.
     """
     if fence.taker == taker:
         return True
@@ -144,7 +143,7 @@ def _may_switch(fence: FenceRecord, taker: PeerName, standing: dict[PeerName, Ta
 
 
 def takeovers(context: Context) -> dict[PeerName, TakeoverRecord]:
-    """Return the takeovers under way, by remover; those of removed peers do not count."""
+    """Return the takeovers in progress, by remover; those of removed peers do not count."""
     absent = removed_peers(context)
     every = context.facts.all(TakeoverRecord)
     return {peer: record for peer, key, record in every if key == takeover_key() and peer not in absent}
@@ -197,7 +196,7 @@ def _counts(fence: FenceRecord, taker: PeerName, ballot: str, attempt: int | Non
 
 
 def _is_held(context: Context, target: PeerName, fence: FenceRecord) -> bool:
-    """Say whether we hold as much of a target's streams as the host that gave the fence."""
+    """Return whether we hold as much of a target's streams as the host that gave the fence."""
     for incarnation, seq in zip(fence.incarnations, fence.seqs, strict=False):
         head = context.store.head(Origin(target, incarnation))
         if incarnation > context.facts.adopted(target) and (head is None or head.seq < seq):

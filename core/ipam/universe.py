@@ -1,9 +1,9 @@
-"""The address range that all hosts share (`--ipalloc-range`): one block of IPv4, one of IPv6, or one of each.
+"""The allocation range that all hosts share (`--ipalloc-range`): one IPv4 CIDR, one IPv6 CIDR, or one of each.
 
-This module parses and checks the range and subnets of it. It is pure: settings, IPAM and attachments call it.
+This module parses and validates the range (the universe) and its subnets. It is pure.
 
-One ring covers both blocks, which are called the parts. IPv4 and IPv6 addresses are numbers on one line of 128 bits, on
-which the parts do not touch. Any range that is owned, claimed or granted lies within one part, so the ring need not
+One ring covers both CIDRs, which are called parts. IPv4 and IPv6 addresses share one 128-bit number space, in which the
+parts are never adjacent. Every range that is owned, claimed or granted lies within one part, so the ring need not
 distinguish address families.
 """
 
@@ -22,7 +22,7 @@ ANYCAST_COUNT = 128
 INTERFACE_ID_BITS = 64
 """Length of the interface id in normal IPv6 subnets (RFC 4291 §2.5.1). Smaller ones cannot spare anycast addresses."""
 READABLE_MAX = 1 << 40
-"""Greater counts are shown as powers of two, because nobody reads so many digits."""
+"""Larger counts are shown as powers of two."""
 IPAM_DISABLED = "IP address allocation must be enabled to use 'net:'"
 NOT_FOR_CONTAINERS = "IPv6 below 100::, link-local, site-local and multicast addresses are not for containers"
 _UNFIT = tuple(subnet_of(text) for text in ("::/8", "fe80::/9", "ff00::/8"))
@@ -39,7 +39,7 @@ class Universe:
     """One or two, at most one of each family; IPv4 comes first."""
 
     def __post_init__(self) -> None:
-        """Check the parts. Raises: ValueError with a message for people."""
+        """Check the parts. Raises: ValueError with a message for users."""
         if not self.parts:
             raise ValueError("the address range is empty")
         _check_apart(self.parts)
@@ -60,7 +60,7 @@ class Universe:
         return next((part for part in self.parts if address in part), None)
 
     def within(self, lo: int, hi: int) -> bool:
-        """Say whether `[lo, hi)` is not empty and lies within one part."""
+        """Return whether `[lo, hi)` is not empty and lies within one part."""
         return any(part.lo <= lo < hi <= part.hi for part in self.parts)
 
     def clip(self, subnet: Subnet) -> tuple[Address, Address] | None:
@@ -80,7 +80,7 @@ class Universe:
 def universe_of(text: str) -> Universe:
     """Parse `CIDR` or `CIDR,CIDR`. The order does not matter, so hosts with the same two blocks always agree.
 
-    Raises: ValueError with a message for people.
+    Raises: ValueError with a message for users.
     """
     return Universe(subnets_of(text))
 
@@ -88,7 +88,7 @@ def universe_of(text: str) -> Universe:
 def subnets_of(text: str) -> tuple[Subnet, ...]:
     """Parse CIDRs separated by commas, at most one of each family; return them ascending.
 
-    Raises: ValueError with a message for people.
+    Raises: ValueError with a message for users.
     """
     subnets = tuple(sorted(subnet_of(item.strip()) for item in text.split(",")))
     for subnet in subnets:

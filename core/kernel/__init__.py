@@ -1,1 +1,1 @@
-"""What the kernel should hold, and the operations that lead there."""
+"""The desired kernel state as data, and the planner and reconciler that apply it."""

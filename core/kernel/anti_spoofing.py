@@ -1,4 +1,4 @@
-"""Kernel objects that keep containers from passing for other containers, or for hosts."""
+"""Kernel objects that stop containers from spoofing MAC addresses and from connecting to the agents' ports."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from core.kernel.stage import Stage
 
 @dataclass(frozen=True, slots=True)
 class ReservedMacs:
-    """MAC addresses of containers and hosts of the whole network, in the map `taken_macs`. A container may send from
-    one of them only if it was attached with it.
+    """The MAC addresses of all containers and hosts in the network, in the eBPF map `taken_macs`.
 
-    There may be tens of thousands, so one object holds all that end with the same octet.
+    A container may use one of them as its source address only if it was attached with it. There may be tens of
+    thousands, so they are sharded: one object holds all addresses with the same last octet.
     """
 
     last_octet: str
@@ -28,14 +28,14 @@ class ReservedMacs:
 
 @dataclass(frozen=True, slots=True)
 class AgentPortFirewall:
-    """Rules that keep containers from the ports at which hosts join the network; nftables table `weave-agent-ports`."""
+    """The nftables table `weave-agent-ports`, which blocks traffic from containers to the control and data ports."""
 
     port: int
-    """The control port, for TCP and UDP. The next one is that of VXLAN."""
+    """The control port, for TCP and UDP. VXLAN uses the next port."""
     peers: tuple[str, ...]
-    """IP addresses of other hosts, ascending as text."""
+    """The IP addresses of the other hosts, sorted as strings."""
     is_whole: bool = True
-    """All rules are there, for all bridges of containers. The desired state never says False."""
+    """All rules are present, for every container bridge. Always True in the desired state."""
 
     stage = Stage.ROUTE
 

@@ -1,8 +1,6 @@
-"""Computes what the kernel should hold: devices, routes, trees, rules, and the interfaces of containers.
+"""Builds the desired kernel objects of a container's interface, and derives its device names and MAC address.
 
-The parts of the replica call it with their present views. The functions are pure: without memory, a freshly started
-agent wants the same as the old one. What cannot be expressed yet, such as a peer without a short id, is left out until
-it can be.
+The functions are pure, so a restarted agent computes the same objects and names as its predecessor.
 """
 
 from __future__ import annotations
@@ -33,7 +31,7 @@ HOST_IFNAME_DIGITS = 7
 
 
 def in_order(objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
-    """Return objects sorted by stage and key, no key twice: the first one counts."""
+    """Return the objects sorted by stage and key. Of objects with the same key, the first is kept."""
     unique: dict[tuple[str, ...], KernelObject] = {}
     for item in objects:
         # Short ids clash for a moment after two networks merge. The lowest peer name keeps its id, as in `ShortIds`.
@@ -42,8 +40,10 @@ def in_order(objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
 
 
 def endpoint_objects(config: Config, container: str, ifname: str, record: AttachmentRecord) -> Iterator[KernelObject]:
-    """Yield the kernel objects of one attachment. An interface without an address needs none, unless libnetwork takes
-    it."""
+    """Yield the kernel objects of one attachment.
+
+    An interface without addresses has none, unless libnetwork manages it.
+    """
     netns = record.netns
     outer, inside = host_ifname(container, ifname), membership(config, record.addresses)
     if not netns:
@@ -61,14 +61,13 @@ def endpoint_objects(config: Config, container: str, ifname: str, record: Attach
     for server, route in NAME_SERVER_ROUTES.items():
         if server in config.name_server_addresses and any((":" in cidr) == (":" in route) for cidr in record.addresses):
             yield EndpointRoute(container, ifname, netns, route)
-    # IPv6 needs no such route: each interface has one of its own, and programs name the interface when they send to
-    # groups.
+    # IPv6 needs no multicast route: the kernel adds one to each interface, and senders select the interface.
     if record.multicast_route and any(":" not in cidr for cidr in record.addresses):
         yield EndpointRoute(container, ifname, netns, MULTICAST)
 
 
 def name_server_addresses(*, has_ipv6: bool) -> tuple[str, ...]:
-    """Return the fixed addresses of a host's name server."""
+    """Return the fixed addresses of a host's DNS server."""
     return (
         (NAME_SERVER, DNS_NO_RECURSION_ADDRESS, NAME_SERVER_IPV6)
         if has_ipv6
@@ -77,23 +76,23 @@ def name_server_addresses(*, has_ipv6: bool) -> tuple[str, ...]:
 
 
 def dns_server_for(addresses: Iterable[str]) -> str:
-    """Return where a container with these addresses asks for names."""
+    """Return the DNS server address for a container with these addresses."""
     is_ipv6 = [":" in address for address in addresses]
     return NAME_SERVER_IPV6 if is_ipv6 and all(is_ipv6) else NAME_SERVER
 
 
 def host_side_ifname(config: Config, attachment: AttachmentId) -> str:
-    """Return the device of this host that leads to an attachment."""
+    """Return the host-side device of an attachment: its veth, or the bridge for the host itself."""
     return config.bridge if attachment == EXPOSED else host_ifname(*attachment)
 
 
 def host_ifname(container: str, ifname: str) -> str:
-    """Return the name of the outer end of a container's veth pair: 15 bytes, the same in every run."""
+    """Return the name of the host side of a container's veth pair. It is deterministic and 15 bytes long."""
     return HOST_IFNAME_PREFIX + _digits(container, ifname)
 
 
 def inner_ifname(container: str, ifname: str) -> str:
-    """Return the name of an inner end until libnetwork takes it: 15 bytes, the same in every run."""
+    """Return the name of a veth's container side until libnetwork moves it. It is deterministic and 15 bytes long."""
     return INNER_IFNAME_PREFIX + _digits(container, ifname)
 
 
@@ -103,8 +102,10 @@ def _digits(container: str, ifname: str) -> str:
 
 
 def mac_of(peer: PeerName, container: str, ifname: str) -> str:
-    """Return the MAC address of an interface. It is the same whenever that container is attached at that host, so that
-    neighbour caches stay right."""
+    """Return the MAC address of an interface.
+
+    It is deterministic, so neighbour caches stay valid when a container is attached again on the same host.
+    """
     text = "\0".join((peer, container, ifname))
     digest = hashlib.blake2b(text.encode(), digest_size=6).digest()
     # Locally administered, unicast.

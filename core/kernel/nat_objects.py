@@ -1,7 +1,6 @@
-"""Kernel objects between the network and the outside: rules of an exposed host, its addresses, and ports of services.
+"""Kernel objects that connect the overlay to outside networks: NAT rules, bridge addresses and service ports.
 
-They are data, like those of `core.kernel.objects`, whose header says what all have in common.
-`datapath/firewall/nat.py` and `datapath/firewall/services.py` create them.
+`core.kernel.objects` describes what all kernel objects have in common.
 """
 
 from __future__ import annotations
@@ -13,21 +12,21 @@ from core.kernel.stage import Stage
 
 @dataclass(frozen=True, slots=True)
 class NatRules:
-    """The rules between the network and what is outside, while this host is exposed; nftables table `weave-edge`."""
+    """The nftables table `weave-edge`: forwarding and masquerading rules for a host that is exposed."""
 
     bridge: str
     networks: tuple[str, ...]
-    """CIDRs of exposed subnets. The outside may open connections to their containers."""
+    """The CIDRs of the exposed subnets. External clients may connect to the containers in them."""
     masqueraded: tuple[str, ...]
-    """Those of `networks` that are masqueraded: outside, their containers appear under this host's address, and the
-    containers see this host's address in place of the outside's."""
+    """The subset of `networks` that is masqueraded in both directions: outbound and inbound connections get this host's
+    address as their source."""
     local: tuple[str, ...] = ()
-    """Ranges `first-last` of containers here. They see the real addresses of the outside."""
+    """The address ranges (`first-last`) of local containers, which see the real addresses of external clients."""
     closed: tuple[str, ...] = ()
-    """Subnets in which this host has an address for services only. They are masqueraded, and from outside only
-    translated connections are let in."""
+    """Subnets in which this host has an address only for services. They are masqueraded, and inbound connections are
+    accepted only after DNAT."""
     is_whole: bool = True
-    """All rules are there, and no foreign rule drops what these let pass. The desired state never says False."""
+    """All rules are present, and no third-party rule drops what they accept. Always True in the desired state."""
 
     stage = Stage.GUARD
 
@@ -38,12 +37,14 @@ class NatRules:
 
 @dataclass(frozen=True, slots=True)
 class BridgeAddress:
-    """An address of this host in the network. We recognise ours by the label `<bridge>:expose`; for IPv6, by the
-    missing duplicate address detection."""
+    """An overlay address of this host, on the bridge.
+
+    Identified by the label `<bridge>:expose`, or for IPv6 by the `nodad` flag.
+    """
 
     bridge: str
     cidr: str
-    """`a.b.c.d/n`, or its like in IPv6."""
+    """IPv4 or IPv6, with the prefix length."""
 
     stage = Stage.ADDRESS
 
@@ -54,18 +55,19 @@ class BridgeAddress:
 
 @dataclass(frozen=True, slots=True)
 class Listener:
-    """A port that leads to the endpoints of a service. Connections are spread evenly over them."""
+    """A port whose connections are load-balanced evenly across the endpoints of a service."""
 
     protocol: str
     """`tcp` or `udp`."""
     address: str
-    """An address of this host in the network; empty for every address that it has."""
+    """An overlay address of this host; empty for all of its addresses."""
     port: int
     """1..65535."""
     targets: tuple[tuple[str, int], ...]
     """Address and port of each endpoint, ascending, at least one; of the same family as `address`, if there is one."""
     spares_loopback: bool = False
-    """For a port of every address: a program of this host listens there, too, and keeps the callers on loopback."""
+    """For a wildcard listener: a local process listens on this port on loopback, and keeps receiving loopback
+    connections."""
 
     @property
     def place(self) -> tuple[str, str, int]:
@@ -75,13 +77,15 @@ class Listener:
 
 @dataclass(frozen=True, slots=True)
 class Services:
-    """All ports of this host that lead to services; nftables table `weave-services`. They are one object, so that 1,000
-    ports change in one transaction."""
+    """The nftables table `weave-services`, with all service ports of this host.
+
+    It is a single object, so that 1,000 ports change in one transaction.
+    """
 
     listeners: tuple[Listener, ...]
-    """Sorted by protocol, address and port; no two have the same."""
+    """Sorted by protocol, address and port, without duplicates."""
     is_whole: bool = True
-    """All rules are there. The desired state never says False."""
+    """All rules are present. Always True in the desired state."""
 
     stage = Stage.UP
 

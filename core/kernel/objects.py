@@ -1,10 +1,10 @@
-"""The objects that the kernel can hold for this host, and the operations on them, as data.
+"""The kernel objects that weavenet manages (devices, eBPF maps, XFRM state, veth pairs), and the operations on them.
 
-Every object has a `key`, which says what it is, and a `stage`, which says when it is created; removal runs the other
-way. If an object has the same key as before and other fields, it has changed. Each class says how a freshly started
-agent recognises its objects ("ours by …"): it must touch nothing else.
+Every object has a `key`, which identifies it, and a `stage`, which orders its creation; removal uses the reverse order.
+Two objects with the same key and different fields are two versions of the same thing. Each class documents how a
+restarted agent identifies the objects that it owns, because it must not touch any others.
 
-`core.kernel.desired` makes them, `core.kernel.plan` compares them, and `datapath/` creates, reads and removes them.
+`core.kernel.plan` compares desired with observed objects, and `datapath/` creates, reads and removes them.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ from core.kernel.subnets import FREE, IsolatedSubnet, Membership
 from core.types import PeerName, ShortId
 
 FASTDP = "fastdp"
-"""Transport between neighbours: VXLAN by the kernel."""
+"""The transport that uses in-kernel VXLAN."""
 SLEEVE = "sleeve"
-"""Transport between neighbours: UDP by a process of ours, through a TAP device."""
+"""The userspace transport: UDP, with frames passed through a TAP device."""
 STREAM = "stream"
-"""Transport between neighbours: the sleeve's datagrams, by the same process, on a TCP connection of their own."""
+"""The fallback for blocked UDP: the sleeve's datagrams over a dedicated TCP connection."""
 SLEEVE_TRANSPORTS = (SLEEVE, STREAM)
-"""Transports for which the kernel hands frames to the sleeve's process."""
+"""The transports for which the kernel passes frames to the sleeve process."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bridge:
-    """The bridge that local containers share. Ours by name."""
+    """The Linux bridge to which local containers are attached. Identified by name."""
 
     name: str
     """Interface name, `weave`."""
@@ -40,7 +40,7 @@ class Bridge:
     mtu: int
     """Bytes."""
     is_open: bool = True
-    """No foreign firewall drops frames between its ports. The desired state never says False."""
+    """No third-party firewall rule drops frames between its ports. Always True in the desired state."""
 
     stage = Stage.DEVICE
 
@@ -51,7 +51,7 @@ class Bridge:
 
 @dataclass(frozen=True, slots=True)
 class VxlanPort:
-    """The overlay device, a port of the bridge, with its programs. Ours by name and UDP port."""
+    """The VXLAN device, which is a bridge port, with its eBPF programs. Identified by name and UDP port."""
 
     name: str
     """Interface name, `vxlan-6784`."""
@@ -60,7 +60,7 @@ class VxlanPort:
     mtu: int
     """Bytes."""
     bridge: str
-    """The bridge that it is a port of."""
+    """Its master device."""
 
     stage = Stage.DEVICE
 
@@ -71,7 +71,7 @@ class VxlanPort:
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """This host's short id, in the map `self`. Ours because the map is."""
+    """This host's short ID, in the eBPF map `self`."""
 
     short_id: ShortId
     """1..4095."""
@@ -85,8 +85,10 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class DirectedArp:
-    """ARP requests go only to the host where their address was last seen (`datapath/bpf/arp.h`). Ours because the map
-    `arp_directed` is."""
+    """Sends ARP requests only to the host that last had the target address, instead of flooding them.
+
+    It is enabled by the eBPF map `arp_directed`; see `datapath/bpf/arp.h`.
+    """
 
     stage = Stage.ROUTE
 
@@ -97,15 +99,15 @@ class DirectedArp:
 
 @dataclass(frozen=True, slots=True)
 class NextHop:
-    """The next hop of frames for a destination, in the map `hops`."""
+    """The unicast route to a peer, in the eBPF map `hops`."""
 
     destination: ShortId
     via: ShortId
     """The next hop."""
     address: str
-    """IP address of the neighbour in the underlay."""
+    """The neighbour's underlay IP address."""
     port: int
-    """UDP port of its overlay device."""
+    """The neighbour's VXLAN port."""
     by: str = FASTDP
     """Transport to the neighbour."""
 
@@ -118,18 +120,19 @@ class NextHop:
 
 @dataclass(frozen=True, slots=True)
 class BroadcastTree:
-    """The way of one source's broadcasts through this host, in the map `trees`."""
+    """This host's position in the broadcast tree of one source peer, in the eBPF map `trees`."""
 
     source: ShortId
     """The peer whose containers sent the frame."""
     parent: str | None
-    """IP address of the neighbour that it must come from; None if we are the source."""
+    """The IP address of the neighbour from which frames must arrive (reverse-path check); None if this host is the
+    source."""
     children: tuple[tuple[ShortId, str], ...]
-    """Neighbours that it is sent on to: short id and IP address, ascending."""
+    """The neighbours to which frames are forwarded: short ID and IP address, ascending."""
     parent_number: ShortId | None = None
-    """Short id of the parent, for frames that come through the sleeve."""
+    """The parent's short ID, for frames that arrive over the sleeve."""
     sleeved: tuple[ShortId, ...] = ()
-    """Children that the sleeve reaches, ascending; the kernel sends to the others."""
+    """The children that are reached over the sleeve, ascending. The others are reached over VXLAN."""
 
     stage = Stage.ROUTE
 
@@ -140,14 +143,17 @@ class BroadcastTree:
 
 @dataclass(frozen=True, slots=True)
 class Tap:
-    """The device through which frames pass to and from the sleeve, with its program. Ours by name; no bridge port."""
+    """The TAP device between the kernel and the sleeve process, with its eBPF program.
+
+    It is not a bridge port. Identified by name.
+    """
 
     name: str
     """Interface name, `weave-sleeve`."""
     mtu: int
-    """Bytes, as on containers' interfaces."""
+    """Bytes; the same as on container interfaces."""
     port: int
-    """UDP port of the sleeve, the control port's number."""
+    """The sleeve's UDP port, which has the same number as the control port."""
 
     stage = Stage.DEVICE
 
@@ -158,7 +164,7 @@ class Tap:
 
 @dataclass(frozen=True, slots=True)
 class DnsPort:
-    """The port of the bridge at which containers reach the name server, with its program. Ours by name."""
+    """The bridge port through which containers reach the DNS server, with its eBPF program. Identified by name."""
 
     name: str
     """Interface name, `weave-names`."""
@@ -166,7 +172,7 @@ class DnsPort:
     mtu: int
     """Bytes."""
     addresses: tuple[str, ...]
-    """IP addresses behind it, ascending."""
+    """The DNS server's IP addresses, ascending."""
 
     stage = Stage.DEVICE
 
@@ -177,28 +183,30 @@ class DnsPort:
 
 @dataclass(frozen=True, slots=True)
 class Tunnel:
-    """A neighbour as the sleeve's process knows it. The process carries frames to it, and finds out which transports
-    get through."""
+    """The sleeve process's configuration for one neighbour.
+
+    The process forwards frames to it and probes the transports.
+    """
 
     peer: PeerName
     session: str
-    """Selects the keys: the session of the connection on which they were agreed."""
+    """The session from whose secret the keys are derived."""
     outbound: bool
-    """We dialled that connection. Each direction has its own keys."""
+    """This host dialled the session's connection. Each direction has its own keys."""
     number: ShortId
-    """Its short id."""
+    """The neighbour's short ID."""
     address: str
-    """IP address at which it may be reached."""
+    """The neighbour's underlay IP address."""
     port: int
-    """UDP port of its sleeve. A neighbour behind a NAT appears at another one."""
+    """The neighbour's sleeve port. Behind NAT, its packets may arrive from another port."""
     is_sealed: bool
-    """Frames in the sleeve are encrypted."""
+    """Sleeve traffic is encrypted."""
     tries_fastdp: bool
-    """Also find out whether VXLAN gets through."""
+    """The VXLAN path is probed as well."""
     mtu: int
-    """Bytes on containers' interfaces, which VXLAN must carry whole."""
+    """The container MTU in bytes, which the VXLAN path must carry without fragmentation."""
     stream_port: int = 0
-    """TCP port at which we ask for a stream while nothing else gets through; 0 if the other side has to ask."""
+    """The TCP port to which this host connects if no UDP transport works; 0 if the neighbour must connect."""
 
     stage = Stage.TUNNEL
 
@@ -209,15 +217,15 @@ class Tunnel:
 
 @dataclass(frozen=True, slots=True)
 class OverlayFirewall:
-    """The overlay firewall: VXLAN passes only for neighbours with an exception of their own; nftables table
-    `weave-guard`."""
+    """The nftables table `weave-guard`, which drops VXLAN except from and to neighbours that have an exception."""
 
     port: int
-    """UDP port of the overlay device."""
+    """The VXLAN port."""
     is_whole: bool = True
-    """All rules are there. An observed guard may lack some; the desired state never says False."""
+    """All rules are present. Always True in the desired state."""
     first_trusted: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    """Addresses whose `PlaintextPeer` is made in one step with the rules, so that their frames do not pause."""
+    """Addresses whose `PlaintextPeer` is created in the same transaction as the rules, so that their traffic is not
+    interrupted."""
 
     stage = Stage.GUARD
 
@@ -228,7 +236,7 @@ class OverlayFirewall:
 
 @dataclass(frozen=True, slots=True)
 class PlaintextPeer:
-    """An exception from the overlay firewall: a neighbour with which VXLAN need not be encrypted."""
+    """An exception in the overlay firewall that allows unencrypted VXLAN with one neighbour."""
 
     address: str
     """IP address."""
@@ -242,17 +250,19 @@ class PlaintextPeer:
 
 @dataclass(frozen=True, slots=True)
 class EspPolicy:
-    """An exception from the overlay firewall: VXLAN with a neighbour inside ESP only. Ours by the policies' `reqid` and
-    port."""
+    """The XFRM policies that require ESP for VXLAN with one neighbour, and its exception in the overlay firewall.
+
+    Identified by the policies' `reqid` and port.
+    """
 
     address: str
     """IP address."""
     port: int
-    """UDP port of the overlay device."""
+    """The VXLAN port."""
     spi: int
-    """SPI of the association by which we send, chosen by the neighbour; 0 while there is none."""
+    """The SPI of the outbound security association, chosen by the neighbour; 0 while there is none."""
     is_whole: bool = True
-    """Both policies and the exception are there. An observed seal may lack some; the desired state never says False."""
+    """Both XFRM policies and the firewall exception are present. Always True in the desired state."""
 
     stage = Stage.TUNNEL
 
@@ -263,25 +273,24 @@ class EspPolicy:
 
 @dataclass(frozen=True, slots=True)
 class EspAssociation:
-    """Keys of ESP in one direction, XFRM's security association."""
+    """An ESP security association (an XFRM state): the key for one direction."""
 
     address: str
     """IP address of the neighbour."""
     is_inbound: bool
-    """It decrypts what the neighbour sends us."""
+    """It decrypts traffic from the neighbour."""
     spi: int
     """Chosen by the receiver; 0x1000 or more."""
     port: int
-    """UDP port of the overlay device: the association serves nothing else."""
+    """The VXLAN port, to which the association is restricted."""
     session: str
     """The session whose secret the key is derived from."""
     epoch: int
-    """Number of the key in that session, ascending from 0."""
+    """The key's generation within that session, starting at 0."""
     from_dialler: bool
-    """It encrypts what the side sends that dialled the session's connection. Each direction has its own keys."""
+    """It protects traffic sent by the side that dialled the session's connection. Each direction has its own keys."""
     size_bytes: int = field(default=0, compare=False)
-    """Bytes that it had carried when it was observed. The desired state never names any, and comparisons leave it
-    out."""
+    """Its byte counter when it was observed. It is 0 in the desired state, and comparisons ignore it."""
 
     stage = Stage.GUARD
 
@@ -292,27 +301,29 @@ class EspAssociation:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A container's veth pair, its inner end down. Ours by `ifalias` `weave:<container>@<netns>`."""
+    """A container's veth pair; `EndpointUp` brings up the container side.
+
+    Identified by the `ifalias` `weave:<container>@<netns>`.
+    """
 
     container: str
-    """Identity of the container, at most 128 bytes."""
+    """The container ID, at most 128 bytes."""
     ifname: str
-    """Inner name, `ethwe`."""
+    """The name of the container side, `ethwe`."""
     host_ifname: str
-    """Outer name, `vethwepl…`, at most 15 bytes."""
+    """The name of the host side, `vethwepl…`, at most 15 bytes."""
     netns: str
     """Path of the container's network namespace."""
     mac: str
-    """MAC address of the inner end."""
+    """The MAC address of the container side."""
     mtu: int
     """Bytes."""
     is_whole: bool = True
-    """It is a port of the bridge, its outer end is up and has its programs. An observed pair may lack some of that; the
-    desired state never says False."""
+    """The host side is a bridge port, is up and has its eBPF programs. Always True in the desired state."""
     membership: Membership = FREE
-    """The subnets that it is in."""
+    """The subnets to which it belongs."""
     limits: tuple[int, ...] = ()
-    """Rate and burst in bits of what the container receives, then of what it sends; empty without limits."""
+    """The container's ingress rate and burst, then its egress rate and burst, in bits; empty if unlimited."""
 
     stage = Stage.ENDPOINT
 
@@ -323,31 +334,31 @@ class Endpoint:
 
 @dataclass(frozen=True, slots=True)
 class LibnetworkVeth:
-    """A veth pair whose inner end another program moves into a container and configures there: Docker's libnetwork.
+    """A veth pair whose container side Docker's libnetwork moves into the container and configures.
 
-    Ours by `ifalias` `weave-handed:<container>/<ifname>><inner name>@<mac>=<addresses>`. The alias holds everything,
-    because we do not look at the inner end.
+    Identified by the `ifalias` `weave-handed:<container>/<ifname>><inner name>@<mac>=<addresses>`. The alias holds the
+    whole configuration, because the agent never inspects the container side.
     """
 
     container: str
-    """Identity under which it was asked for, at most 128 bytes."""
+    """The ID under which it was requested, at most 128 bytes."""
     ifname: str
-    """Name of interfaces inside, `ethwe`."""
+    """The interface name inside the container, `ethwe`."""
     host_ifname: str
-    """Outer name, `vethwepl…`, at most 15 bytes."""
+    """The name of the host side, `vethwepl…`, at most 15 bytes."""
     inner_ifname: str
-    """Name of the inner end until libnetwork takes it, `vethwepg…`, at most 15 bytes."""
+    """The name of the container side until libnetwork moves it, `vethwepg…`, at most 15 bytes."""
     mac: str
-    """MAC address of the inner end when the pair was created."""
+    """The MAC address of the container side when the pair was created."""
     mtu: int = field(compare=False)
-    """Bytes, for a new pair. It never changes: a smaller outer end would drop the large frames of the inner one."""
+    """Bytes, for a new pair. It is never changed: a smaller MTU on the host side would drop the container's large
+    frames."""
     addresses: tuple[str, ...]
-    """CIDRs that libnetwork gives it."""
+    """The CIDRs that libnetwork assigns to it."""
     is_whole: bool = True
-    """It is a port of the bridge, its outer end is up and has its programs. An observed pair may lack some of that; the
-    desired state never says False."""
+    """The host side is a bridge port, is up and has its eBPF programs. Always True in the desired state."""
     membership: Membership = FREE
-    """The subnets that it is in."""
+    """The subnets to which it belongs."""
 
     stage = Stage.ENDPOINT
 
@@ -358,13 +369,13 @@ class LibnetworkVeth:
 
 @dataclass(frozen=True, slots=True)
 class EndpointAddress:
-    """An address on a container's interface. Ours by the list in the `ifalias` of that interface."""
+    """An address on a container's interface. Identified by the list in that interface's `ifalias`."""
 
     container: str
     ifname: str
     netns: str
     cidr: str
-    """`a.b.c.d/n`, or its like in IPv6."""
+    """IPv4 or IPv6, with the prefix length."""
 
     stage = Stage.ADDRESS
 
@@ -379,7 +390,7 @@ class EndpointAddress:
 
 @dataclass(frozen=True, slots=True)
 class EndpointRoute:
-    """A route on a container's interface. It is created after the interface is up, as the kernel demands."""
+    """A route on a container's interface. The kernel accepts it only once the interface is up."""
 
     container: str
     ifname: str
@@ -387,7 +398,7 @@ class EndpointRoute:
     destination: str
     """CIDR: `224.0.0.0/4`."""
     gateway: str = ""
-    """Address of the gateway; empty if the destinations are on the link itself."""
+    """The gateway's address; empty for an on-link route."""
 
     stage = Stage.UP
 
@@ -398,7 +409,7 @@ class EndpointRoute:
 
 @dataclass(frozen=True, slots=True)
 class EndpointUp:
-    """The inner interface is up and its addresses have been announced."""
+    """The container side is up, and its addresses have been announced."""
 
     container: str
     ifname: str
@@ -460,17 +471,17 @@ class Op:
 
 @dataclass(frozen=True, slots=True)
 class Done:
-    """The kernel did it."""
+    """The operation succeeded."""
 
 
 @dataclass(frozen=True, slots=True)
 class Unchanged:
-    """Nothing had to be done."""
+    """The kernel was already in the requested state."""
 
 
 @dataclass(frozen=True, slots=True)
 class RetryLater:
-    """It failed, and may work later."""
+    """A transient failure: a retry may succeed."""
 
     after_ms: int
     why: str
@@ -478,14 +489,14 @@ class RetryLater:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """It failed, and will fail again until somebody changes something."""
+    """A permanent failure: retries will fail until the cause is fixed."""
 
     why: str
-    """What the kernel said, about what."""
+    """The kernel's error, and the object that it concerns."""
     hint: str
     """What to do."""
     is_over: bool = False
-    """The container has ended for which it was. That is no fault, and is not logged."""
+    """The container has exited. This is expected, and is not logged."""
 
 
 OpResult = Done | Unchanged | RetryLater | Refused

@@ -1,7 +1,8 @@
-"""Names a part of what the kernel holds for this host: some interfaces, the host's own objects, or everything.
+"""The scope of a kernel dump or change notification: some interfaces, the host's own objects, or everything.
 
-A host may have a thousand containers, and a change to one concerns no other. So each report of a change names its part,
-and the reconciler looks only there. It looks at everything at the start, when reports were lost, and once a minute.
+A host may have a thousand containers, and a change to one does not affect the others. Each notification therefore
+carries a scope, and the reconciler dumps only that. It does a full dump at startup, after lost notifications, and once
+a minute.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ class Part:
     """Some interfaces, the host's own objects, both, or everything. It is false when it is empty."""
 
     interfaces: tuple[str, ...] = ()
-    """Names of the outer ends of containers' veth pairs."""
+    """The host-side names of container veth pairs."""
     has_host: bool = False
-    """Including everything that belongs to no container: devices, routes, rules, keys, and the host's own addresses."""
+    """Includes everything that belongs to no container: devices, routes, rules, keys and the host's own addresses."""
     is_everything: bool = False
-    """Including all interfaces; `has_host` is set, too."""
+    """Includes all interfaces; `has_host` is also set."""
     has_policy: bool = False
-    """The tables of network policy, and nothing else. They are not part of everything, because they may be long."""
+    """Only the network policy maps. They can be large, so a full dump does not include them."""
 
     def __bool__(self) -> bool:
         return bool(self.interfaces) or self.has_host or self.has_policy

@@ -1,12 +1,12 @@
-"""Computes the operations that lead from what the kernel holds to what it should hold, in a safe order.
+"""Computes the operations that turn the observed kernel state into the desired state, in an order that fails closed.
 
-Invariant: after every prefix of a plan, nothing carries unguarded traffic. The overlay device comes after its guard. An
-endpoint is up only while it has its veth pair and an address; it comes up after all its addresses, and goes down before
-them. So the agent may crash between any two operations (laws P1 to P4). Source: Felix ("think about what happens if
-Felix crashes or stops at this exact point").
+Invariant: no prefix of a plan lets unprotected traffic through. The VXLAN device is created after the overlay firewall.
+A container's interface is up only while it has its veth pair and an address: it comes up after all its addresses are
+added, and goes down before they are removed. The agent may therefore crash between any two operations. Source: Calico's
+Felix ("think about what happens if Felix crashes or stops at this exact point").
 
-Only observed objects are ever removed, and drivers observe only what is ours: foreign objects cannot appear here. The
-functions are pure; the reconciler calls them.
+Only observed objects are removed, and the driver observes only objects that weavenet owns, so third-party objects are
+never touched. The functions are pure; the reconciler calls them.
 """
 
 from __future__ import annotations
@@ -44,17 +44,16 @@ Key = tuple[str, ...]
 Objects = dict[Key, KernelObject]
 HELD_BACK_MS = 100
 AttachmentId = tuple[str, str]
-"""Container and name of the interface inside it."""
+"""The container ID and the interface name inside the container."""
 EXPOSED: AttachmentId = ("weave:expose", "weave")
-"""The attachment of the host itself (`weave expose`); its interface is the bridge, whatever that is called."""
+"""The attachment of the host itself (`weave expose`). Its interface is the bridge, whatever the bridge's name."""
 
 
 def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, may_remove: bool) -> tuple[Op, ...]:
-    """Return the operations that lead from `observed` to `desired`: first removals in descending order, then the rest
-    ascending.
+    """Return the operations that turn `observed` into `desired`: removals in descending order, then the rest ascending.
 
-    Without `may_remove` (the host is not in sync yet), objects that are not desired stay. An object that is desired in
-    another form is still replaced: the desire proves that we know about it.
+    Without `may_remove` (the host is not in sync yet), objects that are not desired are kept. An object whose key is
+    desired with other fields is still replaced, because its desired state is known.
     """
     want: Objects = {item.key: item for item in desired}
     have: Objects = {item.key: item for item in observed}
@@ -69,15 +68,15 @@ def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, m
 
 
 def creation_order(item: KernelObject) -> tuple[int, bool, Key]:
-    """Return the sort key of creation. Removal runs the other way."""
+    """Return the sort key for creation. Removal uses the reverse order."""
     # The kernel accepts a link route only on an interface that is up.
     return (item.stage, isinstance(item, EndpointRoute), item.key)
 
 
 def blocked_by_failure(op: Op, results: Iterable[tuple[Op, OpResult]]) -> RetryLater | None:
-    """Say why an operation must not be tried: an earlier one that guards it has just failed. None if it may.
+    """Return a retry result if an earlier operation that this one depends on has failed; otherwise None.
 
-    Whoever carries out a plan asks this before each operation, so that a failure in the middle leaves nothing open.
+    The executor of a plan calls this before each operation, so that a plan that fails halfway still fails closed.
     """
     attachment = attachment_of(op.object)
     if changes_policy(op) or (attachment is None and not needs_overlay_firewall(op)):
@@ -95,13 +94,15 @@ def blocked_by_failure(op: Op, results: Iterable[tuple[Op, OpResult]]) -> RetryL
 
 
 def changes_policy(op: Op) -> bool:
-    """Say whether an operation gives other policies to an interface that has some. It does not wait for the repair of
-    anything else about the interface: until then, the old policies would apply."""
+    """Return whether an operation replaces an interface's policies.
+
+    It never waits for other operations on that interface, because the old policies would apply in the meantime.
+    """
     return isinstance(op.object, PolicyPort) and op.verb is Verb.CHANGE
 
 
 def needs_overlay_firewall(op: Op) -> bool:
-    """Say whether an operation lets frames pass that the guard must check, where a guard is wanted."""
+    """Return whether an operation must wait for the overlay firewall, if one is desired."""
     return isinstance(op.object, VxlanPort) and op.verb is not Verb.REMOVE
 
 
@@ -115,7 +116,7 @@ def attachment_of(item: KernelObject) -> AttachmentId | None:
 
 
 def removed_together_with(item: KernelObject, objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
-    """Return those of `objects` that the kernel removes by itself together with `item`."""
+    """Return those of `objects` that the kernel deletes implicitly when `item` is removed."""
     if isinstance(item, Endpoint):
         return tuple(other for other in objects if attachment_of(other) == attachment_of(item) and other != item)
     if isinstance(item, Bridge):
@@ -147,7 +148,7 @@ def _doomed(want: Objects, have: Objects, may_remove: bool) -> Objects:
         guarded = any(isinstance(item, EndpointAddress) and item.key not in doomed for item in members)
         ipv4 = [item.key in doomed for item in members if isinstance(item, EndpointAddress) and item.is_ipv4]
         if ipv4 and all(ipv4):
-            # The kernel drops these routes with the last IPv4 address, whatever else the interface has.
+            # The kernel deletes these routes with the last IPv4 address, even if IPv6 addresses remain.
             doomed.update((item.key, item) for item in members if isinstance(item, EndpointRoute))
         for item in members:
             if not isinstance(item, EndpointUp):
@@ -161,9 +162,9 @@ def _doomed(want: Objects, have: Objects, may_remove: bool) -> Objects:
 
 
 def _precedes_repair(item: KernelObject, kept: Objects) -> bool:
-    """Say whether an object is the missing policy of an interface that is about to get new programs.
+    """Return whether an object is the missing policy of an interface whose eBPF programs are about to be replaced.
 
-    It is written first. So the new programs enforce it from their first packet, and the interface can stay up.
+    It is written first, so the new programs enforce it from their first packet and the interface can stay up.
     """
     if not isinstance(item, PolicyPort) or item.key in kept:
         return False
@@ -172,16 +173,16 @@ def _precedes_repair(item: KernelObject, kept: Objects) -> bool:
 
 
 def _fits_in_place(before: KernelObject, after: KernelObject) -> bool:
-    """Say whether an object can be changed without being removed."""
+    """Return whether an object can be changed without being removed."""
     if before == after:
         return True
     if isinstance(before, VxlanPort) and isinstance(after, VxlanPort):
         return before.port == after.port
     if isinstance(before, Endpoint) and isinstance(after, Endpoint):
-        # It is repaired where it is: the container keeps its interface and its open connections.
+        # It is repaired in place, so the container keeps its interface and its open connections.
         return replace(before, is_whole=True, mtu=after.mtu, membership=after.membership, limits=after.limits) == after
     if isinstance(before, LibnetworkVeth) and isinstance(after, LibnetworkVeth):
-        # Libnetwork would not take the inner end of a new pair.
+        # Libnetwork would not move a new pair into the running container.
         return (before.host_ifname, before.mac) == (after.host_ifname, after.mac)
     if isinstance(before, Tap) and isinstance(after, Tap):
         return before.port == after.port

@@ -1,35 +1,31 @@
-"""What the kernel holds for network policy, as data.
+"""The kernel objects that enforce network policy.
 
-`core/policy` computes these objects from policies, labels and addresses; `datapath/` writes, reads and removes them. A
-packet is decided by two numbers:
+`core/policy` compiles them from policies, labels and addresses; `datapath/` writes, reads and removes them. The verdict
+for a packet depends on two IDs:
+- A **set** is the group of policies that select a container in one direction. With `NO_SET`, none does and all traffic
+  is allowed.
+- A **class** is a group of addresses that no active policy distinguishes, like a security identity in Cilium. `ANYBODY`
+  is the class of addresses that no policy mentions. Two addresses of one container can have different classes, because
+  policies also match CIDRs.
 
-- A **set** stands for all policies that select a container in one direction. `NO_SET`: none does, everything passes.
-- A **class** stands for all addresses that no policy in force tells apart. `ANYBODY`: no policy speaks of them. Two
-  addresses of one container may have different classes, because policies speak of addresses, too.
+`verdict` defines the lookup: the set's rule for the class, then its rule for `ANYBODY`, and otherwise the packet is
+dropped. A set without rules therefore denies everything. A rule for a port takes precedence over a rule for all ports.
 
-`verdict` below says how: the rule of the set for the class, else its rule for anybody, else the packet is dropped. So a
-set without rules lets nothing pass. A rule that names a port wins over one that does not.
+Both IDs are hashes of the content that they represent, so a restarted agent computes the IDs that are already in the
+kernel. They have no meaning on other hosts.
 
-Both numbers come from the contents of what they stand for. Other contents have other numbers, and a restarted agent
-computes those that the kernel holds already. They mean nothing on other hosts.
+The objects are written in three ways:
+- `PolicyPort` belongs to an attachment. `core.kernel.plan` creates it before `EndpointUp`, so a new container cannot
+  send or receive before its policies apply.
+- `EgressFirewall` is the host's nftables table, which is replaced in one transaction.
+- `PolicyEntry` is one of up to about 50,000 map entries for the whole cluster. The reconciler reads them once, as
+  `PolicyTables`, and then writes only differences, as a `PolicyChange`.
 
-Three groups of objects, by the way they are written:
-
-- `PolicyPort` is one object of an attachment among others: `core.kernel.plan` creates it before `EndpointUp`. So a new
-  container neither sends nor receives before its policies apply.
-- `EgressFirewall` is one object of the host: the whole nftables table, replaced in one transaction.
-- `PolicyEntry` is a line of a table for the whole cluster, perhaps 50,000. The reconciler has them read once, as
-  `PolicyTables`, and from then on writes what changes, as a `PolicyChange`.
-
-Every packet meets the old policy or the new one, because rules exist before anybody has the class or the set that they
-speak of, and go after nobody has it any longer. The driver writes a `PolicyChange` in the given order and stops at the
+Every packet sees either the old or the new policy, because rules are added before any address or interface refers to
+their class or set, and removed after the last reference. The driver applies a `PolicyChange` in order and stops at the
 first failure; every prefix is safe.
 
-Connections that the kernel remembers are judged anew after each change: after the entries of a `PolicyChange` are
-written, and after a `PolicyPort` is.
-
-How the driver learns of them: `execute(Op(CHANGE, PolicyChange))` writes the tables, and `observe_scope` of a part with
-`has_policy` returns one `PolicyTables`. `policy_drops() -> tuple[PolicyDrop, ...]` says what was dropped.
+Tracked connections are re-evaluated after the entries of a `PolicyChange` are written, and after a `PolicyPort` is.
 """
 
 from __future__ import annotations
@@ -47,32 +43,33 @@ ClassId = NewType("ClassId", int)
 NO_SET = SetId(0)
 """No policy selects the container in this direction."""
 ANYBODY = ClassId(0)
-"""In a rule: whoever has no rule of their own. Of an address: no policy speaks of it."""
+"""In a rule: every class that has no rule of its own. For an address: no policy mentions it."""
 ANY_PROTOCOL = 0
 """Every IP protocol, also those without ports, such as ICMP."""
 PORT_BITS = 16
 Key = tuple[str | int, ...]
-"""Says which entry of the tables it is."""
+"""Identifies a map entry."""
 
 
 @dataclass(frozen=True, slots=True)
 class PolicyPort:
-    """The policies of one container's interface, in the maps of the programs on its outer end.
+    """The policy sets of one container interface, in the maps of the eBPF programs on its host side.
 
-    A container without this object has no policies, and is known to others by its address alone. The driver also drops
-    what the container sends from an address that is not its own.
+    A container without this object has no policies, and others identify it by its address alone. With it, the datapath
+    also drops packets with a spoofed source address.
     """
 
     container: str
     ifname: str
     """Name inside the container, `ethwe`."""
     host_ifname: str
-    """Outer name, `vethwepl…`."""
+    """The name of the host side, `vethwepl…`."""
     into: SetId
-    """Decides what it may receive, by the class of the sender."""
+    """The ingress set, which is looked up with the sender's class."""
     out_of: SetId
-    """Decides what it may send, by the class of the receiver. Unless this is `NO_SET`, what the container sends to this
-    host's stack is marked for `EgressFirewall`. The driver creates the routing rule that drops marked packets first."""
+    """The egress set, which is looked up with the receiver's class. Unless it is `NO_SET`, packets to the host's
+    network stack are marked for `EgressFirewall`. The driver first creates the routing rule that drops marked
+    packets."""
     addresses: tuple[str, ...]
     """Its IP addresses without prefix lengths, IPv4 and IPv6, ascending as text."""
 
@@ -85,7 +82,7 @@ class PolicyPort:
 
 @dataclass(frozen=True, slots=True)
 class EgressRule:
-    """What containers may send, or may not, to addresses outside the network."""
+    """Allows or denies egress traffic to a CIDR outside the overlay."""
 
     is_allowed: bool
     cidr: str
@@ -99,8 +96,10 @@ class EgressRule:
 
 @dataclass(frozen=True, slots=True)
 class EgressRules:
-    """The rules of one set for addresses outside. The first that matches decides; if none does, the packet is dropped.
-    Smaller blocks come first."""
+    """The egress rules of one set, longest prefix first.
+
+    The first match wins; without a match, the packet is dropped.
+    """
 
     out_of: SetId
     rules: tuple[EgressRule, ...]
@@ -108,21 +107,21 @@ class EgressRules:
 
 @dataclass(frozen=True, slots=True)
 class EgressFirewall:
-    """Policy for packets that leave the network through this host's stack: nftables table `weave-policy`, and a routing
-    rule that drops whatever this table has not allowed.
+    """Enforces egress policy for packets that leave the overlay through the host's network stack.
 
-    There is one while any container here has an `out_of`. Packets between containers are not its business.
+    It consists of the nftables table `weave-policy` and a routing rule that drops whatever the table has not accepted.
+    It exists while any local container has an egress set. It does not see traffic between containers.
     """
 
     networks: tuple[str, ...]
-    """CIDRs of the network, IPv4 and IPv6. Packets to them are judged by the programs, where they leave the stack."""
+    """The overlay's IPv4 and IPv6 CIDRs. The eBPF programs check packets to them when they leave the stack."""
     sources: tuple[tuple[str, SetId], ...]
-    """Addresses of containers here whose `out_of` is not `NO_SET`, ascending. Everything else that such a container
-    sends is dropped."""
+    """The addresses of local containers that have an egress set, ascending. Their packets from any other source address
+    are dropped."""
     rules: tuple[EgressRules, ...]
     """Of every set in `sources`, ascending by `out_of`."""
     is_whole: bool = True
-    """The table is complete and the routing rule exists. The desired state never says False."""
+    """The table is complete and the routing rule exists. Always True in the desired state."""
 
     stage = Stage.GUARD
 
@@ -133,16 +132,17 @@ class EgressFirewall:
 
 @dataclass(frozen=True, slots=True)
 class PolicyRule:
-    """Whether a set lets a class pass, for some ports of a protocol. Map `rules`, a trie in this order of fields."""
+    """A set's verdict for a class, protocol and port prefix, in the LPM trie `rules`, whose key has this field
+    order."""
 
     set_id: SetId
     class_id: ClassId
     protocol: int
     """IP protocol number, or `ANY_PROTOCOL`; then `port` and `port_bits` are 0."""
     port: int
-    """Lowest destination port that the rule speaks of."""
+    """The lowest destination port that the rule matches."""
     port_bits: int
-    """How many leading bits of `port` count: 16 for one port, 0 for all."""
+    """The prefix length of `port`: 16 for one port, 0 for all."""
     is_allowed: bool
 
     @property
@@ -152,7 +152,7 @@ class PolicyRule:
 
 @dataclass(frozen=True, slots=True)
 class AddressClass:
-    """The class of a container's address, on any host. Map of single addresses; it wins over `BlockClass`."""
+    """The class of a container's address on any host. An exact match takes precedence over `BlockClass`."""
 
     address: str
     """IPv4 or IPv6."""
@@ -165,7 +165,7 @@ class AddressClass:
 
 @dataclass(frozen=True, slots=True)
 class BlockClass:
-    """The class of all other addresses in a block. The longest prefix wins; without any, an address is `ANYBODY`."""
+    """The class of the remaining addresses in a CIDR. The longest prefix wins; the default is `ANYBODY`."""
 
     cidr: str
     class_id: ClassId
@@ -180,7 +180,7 @@ PolicyEntry = PolicyRule | AddressClass | BlockClass
 
 @dataclass(frozen=True, slots=True)
 class PolicyTables:
-    """Everything that the tables hold, in any order."""
+    """All entries of the policy maps, in any order."""
 
     entries: tuple[PolicyEntry, ...]
 
@@ -193,14 +193,13 @@ class PolicyTables:
 
 @dataclass(frozen=True, slots=True)
 class PolicyChange:
-    """A step from one state of the tables to the next. First `written`, from left to right; then flows are judged anew;
-    then `removed`, from left to right. An entry to remove may be gone already."""
+    """An update of the policy maps: write `written` in order, re-evaluate tracked connections, then delete `removed` in
+    order. Deleting a missing entry is not an error."""
 
     written: tuple[PolicyEntry, ...]
-    """New entries, and entries with another value under the same key. Rules come before addresses and blocks, and rules
-    that deny before rules that allow."""
+    """New and changed entries. Rules come before addresses and blocks, and deny rules before allow rules."""
     removed: tuple[PolicyEntry, ...]
-    """Entries as they were."""
+    """The entries with their old values."""
 
     stage = Stage.GUARD
 
@@ -211,13 +210,15 @@ class PolicyChange:
 
 @dataclass(frozen=True, slots=True)
 class PolicyDrop:
-    """Packets that policy has dropped, one object for each sender, receiver, protocol and port. The driver keeps the
-    latest."""
+    """A counter of packets dropped by policy, for one source, destination, protocol and port.
+
+    The driver keeps the most recent ones.
+    """
 
     set_id: SetId
-    """The set that did not let them pass."""
+    """The set that denied them."""
     is_into: bool
-    """It was the receiver's `into`; otherwise the sender's `out_of`."""
+    """True if the receiver's ingress set denied them, False if the sender's egress set did."""
     source: str
     """IP address."""
     destination: str
@@ -227,11 +228,14 @@ class PolicyDrop:
     """Destination port; 0 if the protocol has none."""
     packets: int
     age_ms: int
-    """Since the last of them."""
+    """The time since the last drop."""
 
 
 def verdict(rules: Mapping[Key, PolicyRule], set_id: SetId, class_id: ClassId, protocol: int, port: int) -> bool:
-    """Say whether a packet to a port passes a set, as the programs decide it. `protocol` is never `ANY_PROTOCOL`."""
+    """Return whether a set allows a packet, exactly as the eBPF programs decide it.
+
+    `protocol` is never `ANY_PROTOCOL`.
+    """
     if set_id == NO_SET:
         return True
     for who in dict.fromkeys((class_id, ANYBODY)):

@@ -1,30 +1,28 @@
-"""Brings the kernel to the desired state, and keeps it there.
+"""The reconciliation loop: compares the desired kernel state with the observed state, and applies the difference.
 
-Other parts report that the desired state may have changed (`dirty`), which is cheap and touches nothing. The shell
-reports changes in the kernel (`kernel_changed`), dumps, and results of operations. At the end of each `apply` the
-Replica calls `work`. Out come the effects `DumpKernel`, `LookAtKernel` and `Execute`.
+Other components call `dirty` when the desired state may have changed, which is cheap. The shell reports kernel
+notifications (`kernel_changed`), dumps and the results of operations. The replica calls `work` at the end of each
+`apply`, which emits `DumpKernel`, `LookAtKernel` and `Execute`.
 
-A change that a request waits for is carried out at the end of the same `apply`. Other changes, such as routes, come in
-bursts and are gathered for some milliseconds. Then the reconciler compares the desired state with what it knows of the
-kernel, and has the difference carried out in the order of `core.kernel.plan`. It decides by the present state alone,
-never by history. What it knows of the kernel is the last dump plus the results of the operations since then. An object
-with an operation that is under way, or that has failed since the last dump, is uncertain: it counts neither as there
-nor as missing.
+A change that a request is waiting for is applied at the end of the same `apply`. Other changes, such as routes, come in
+bursts and are batched for a few milliseconds. Operations run in the order of `core.kernel.plan`. The loop is
+level-triggered: it depends only on the current state, never on history. The observed state is the last dump plus the
+results of the operations since. An object with an operation in flight, or one that has failed since the last dump, is
+uncertain: it counts as neither present nor missing.
 
-The tables of network policy are too long to be compared each time. They are read once, and again after a failure. In
-between, `core.policy` knows what has changed, and each `Execute` begins with that: an interface gets new policies only
-after their rules.
+The network policy maps are too large to compare every time. They are read once, and again after a failure. In between,
+`core.policy` tracks the changes, and each `Execute` starts with them, so an interface refers to a policy set only after
+its rules exist.
 
 Invariants:
+- Nothing is executed before the first dump, and the policy maps are not changed before they have been read.
+- At most one `Execute` or dump is in flight, so a dump never shows partial work.
+- While an operation of an attachment waits for a retry, its later operations are not tried, so an interface never comes
+  up half configured. Only the replacement of an interface's policies does not wait.
 
-- Nothing is executed before the first dump, and no table of network policy is changed before it was read.
-- At most one `Execute` or dump is under way, so a dump never shows half-done work.
-- While an operation of an attachment waits for its retry, none of the later ones is tried. So an interface cannot come
-  up half made. Only new policies of an interface that has some do not wait.
-
-The cost of one container does not depend on how many others there are. The reconciler compares only attachments that
-are marked as stale, and dumps only the part that may have changed. It compares and dumps everything at the start, every
-`SWEEP_MS`, and when a caller cannot say what has changed.
+The cost per container is independent of the number of containers: only stale attachments are compared, and only the
+scope that may have changed is dumped. A full dump and comparison runs at startup, every `SWEEP_MS`, and when a caller
+cannot specify what has changed.
 """
 
 from __future__ import annotations
@@ -72,12 +70,11 @@ DUMP_TIMER = "reconcile/dump"
 SWEEP_TIMER = "reconcile/sweep"
 
 BATCH_MS = 5
-"""Changes arrive in bursts. They are gathered for this time, and for as long as the kernel is busy with earlier
-ones."""
+"""Changes arrive in bursts. They are batched for this time, and while earlier operations are in flight."""
 DEBOUNCE_MS = 100
-"""From a change in the kernel to the dump: the kernel reports each of our own changes, too."""
+"""The delay between a kernel notification and the dump. The agent's own changes also cause notifications."""
 SWEEP_MS = 60_000
-"""A lost report of a change is found out after this time."""
+"""The interval of full dumps, which recover from lost notifications."""
 RETRY_MIN_MS = 100
 RETRY_MAX_MS = 10_000
 ALARM_DELAY_MS = 400
@@ -90,11 +87,11 @@ OPS_MAX = 1024
 
 @dataclass(frozen=True, slots=True)
 class KernelTrouble:
-    """A kernel operation that fails at present."""
+    """A kernel operation that is currently failing."""
 
     what: str
     why: str
-    """What the kernel said."""
+    """The kernel's error."""
     hint: str
     """What to do; empty if it is enough to wait for the next try."""
     retry_after_ms: int
@@ -103,7 +100,7 @@ class KernelTrouble:
 
 
 class DesiredState(Protocol):
-    """What the reconciler must know of the host: the replica."""
+    """The source of the desired state, implemented by the replica."""
 
     @property
     def may_remove(self) -> bool:
@@ -130,7 +127,7 @@ class FailedOp:
 
 
 class Reconciler(Component):
-    """Knows the state of the kernel, and retries what has failed."""
+    """Tracks the observed kernel state, applies differences and retries failed operations."""
 
     timers = (RUN_TIMER,)
 
@@ -139,13 +136,13 @@ class Reconciler(Component):
         self._host = host
         self._known: KnownObjects | None = None
         self._uncertain: dict[Key, AttachmentId] = {}
-        """Objects with an operation that is under way or has failed, and their owners."""
+        """Objects with an operation that is in progress or has failed, and their owners."""
         self._failures: dict[Op, FailedOp] = {}
         self._is_busy = False
         self._changed = NOTHING
         """The part that the kernel has reported as changed. It is dumped when the timer fires."""
         self._to_look_at = NOTHING
-        """The part to dump as soon as nothing is under way."""
+        """The part to dump as soon as nothing is in progress."""
         self._is_run_wanted = False
         self._stale: dict[AttachmentId, None] = {}
         """Attachments whose desired state may differ from the kernel."""
@@ -153,7 +150,7 @@ class Reconciler(Component):
         self.knows_policy = False
         """The tables of network policy were read, and no change of them has failed since."""
         self._is_policy_wanted = False
-        """The tables of network policy are to be read as soon as nothing is under way."""
+        """The tables of network policy are to be read as soon as nothing is in progress."""
         self.policy_failure: FailedOp | None = None
         """The change of these tables that has failed, until one has worked."""
         self._could_remove = False
@@ -194,11 +191,11 @@ class Reconciler(Component):
         return None if self._known is None else tuple(self._known.policy_ports.values())
 
     def has(self, item: KernelObject) -> bool:
-        """Say whether the kernel is known to hold exactly this object."""
+        """Return whether the kernel is known to hold exactly this object."""
         return self._known is not None and item.key not in self._uncertain and self._known.get(item.key) == item
 
     def lacks(self, key: Key) -> bool:
-        """Say whether the kernel is known to hold nothing of ours under this key."""
+        """Return whether the kernel is known to hold nothing of ours under this key."""
         return self._known is not None and key not in self._uncertain and self._known.get(key) is None
 
     def endpoints_of(self, container: str) -> tuple[tuple[str, str], ...] | None:
@@ -283,7 +280,7 @@ class Reconciler(Component):
             self._context.timer(DUMP_TIMER, DEBOUNCE_MS)
 
     def ops_done(self, event: OpsDone) -> None:
-        """Take in the results of an `Execute`. Call this before asking `has`."""
+        """Process the results of an `Execute`. Call this before asking `has`."""
         self._is_busy = False
         for op, result in event.results:
             if isinstance(op.object, PolicyChange):
@@ -299,7 +296,7 @@ class Reconciler(Component):
                 self._remember(op)
 
     def work(self) -> None:
-        """Start the next dump or comparison if one is wanted and none is under way. Ends each `apply`."""
+        """Start the next dump or comparison if one is wanted and none is in progress. Ends each `apply`."""
         if self._is_busy:
             return
         failure = None if self.knows_policy else self.policy_failure
@@ -314,7 +311,7 @@ class Reconciler(Component):
             self._run(self._known)
 
     def _policy_changed(self, op: Op, result: OpResult) -> None:
-        """Take in the result of a change of the tables of network policy. After a failure, it is not known what they
+        """Process the result of a change of the tables of network policy. After a failure, it is not known what they
         hold: they are read again when the next try is due."""
         if isinstance(result, RetryLater | Refused):
             self.knows_policy = False

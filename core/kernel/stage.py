@@ -1,4 +1,4 @@
-"""The order in which kernel objects are created; removal runs the other way. `core.kernel.plan` sorts by it."""
+"""The order in which kernel objects are created; removal uses the reverse order. `core.kernel.plan` sorts by it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ from enum import IntEnum
 
 
 class Stage(IntEnum):
-    """Ascending. An endpoint comes up last, so nothing carries traffic before everything that guards it is there."""
+    """Ascending. A container's interface comes up last, so it carries no traffic before its firewall rules and policies
+    exist."""
 
     GUARD = 1
     DEVICE = 2

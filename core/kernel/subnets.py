@@ -1,6 +1,7 @@
-"""The subnets of containers, which say who reaches whom, as the data path reads them.
+"""Kernel objects for subnet isolation: containers in different subnets cannot reach each other.
 
-`core.attach.subnet_isolation` and `core.kernel.desired` compute them; the eBPF programs look them up for each frame.
+`core.attach.subnet_isolation` and `core.kernel.desired` compute them, and the eBPF programs look them up for each
+frame.
 """
 
 from __future__ import annotations
@@ -15,21 +16,23 @@ from core.types import cidr_of
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The subnets of one container's interface. In the map `ports`."""
+    """The subnets of one container interface, in the eBPF map `ports`."""
 
     subnets: tuple[str, ...] = ()
-    """CIDRs. Of all subnets in use, the container reaches only these. If there are none, it reaches everything."""
+    """CIDRs. Of all subnets in use, the container can reach only these. If it is empty, the container can reach
+    everything."""
     is_open: bool = False
-    """It is in the default subnet, where addresses of no subnet pass, too."""
+    """The interface is in the default subnet, so it can also exchange traffic with addresses outside every known
+    subnet."""
 
 
 FREE = Membership()
-"""The membership of an interface that reaches everything."""
+"""The membership of an interface that is not isolated."""
 
 
 @dataclass(frozen=True, slots=True)
 class IsolatedSubnet:
-    """A subnet that some container is in, on any host. Containers outside it do not reach it. In the map `subnets`."""
+    """A subnet in use on any host, in the eBPF map `subnets`. Containers outside it cannot reach it."""
 
     subnet: str
     """CIDR."""

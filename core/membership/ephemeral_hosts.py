@@ -82,7 +82,7 @@ class EphemeralHosts(Component):
         self._remove_silent()
 
     def warnings(self) -> tuple[str, ...]:
-        """Say why this host allocates nothing, or why it does not remove ephemeral hosts that are unreachable."""
+        """Return why this host allocates nothing, or why it does not remove ephemeral hosts that are unreachable."""
         context, labels = self._context, PeerLabels(self._context)
         if not self._is_checking or self._allocator.ring is None:
             return ()
@@ -122,7 +122,7 @@ class EphemeralHosts(Component):
         self._allocator.allow_until(now_ms + (context.config.ephemeral_ms // 2 if is_certain else 2 * CHECK_MS))
 
     def _is_on_main_side(self) -> bool:
-        """Say whether no other group of hosts can remove this one."""
+        """Return whether no other group of hosts can remove this one."""
         context, facts = self._context, self._context.facts
         members = self._members()
         if len(members) > 1 and not self._mesh.sessions.links:

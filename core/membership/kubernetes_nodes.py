@@ -3,7 +3,7 @@ addresses to take over.
 
 `NodesListed` says which nodes the API server lists. This host then publishes which node it is (`NodeRecord`), connects
 to the other nodes, and takes over the addresses of nodes that were deleted. It does that by the protocol of `weave
-rmpeer` (`core.ipam.takeover`), with the API server in the place of the operator. Targets and peers that people have
+rmpeer` (`core.ipam.takeover`), with the API server in the place of the operator. Targets and peers that users have
 named are left alone.
 
 Nodes are known by their identity, because a name can go to another machine, or to the same one when it is added again.
@@ -117,7 +117,7 @@ class ClusterNodes(Component):
         return tuple(sorted(there.values()))[:NAMES_MAX] if is_over or len(there) == len(listed) else ()
 
     def listed(self, event: NodesListed) -> None:
-        """Take in a list. One that is older than an earlier one is ignored for `OLD_MS`."""
+        """Process a list. One that is older than an earlier one is ignored for `OLD_MS`."""
         if event.divided_among and self._allocator.bootstrap is not None:
             self._allocator.bootstrap.decided(event.divided_among)
         before, now_ms = self._list, self._context.at.mono_ms
@@ -149,7 +149,7 @@ class ClusterNodes(Component):
         self._context.timer(TIMER, CHECK_MS)
 
     def alarms(self) -> tuple[str, ...]:
-        """Say what people have to know of the nodes, one line each."""
+        """Return what users have to know of the nodes, one line each."""
         event = self._list
         if event is None:
             return ()
@@ -160,7 +160,7 @@ class ClusterNodes(Component):
     # Internal.
 
     def _shared_addresses(self, event: NodesListed) -> Iterator[str]:
-        """Say which nodes report one address, as all machines of Vagrant do."""
+        """Return which nodes report one address, as all machines of Vagrant do."""
         names: dict[str, list[str]] = {}
         for node in event.nodes:
             names.setdefault(self._target(node).rpartition(":")[0].strip("[]"), []).append(node.name)

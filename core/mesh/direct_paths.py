@@ -29,7 +29,7 @@ class DirectPaths:
         self._paused_until_ms: dict[PeerName, int] = {}
 
     def talked(self, peers: Iterable[PeerName]) -> None:
-        """Take in that frames have gone to these peers since the last report."""
+        """Process that frames have gone to these peers since the last report."""
         now_ms = self._context.at.mono_ms
         for peer in peers:
             is_busy = peer in self._sent_ms and now_ms - self._sent_ms[peer] <= BUSY_MS

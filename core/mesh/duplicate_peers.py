@@ -45,12 +45,12 @@ class _Dispute:
     seen_ms: int
     """When that agent was last connected, on the monotonic clock."""
     refused_host: str
-    """The host that was refused last, as text for people."""
+    """The host that was refused last, as text for users."""
     refused_ms: int
     """When it was refused, on the monotonic clock."""
 
     def is_of(self, uid: int, remote: HostPort) -> bool:
-        """Say whether an agent is the one that keeps the name, or one that was started on the same host."""
+        """Return whether an agent is the one that keeps the name, or one that was started on the same host."""
         return uid == self.uid or remote.host == self.remote.host
 
 
@@ -60,7 +60,7 @@ class _Duplicate:
 
     host: str
     why: str
-    """What to tell people."""
+    """What to tell users."""
     until_ms: int
     """It counts as present until then, on the monotonic clock."""
 
@@ -77,7 +77,7 @@ class DuplicatePeers:
     # Two other hosts have one name.
 
     def is_reserved(self, hello: Hello, remote: HostPort) -> bool:
-        """Say whether the name in a Hello is reserved for another host, which is away for a moment."""
+        """Return whether the name in a Hello is reserved for another host, which is away for a moment."""
         dispute = self._dispute(hello.peer)
         if dispute is None or dispute.is_of(hello.uid, remote):
             return False
@@ -95,7 +95,7 @@ class DuplicatePeers:
         `kept` is the agent that keeps the name, and where it is; None if it is away and the name reserved.
         """
         now = self._context.at.mono_ms
-        refused_host = f"{hello.nickname} on {remote.host}"
+        refused_host = f"{hello.nickname} at {remote.host}"
         dispute = self._dispute(hello.peer)
         if dispute is None:
             self._context.note(LogLevel.WARNING, f"two hosts have the name {hello.peer}; {refused_host} is refused")
@@ -111,7 +111,7 @@ class DuplicatePeers:
     # Another host has this host's name.
 
     def duplicate_name_seen(self, hello: Hello, remote: HostPort) -> str:
-        """Record that another host's Hello has this host's name; return what to tell it and people."""
+        """Record that another host's Hello has this host's name; return what to tell it and users."""
         me, now = self._context.me, self._context.at.mono_ms
         why = f"another host has this host's name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
         if self._duplicate is None:
@@ -121,7 +121,7 @@ class DuplicatePeers:
         return why
 
     def other_name_seen(self, remote: HostPort) -> None:
-        """Take in a Hello with another name.
+        """Process a Hello with another name.
 
         It may come from the host that had this host's name and was given a new one.
         """

@@ -94,5 +94,5 @@ def _is_due(session: Session, now_ms: int) -> bool:
 
 
 def _knows_renewal(session: Session) -> bool:
-    """Say whether the neighbour's version renews sessions: those that do name addresses in their Hello."""
+    """Return whether the neighbour's version renews sessions: those that do name addresses in their Hello."""
     return session.hello is not None and bool(session.hello.addresses)

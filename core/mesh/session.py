@@ -81,7 +81,7 @@ class Session:
         return LINK in (self.own_need, self.their_need)
 
     def renew_by(self, due_ms: int) -> None:
-        """Have it replaced by a new session, unless that is under way."""
+        """Have it replaced by a new session, unless that is in progress."""
         if self.renew_ms is None:
             self.renew_ms = due_ms
 
@@ -96,7 +96,7 @@ class Closed:
     peer: PeerName | None
     """The neighbour; None if it was not accepted, or had not said Hello."""
     reason: str
-    """For people."""
+    """For display."""
     code: Problem
     is_redundant: bool
     """Another session with that peer remains."""
@@ -117,10 +117,10 @@ class SessionListener(Protocol):
     """Hears of sessions that come up and of connections that end."""
 
     def session_up(self, link: LinkId, peer: PeerName) -> None:
-        """Take in that a session has come up."""
+        """Process that a session has come up."""
 
     def session_down(self, link: LinkId, closed: Closed) -> None:
-        """Take in that a connection has ended, with a session or not."""
+        """Process that a connection has ended, with a session or not."""
 
 
 def limit_of(config: Config) -> int:

@@ -1,4 +1,4 @@
-"""Assigns short ids: 12-bit numbers that identify peers in the datapath. Every peer chooses its own at random.
+"""Assigns short IDs: 12-bit numbers that identify peers in the datapath. Every peer chooses its own at random.
 
 On a collision the lower peer name keeps the id, and the other peer chooses again as soon as it notices. A peer keeps
 its id across restarts, so that no kernel state has to change. That holds even if its journal was lost or rolled back:
@@ -19,7 +19,7 @@ from core.types import SHORT_ID_MAX, PeerName, ShortId
 
 
 class ShortIds:
-    """The short ids of all peers."""
+    """The short IDs of all peers."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -31,7 +31,7 @@ class ShortIds:
         self._in_kernel: int | None = None
 
     def of_peers(self) -> Mapping[PeerName, ShortId]:
-        """Return the short id of every peer that has one. O(peers) if one has changed."""
+        """Return the short ID of every peer that has one. O(peers) if one has changed."""
         version = self._context.facts.version(ShortIdRecord)
         if version != self._seen:
             self._seen = version
@@ -43,9 +43,9 @@ class ShortIds:
         return self._by_peer
 
     def mine(self) -> ShortId | None:
-        """Return this host's short id; None if it has none.
+        """Return this host's short ID; None if it has none.
 
-        O(short ids that have changed), or O(peers) if its own has.
+        O(short IDs that have changed), or O(peers) if its own has.
         """
         news, me = self._news, self._context.me
         if news:
@@ -60,13 +60,13 @@ class ShortIds:
         return self._mine
 
     def kernel_dumped(self, number: ShortId | None) -> None:
-        """Take in the short id that this host's kernel has, if any."""
+        """Process the short ID that this host's kernel has, if any."""
         self._in_kernel = number
 
     def settle(self) -> None:
-        """Give this host a short id if it has none: its former one, or a random free one.
+        """Give this host a short ID if it has none: its former one, or a random free one.
 
-        Call it only when this host knows the short ids of the others.
+        Call it only when this host knows the short IDs of the others.
         """
         if self.mine() is not None:
             return
@@ -82,11 +82,11 @@ class ShortIds:
             self._context.write(put(short_id_key(), ShortIdRecord(self._context.entropy.choice(free))))
 
     def _said_earlier(self) -> int | None:
-        """Return this host's short id from its last incarnation that had one, as far as other hosts know it."""
+        """Return this host's short ID from its last incarnation that had one, as far as other hosts know it."""
         said = [body.short_id for _, body in previous_facts(self._context) if isinstance(body, ShortIdRecord)]
         return said[-1] if said else None
 
 
 def is_short_id(value: int) -> bool:
-    """Say whether a number can be a short id."""
+    """Return whether a number can be a short ID."""
     return 1 <= value <= SHORT_ID_MAX

@@ -1,1 +1,1 @@
-"""Network policy: who may talk to whom."""
+"""Network policy: parses Kubernetes policies, replicates them, and compiles them into the datapath's maps."""

@@ -33,7 +33,7 @@ class Workload:
     """A container as policies see it."""
 
     namespace: str | None
-    """None for what no selector may mean: a host's own addresses."""
+    """None for a host's own addresses, which no selector matches."""
     labels: Labels = ()
     """Ascending."""
     ports: tuple[NamedPort, ...] = ()
@@ -41,9 +41,9 @@ class Workload:
     addresses: tuple[Address, ...] = ()
     """Ascending."""
     cluster: str = ""
-    """Identity of the Kubernetes cluster of its host; empty if that is no node."""
+    """The ID of its host's Kubernetes cluster; empty if the host is not a node."""
     underlay: tuple[Address, ...] = ()
-    """For a host: its addresses outside the network."""
+    """For a host: its underlay addresses."""
 
 
 class _Group:
@@ -58,7 +58,7 @@ class _Group:
 
 
 class Classes:
-    """All containers, and the peers of the rules in force."""
+    """All containers, and the peers of all active rules."""
 
     def __init__(self) -> None:
         self.workloads: dict[WorkloadId, Workload] = {}
@@ -104,17 +104,20 @@ class Classes:
         group.members[workload_id] = None
 
     def labels_of(self, namespace: str, cluster: str = "") -> dict[str, str]:
-        """Return the labels of a namespace for the containers of a cluster, or of none; with its name and the cluster.
+        """Return a namespace's labels as seen by a cluster's containers, including the name and cluster labels.
 
-        People may give labels, too. They count if the cluster gives none. Containers outside of clusters then get the
-        labels that all clusters give to a namespace of that name.
+        Labels applied by users count if the cluster sets none. Failing both, containers outside any cluster get the
+        labels on which all clusters agree for a namespace of that name.
         """
         said = self.namespaces.get(namespace, {})
         found = said.get(cluster) or said.get("") or ({} if cluster else _common(said.values()))
         return {**found, NAMESPACE_LABEL: namespace, CLUSTER_LABEL: cluster}
 
     def set_namespace(self, namespace: str, labels: dict[str, str], cluster: str = "") -> None:
-        """Set the labels that a cluster gives to a namespace, or people if it is none; no labels if it has gone."""
+        """Set a namespace's labels from a cluster, or from users if `cluster` is empty.
+
+        Empty labels delete the entry.
+        """
         said = self.namespaces.setdefault(namespace, {})
         if said.get(cluster, {}) == labels:
             return
@@ -146,7 +149,7 @@ class Classes:
     # Rules.
 
     def add_peer(self, peer: Peer) -> None:
-        """Take a peer of a rule into account. Call it once for each, and `remove_peer` when no rule has it any more."""
+        """Register a rule's peer. Call it once per peer, and call `remove_peer` when no rule refers to it any more."""
         number = peer_digest(peer)
         if isinstance(peer, Block):
             self._blocks.add(number, peer)
@@ -180,7 +183,7 @@ class Classes:
                 self.stale.update(group.members)
 
     def use_port_names(self, names: dict[str, None]) -> None:
-        """Set the names of ports that egress rules ask for. O(containers) if they have changed."""
+        """Set the port names to which egress rules refer. O(containers) if they have changed."""
         if names == self._port_names:
             return
         changed = {name for name in (*names, *self._port_names) if (name in names) != (name in self._port_names)}
@@ -192,14 +195,14 @@ class Classes:
     # Blocks.
 
     def set_network(self, network: tuple[Subnet, ...]) -> None:
-        """Set the range in which every address is that of a container, known or not."""
+        """Set the allocation range, in which every address is assumed to belong to a container, known or not."""
         if network != self._network:
             self.stale_blocks.update(dict.fromkeys((*network, *self._network, *self._edges)))
             self._network = network
 
     def class_of_block(self, block: Subnet) -> Somebody | None:
-        """Return the class of the addresses in a block that are in no smaller one, and no container's; None if no
-        policy needs the block."""
+        """Return the class of a CIDR's addresses, excluding containers and more specific CIDRs; None if no policy needs
+        it."""
         if block not in self._edges and block not in self._network:
             return None
         matched = dict.fromkeys(self._blocks.around(block.lo, block.prefix + 128 - block.width))
@@ -210,11 +213,11 @@ class Classes:
     # Internal.
 
     def _touch(self, block: Block) -> None:
-        """Note whom a block concerns: containers and other blocks within it."""
+        """Mark the containers and CIDRs within a block as stale."""
         lo, hi = block.cidr.lo, block.cidr.hi
         first, last = bisect_left(self._addresses, (lo, ("", ""))), bisect_right(self._addresses, (hi, ("", "")))
         self.stale.update((workload_id, None) for _, workload_id in self._addresses[first:last])
-        # Two blocks are apart, or one holds the other: who begins inside, or there and ends no later, is inside.
+        # Two CIDRs are either disjoint or nested, so the nested ones form a contiguous run in this order.
         after: tuple[int, int] = (hi, -IPV6_END)
         start = bisect_left(self._sorted_edges, _order(block.cidr), key=_order)
         end = bisect_left(self._sorted_edges, after, key=_order)
@@ -254,7 +257,7 @@ class Classes:
         }
 
     def _candidates(self, peer: Workloads) -> Iterable[_Group]:
-        """Return the groups that a selector may mean, by the narrowest index that fits."""
+        """Return the groups that a selector can match, using the most selective index."""
         namespace = only_value(peer.namespaces, NAMESPACE_LABEL)
         indexes = [] if namespace is None else [self._groups_by_namespace.get(namespace, {})]
         indexes.extend(self._groups_by_label.get(label, {}) for label in _single_values(peer.containers))
@@ -262,7 +265,7 @@ class Classes:
 
 
 class _Blocks:
-    """Blocks of rules, found by an address within them."""
+    """The CIDRs of rules, indexed for lookup by address."""
 
     def __init__(self) -> None:
         self._by_length: dict[int, dict[int, dict[int, Block]]] = {}
@@ -282,7 +285,8 @@ class _Blocks:
             del self._by_length[length]
 
     def of_host(self, inner: Address, own: list[Address]) -> tuple[int, ...]:
-        """Return the blocks that contain any address of a host and except none of its own, ascending."""
+        """Return the blocks that contain any address of a host and exclude none of its underlay addresses,
+        ascending."""
         found = {number: block for each in (inner, *own) for number, block in self.around(each, 128).items()}
         excepting = {key for key, block in found.items() for part in block.excepts for each in own if each in part}
         return tuple(number for number in sorted(found) if number not in excepting)
@@ -310,19 +314,22 @@ def _group_of(workload: Workload) -> GroupKey:
 
 
 def _order(block: Subnet) -> tuple[int, int]:
-    """Sort by beginning; of blocks with the same one, the larger comes first."""
+    """Sort by first address, and then the shorter prefix first."""
     return block.lo, -block.hi
 
 
 def _edges_of(block: Block) -> tuple[Subnet, ...]:
-    """Return the blocks for which the kernel needs an entry. It looks up IPv4 addresses as a part of IPv6, so all of
-    IPv4 needs one of its own where a block of IPv6 is around it."""
+    """Return the CIDRs that need a map entry.
+
+    The datapath looks up IPv4 addresses as IPv4-mapped IPv6 addresses, so an IPv6 block that covers those needs a
+    separate entry for 0.0.0.0/0.
+    """
     has_ipv4 = block.cidr.width != ALL_IPV4.width and block.cidr.lo <= ALL_IPV4.lo < block.cidr.hi
     return (block.cidr, *block.excepts, *((ALL_IPV4,) if has_ipv4 else ()))
 
 
 def only_value(selector: Selector, key: str) -> str | None:
-    """Return the only value that a selector lets a label have; None if there may be several."""
+    """Return the only value that a selector accepts for a label; None if it accepts several."""
     return next((value for name, value in _single_values(selector) if name == key), None)
 
 

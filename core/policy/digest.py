@@ -1,4 +1,7 @@
-"""Numbers that follow from contents: equal contents have equal numbers, in every run and on every host."""
+"""Content hashes that serve as the IDs of policy sets and classes. They are the same in every run and on every host.
+
+A hash covers the `repr` of its value, so renaming a hashed class or field changes the IDs in the kernel's maps.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,12 @@ from hashlib import blake2b
 
 
 def digest(content: object, size_bytes: int = 8) -> int:
-    """Return a number for a value whose `repr` says all about it. It is never 0."""
+    """Return a non-zero hash of a value whose `repr` describes it completely."""
     return int.from_bytes(blake2b(repr(content).encode(), digest_size=size_bytes).digest(), "big") or 1
 
 
 def peer_digest(peer: object) -> int:
-    """Return the number of a peer of a rule; computed once for each."""
+    """Return the hash of a rule's peer. The result is cached."""
     found = _DIGESTS.get(peer)
     if found is None:
         if len(_DIGESTS) >= _DIGESTS_MAX:
@@ -25,14 +28,14 @@ _DIGESTS_MAX = 1 << 16
 
 
 class Numbers:
-    """Numbers of 32 bits for contents. If two contents have the same one, the later gets another."""
+    """Assigns 32-bit IDs by content hash. On a collision, the later value is hashed again."""
 
     def __init__(self) -> None:
         self._contents: dict[int, object] = {}
         self._numbers: dict[object, int] = {}
 
     def of(self, content: object) -> int:
-        """Return the number of a content, which must be hashable."""
+        """Return the ID of a hashable value."""
         known = self._numbers.get(content)
         if known is not None:
             return known
@@ -43,7 +46,7 @@ class Numbers:
         return number
 
     def forget(self, content: object) -> None:
-        """Free the number of a content that nobody uses any longer."""
+        """Release the ID of a value that is no longer used."""
         number = self._numbers.pop(content, None)
         if number is not None:
             del self._contents[number]

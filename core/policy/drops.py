@@ -1,4 +1,4 @@
-"""Says in words what network policy has dropped: `weave policy drops`."""
+"""Formats the packets that network policy has dropped, for `weave policy drops`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Explains whether one container may reach another, and which policies say so: `weave why web db:5432`."""
+"""Explains whether a connection is allowed, and which policies decide it: `weave why web db:5432`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MATCHES_MAX = 8
 
 
 class AmbiguousTarget(ValueError):
-    """It cannot be said who is meant; the text says why."""
+    """An argument does not identify exactly one container, address or port."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,11 +29,11 @@ class End:
     """One end of a connection."""
 
     title: str
-    """`shop/web` for people."""
+    """The display name, such as `shop/web`."""
     address: Address
     workload: Workload
     key: WorkloadId | None
-    """None for an address outside."""
+    """None for an external address."""
 
 
 def explain(context: Context, registry: PolicyRegistry, tables: Tables, command: PolicyExplain) -> str:
@@ -57,13 +57,13 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
 
 
 def title_at(context: Context, tables: Tables, address: str) -> str:
-    """Return what people call the container at an address; the address itself if no container has it."""
+    """Return the display name of the container with an address, or the address itself if no container has it."""
     holder = tables.holder(address_of(address))
     return address if holder is None else _title(context, holder)
 
 
 def _decide(tables: Tables, ends: tuple[End, End], protocol: int, port: int, *, is_into: bool) -> Decision:
-    """Decide for the first end, about the second."""
+    """Evaluate the first end's policies for traffic with the second end."""
     own, other = ends
     if other.key is None:
         width = 32 if is_v4(other.address) else 128
@@ -75,7 +75,7 @@ def _decide(tables: Tables, ends: tuple[End, End], protocol: int, port: int, *, 
     ways = readings(policies, somebody.seen(is_into=is_into), is_into=is_into)
     found = [evaluate(way, is_into=is_into, matches=lambda rule: has_port(rule, protocol, port, named)) for way in ways]
     decision, way = min(zip(found, ways, strict=True), key=lambda pair: pair[0].is_allowed)
-    # A reading has the same policies in the same order, without the rules that speak of others.
+    # Each variant has the same policies in the same order, reduced to the rules that match this peer.
     whole = (policy for policy, read in zip(policies, way, strict=True) if read is decision.policy)
     return replace(decision, policy=next(whole, None))
 
@@ -96,7 +96,7 @@ def _said(registry: PolicyRegistry, end: End, decision: Decision, direction: str
 
 
 def _ends(context: Context, tables: Tables, text: str) -> list[End]:
-    """Return the addresses of whoever is meant. Raises: Unclear."""
+    """Resolve an argument to the addresses that it refers to. Raises: AmbiguousTarget."""
     try:
         address = address_of(text.removeprefix("[").removesuffix("]"))
     except ValueError:

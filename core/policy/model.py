@@ -1,15 +1,14 @@
-"""A network policy as this project understands it: the same form for NetworkPolicy and ClusterNetworkPolicy.
+"""The common model of NetworkPolicy and ClusterNetworkPolicy, and its reference evaluation.
 
-`core/policy/parse.py` makes it from Kubernetes' objects, and `core/policy/tables.py` computes from it what the kernel
-holds. Two policies with the same contents are equal, whatever their text was.
+`core/policy/parse.py` builds it from Kubernetes objects, and `core/policy/tables.py` compiles it for the kernel.
+Policies compare by content, regardless of their source text.
 
-A packet must pass the sender's egress and the receiver's ingress. In each direction the policies that select the
-container are asked tier by tier; `evaluate` is the rule:
-
-1. `ADMIN`, by priority: the first rule that matches decides. `PASS` goes on with the next tier.
-2. `NAMESPACE`, all NetworkPolicies: if there is one, the packet passes if any of their rules allows it, else not.
-3. `BASELINE`, like the first.
-4. Nobody objects, so it passes.
+A packet must be allowed by the sender's egress policies and the receiver's ingress policies. In each direction,
+`evaluate` goes through the policies that select the container, tier by tier:
+1. `ADMIN`, by priority: the first matching rule decides. `PASS` skips to the next tier.
+2. `NAMESPACE`, the NetworkPolicies: if there is any, the packet is allowed only if one of their rules matches.
+3. `BASELINE`, like `ADMIN`.
+4. If no tier has decided, the packet is allowed.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ CLUSTER_LABEL = "weavenet/cluster"
 
 
 class Tier(IntEnum):
-    """Ascending, in the order in which policies are asked."""
+    """In ascending order of evaluation."""
 
     ADMIN = 1
     NAMESPACE = 2
@@ -59,7 +58,7 @@ class Operator(Enum):
 
 @dataclass(frozen=True, slots=True, order=True)
 class Requirement:
-    """What a selector asks of one label."""
+    """A selector's condition on one label."""
 
     key: str
     operator: str
@@ -68,7 +67,7 @@ class Requirement:
     """Ascending."""
 
     def is_met(self, labels: Mapping[str, str]) -> bool:
-        """Say whether somebody with these labels meets it. Someone without the label meets `NotIn`."""
+        """Return whether these labels satisfy the condition. A missing label satisfies `NotIn`."""
         value = labels.get(self.key)
         match Operator(self.operator):
             case Operator.IN:
@@ -83,7 +82,7 @@ class Requirement:
 
 @dataclass(frozen=True, slots=True)
 class Selector:
-    """Selects by labels. Without requirements it selects everybody."""
+    """A label selector. Without requirements it matches everything."""
 
     requirements: tuple[Requirement, ...] = ()
     """All must be met; ascending."""
@@ -97,28 +96,28 @@ EVERYBODY = Selector()
 
 @dataclass(frozen=True, slots=True)
 class Workloads:
-    """Containers, by the labels of their namespace and their own."""
+    """Selects containers by their own labels and those of their namespace."""
 
     namespaces: Selector
     containers: Selector = EVERYBODY
 
     def selects(self, namespace: Mapping[str, str], labels: Mapping[str, str]) -> bool:
-        """Say whether a container is meant. `namespace` has the namespace's labels, `NAMESPACE_LABEL` among them."""
+        """Return whether a container matches. `namespace` holds the namespace's labels, including `NAMESPACE_LABEL`."""
         return self.namespaces.selects(namespace) and self.containers.selects(labels)
 
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """Addresses, of containers or outside."""
+    """An `ipBlock`: a CIDR with exceptions, which matches both containers and external addresses."""
 
     cidr: Subnet
     excepts: tuple[Subnet, ...] = ()
     """Ascending."""
 
     def has(self, subnet: Subnet) -> bool:
-        """Say whether a whole subnet is meant. One that is only partly within an exception counts as meant.
+        """Return whether a whole subnet matches. A subnet that only partly overlaps an exception matches.
 
-        `::/0` means no IPv4 address, although those are within it as numbers.
+        `::/0` matches no IPv4 address, although it numerically contains the IPv4-mapped range.
         """
         if self.cidr.width != subnet.width or not (self.cidr.lo <= subnet.lo and subnet.hi <= self.cidr.hi):
             return False
@@ -130,7 +129,7 @@ Peer = Workloads | Block
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """A range of destination ports, or a port that the receiving container names."""
+    """A range of destination ports, or a named port of the receiving container."""
 
     protocol: int
     """IP protocol number; `ANY_PROTOCOL` only together with a name."""
@@ -138,22 +137,22 @@ class Ports:
     last: int = 65_535
     """Inclusive."""
     name: str = ""
-    """If it has one, `first` and `last` do not count."""
+    """If it is set, `first` and `last` are ignored."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """Matches packets by who is at the other end and by the destination port."""
+    """Matches packets by their remote peer and destination port."""
 
     action: Action
     peers: tuple[Peer, ...] | None
-    """Any of them; None for anybody."""
+    """Any of them matches; None matches every peer."""
     ports: tuple[Ports, ...] = ()
     """Any of them; empty for every packet, also of protocols without ports."""
     name: str = ""
-    """For people: `ingress rule 2`, or the name that its author gave it."""
+    """For display: `ingress rule 2`, or the name that its author gave it."""
     peer_digests: frozenset[int] = field(init=False, repr=False, compare=False)
-    """Numbers of its peers. There may be thousands, and every class of addresses is compared with them."""
+    """The hashes of its peers, precomputed because thousands of peers may be compared with every class."""
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "peer_digests", frozenset(map(peer_digest, self.peers or ())))
@@ -161,44 +160,44 @@ class Rule:
 
 @dataclass(frozen=True, slots=True)
 class Policy:
-    """What one policy wants. Revision and author are not part of it."""
+    """The content of one policy, without its revision and author."""
 
     tier: Tier
     namespace: str
     """Empty for a ClusterNetworkPolicy."""
     name: str
     subject: Workloads
-    """Whom it selects."""
+    """The containers to which it applies."""
     ingress: tuple[Rule, ...] | None
-    """None if it says nothing about this direction."""
+    """None if the policy does not cover this direction."""
     egress: tuple[Rule, ...] | None
     priority: int = 0
-    """Lower ones are asked first. Policies with equal ones are asked by name."""
+    """Lower values are evaluated first. Ties are broken by name."""
     problem: str = ""
-    """Why it cannot be enforced as it is written; empty if it can. What cannot be enforced allows nothing."""
+    """Why it cannot be enforced as written; empty if it can. Unenforceable parts fail closed."""
     cluster: str = ""
-    """Identity of the Kubernetes cluster that it is from; empty for a policy that people have applied."""
+    """The ID of the Kubernetes cluster that it comes from; empty if a user applied it."""
 
     @property
     def title(self) -> str:
-        """What people call it: `namespace/name`, or the name alone."""
+        """The display name: `namespace/name`, or the name alone."""
         return f"{self.namespace}/{self.name}" if self.namespace else self.name
 
     def rules(self, *, is_into: bool) -> tuple[Rule, ...] | None:
-        """Return the rules of one direction; None if the policy does not speak of it."""
+        """Return the rules for one direction; None if the policy does not cover it."""
         return self.ingress if is_into else self.egress
 
 
 def order(policy: Policy) -> tuple[int, int, str, str, str]:
-    """Return the sort key by which policies are asked."""
+    """Return the sort key for the order of evaluation."""
     return (policy.tier, policy.priority, policy.namespace, policy.name, policy.cluster)
 
 
 def policy_within(policy: Policy, cluster: str) -> Policy:
-    """Return a policy as its cluster means it: its selectors do not select containers of other clusters.
+    """Return a policy whose selectors are restricted so that they do not match containers of other clusters.
 
-    They do select containers on hosts that are in no cluster. A rule can speak of another cluster if it asks for
-    `CLUSTER_LABEL` itself.
+    They still match containers on hosts outside any cluster. A rule can match another cluster by selecting
+    `CLUSTER_LABEL` explicitly.
     """
     if not cluster:
         return policy
@@ -224,7 +223,7 @@ def policy_within(policy: Policy, cluster: str) -> Policy:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """Whether a packet passes in one direction, and who says so."""
+    """The verdict for a packet in one direction, and the policy and rule that produced it."""
 
     is_allowed: bool
     policy: Policy | None = None
@@ -234,8 +233,10 @@ class Decision:
 
 
 def evaluate(policies: Iterable[Policy], *, is_into: bool, matches: Callable[[Rule], bool]) -> Decision:
-    """Decide a packet in one direction. `policies` are those that select the container, sorted by `order`; `matches`
-    says whether a rule speaks of the packet."""
+    """Return the verdict for a packet in one direction.
+
+    `policies` are those that select the container, sorted by `order`. `matches` tests a rule against the packet.
+    """
     passed = 0
     isolating: Policy | None = None
     for policy in policies:
@@ -255,7 +256,7 @@ def evaluate(policies: Iterable[Policy], *, is_into: bool, matches: Callable[[Ru
 
 
 def names_port(ports: Ports, protocol: int, port: int, named: Iterable[tuple[str, int, int]]) -> bool:
-    """Say whether a range contains a port. `named` are the receiver's ports: name, protocol and number."""
+    """Return whether a range contains a port. `named` are the receiver's ports: name, protocol and number."""
     if ports.name:
         return any(
             (name, number) == (ports.name, port) and kind == protocol and ports.protocol in (kind, ANY_PROTOCOL)

@@ -18,7 +18,7 @@ EVERYWHERE = ("0.0.0.0/0", "::/0")
 
 
 def outside_rules(tables: Tables, set_id: SetId) -> EgressRules:
-    """Return the rules of a set that decides what containers send."""
+    """Return the nftables rules for an egress set."""
     rule_set = tables.sets[set_id]
     blocks: dict[Subnet, None] = {}
     for policy in rule_set.policies:

@@ -1,12 +1,12 @@
 """Parses Kubernetes policies: NetworkPolicy `v1`, and ClusterNetworkPolicy `v1alpha2` and `v1beta1`.
 
-`policy_of` accepts a policy only if all of it can be enforced; commands use it, and refuse the rest. Policies from an
-API server cannot be refused, because they exist already. `fail_closed_policy_of` therefore replaces what cannot be
-enforced by something stricter, and says so in `Policy.problem`.
+`policy_of` rejects a policy unless all of it can be enforced; `weave policy apply` uses it. Policies from an API server
+already exist and cannot be rejected, so `fail_closed_policy_of` fails closed: it replaces the unenforceable parts with
+stricter ones and reports that in `Policy.problem`.
 
-A newer version of ClusterNetworkPolicy may add peers and fields. A rule that has one matches nothing if it accepts, and
-denies everything if it denies or passes on. Source: the comments of
-`apis/v1alpha2/clusternetworkpolicy_types.go` in kubernetes-sigs/network-policy-api.
+A newer version of ClusterNetworkPolicy may add peer types and fields. An Accept rule with an unknown one matches
+nothing, and a Deny or Pass rule denies everything. Source: the comments in
+`apis/v1alpha2/clusternetworkpolicy_types.go` of kubernetes-sigs/network-policy-api.
 """
 
 from __future__ import annotations
@@ -53,9 +53,9 @@ LEADING_ZEROS = re.compile(r"(?<![0-9a-fA-F])0+(?=[0-9])")
 """Kubernetes reads `010.0.0.0/8` as 10.0.0.0/8. Source: `ParseCIDRSloppy` of k8s.io/utils."""
 
 
-# Any: what a document holds is unknown until it is read.
+# Any: documents are untyped JSON until they are parsed.
 def policy_of(document: Any) -> Policy:
-    """Read a policy. Raises: PolicyError if it cannot be enforced completely."""
+    """Parse a policy. Raises: PolicyError if it cannot be enforced completely."""
     kind, namespace, name = identity_of(document)
     if document.get("apiVersion") not in ACCEPTED_VERSIONS[kind]:
         accepted = " or ".join(ACCEPTED_VERSIONS[kind])
@@ -70,7 +70,7 @@ def policy_of(document: Any) -> Policy:
 
 
 def fail_closed_policy_of(document: Any) -> Policy:
-    """Read a policy that exists already. What cannot be enforced becomes stricter, and `problem` says why.
+    """Parse a policy that exists already. What cannot be enforced becomes stricter, and `problem` says why.
 
     Raises: PolicyError if it has no kind or name.
     """
@@ -97,7 +97,7 @@ def fail_closed_policy_of(document: Any) -> Policy:
 
 def identity_of(document: Any) -> tuple[str, str, str]:
     """Return kind, namespace and name; the namespace of a ClusterNetworkPolicy is empty. Raises: PolicyError."""
-    # Sought in a tuple, because a list or a map, which a document may have here, cannot be a key.
+    # The lookup uses a tuple, because the value may be an unhashable list or map.
     if not isinstance(document, dict) or document.get("kind") not in tuple(API_VERSIONS):
         kind = document.get("kind") if isinstance(document, dict) else document
         raise PolicyError(f"expected a {' or a '.join(API_VERSIONS)}, not {shown(kind)}")
@@ -111,7 +111,7 @@ def identity_of(document: Any) -> tuple[str, str, str]:
 
 
 def label_name(value: Any, where: str) -> str:
-    """Read the name of a policy or namespace."""
+    """Parse the name of a policy or namespace."""
     found = text(value, where)
     if len(found) > NAME_MAX or not all(each.isascii() and (each.isalnum() or each in "-._") for each in found):
         raise PolicyError(f"{where}: expected letters, digits, '-', '_' and '.', not {shown(value)}")
@@ -228,7 +228,7 @@ def _cluster_policy(value: Any, where: str, name: str) -> Policy:
 
 
 def _cluster_rule(value: Any, where: str, end: str, name: str, problems: list[str]) -> Rule:
-    """Read a rule. What a newer version may have added goes to `problems`, and makes the rule stricter."""
+    """Parse a rule. Unknown fields are added to `problems`, and make the rule fail closed."""
     given = value if isinstance(value, dict) else fields(value, where, ())
     try:
         action = Action(given.get("action"))
@@ -267,7 +267,7 @@ def _cluster_peers(value: Any, where: str, problems: list[str], *, has_networks:
 
 
 def _workloads(value: Any, where: str) -> Workloads | None:
-    """Read whom a policy or a rule selects; None if it is described by a field that is unknown here."""
+    """Parse the subject of a policy or the peer of a rule; None if it uses an unknown field."""
     if not isinstance(value, dict) or len(value) != 1:
         return None
     if "namespaces" in value:

@@ -1,8 +1,8 @@
-"""Fits the JSON of a policy into a fact, whatever its size, and reads it again.
+"""Packs a policy's JSON into a fact of limited size, and unpacks it.
 
-`core/policy/registry.py` writes and reads all facts about policies by it. A long document is compressed. Beside it, and
-in place of one that is too long even so, stands a short document that allows nothing: it is for hosts of version 0.2.0,
-which do not know compressed ones, and it makes sure that no host takes the policy for one that does not exist.
+A long document is compressed, and stored with a short deny-all placeholder. Version 0.2.0 cannot decompress documents
+and enforces the placeholder. If a document is too large even when compressed, only the placeholder is stored, so that
+every host fails closed instead of ignoring the policy.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from crdt.fact import FACT_BODY_SIZE_MAX
 SIZE_MAX = FACT_BODY_SIZE_MAX - 1024
 """Bytes of both documents together. The rest is for the other fields."""
 SHORT_MAX = 2048
-"""Bytes of the short document."""
+"""Bytes of the placeholder."""
 DOCUMENT_MAX = 256 * 1024
-"""Bytes of a document. What people write is compressed to a sixth or less. The limit is for what a host may invent."""
+"""Bytes of a decompressed document. Real policies compress to a sixth or less; the limit stops decompression bombs."""
 LEFT_OUT = "weavenet/left-out"
-"""Annotation of the short document."""
+"""The annotation that marks a placeholder."""
 TOO_LARGE = "the policy is too large to replicate, so it allows nothing on this host; split it into several policies"
 EVERYBODY: dict[str, list[dict[str, Any]]] = {
     "ingress": [{"action": "Deny", "from": [{"namespaces": {}}]}],
     "egress": [{"action": "Deny", "to": [{"namespaces": {}}, {"networks": ["0.0.0.0/0", "::/0"]}]}],
 }
-"""Rules of a ClusterNetworkPolicy that deny whatever one can deny."""
+"""The ClusterNetworkPolicy rules that deny all traffic."""
 
 
 def packed(record: PolicyRecord) -> PolicyRecord:
-    """Return a record as it fits into a fact. If it is too long even when compressed, it allows nothing."""
+    """Return a record that fits into a fact. If it is too large even when compressed, only the placeholder remains."""
     text = record.document.encode("utf-8", "surrogatepass")
     if len(text) <= SIZE_MAX:
         return record
@@ -42,7 +42,7 @@ def packed(record: PolicyRecord) -> PolicyRecord:
 
 
 def unpacked(record: PolicyRecord) -> PolicyRecord:
-    """Return a record with its whole document. Any host may have written it, so the short one stays if it is broken."""
+    """Return a record with its full document. The data is untrusted, and the placeholder is kept if it is corrupt."""
     if not record.compressed:
         return record
     try:
@@ -55,22 +55,22 @@ def unpacked(record: PolicyRecord) -> PolicyRecord:
 
 
 def fits(document: str) -> bool:
-    """Say whether other hosts get the whole document."""
+    """Return whether the full document can be replicated to other hosts."""
     record = PolicyRecord(0, document, "", 0)
     return unpacked(packed(record)) == record
 
 
 def is_placeholder(document: dict[str, Any]) -> bool:
-    """Say whether a document stands for one that was too long. Any: what it holds is unknown until it is read."""
+    """Return whether a document is a placeholder. Any: documents are untyped JSON until they are parsed."""
     about = document.get("metadata")
     notes = about.get("annotations") if isinstance(about, dict) else None
     return isinstance(notes, dict) and LEFT_OUT in notes
 
 
 def _short(document: str) -> str:
-    """Return a document with the same name, which selects the same containers and allows them nothing.
+    """Return a placeholder with the same name that selects the same containers and allows no traffic.
 
-    If even their selector is long, it selects all that it can.
+    If the selector itself is too long, the placeholder selects every container in its scope.
     """
     found = json.loads(document)
     spec, about = found.get("spec"), {**found["metadata"], "annotations": {LEFT_OUT: "rules"}}

@@ -21,10 +21,10 @@ PORT_NAME = re.compile(r"(?=.{1,15}$)(?=.*[a-z])[a-z0-9]+(-[a-z0-9]+)*")
 
 
 class PolicyError(ValueError):
-    """A document is no policy that can be enforced. The text says what is wrong with it, and where."""
+    """A document is not a valid, enforceable policy. The message names the field and the problem."""
 
 
-# Any: what a document holds is unknown until it is read.
+# Any: documents are untyped JSON until they are parsed.
 def fields(value: Any, where: str, known: tuple[str, ...]) -> Mapping[str, Any]:
     """Return a map without the fields that are null. Raises: PolicyError if there are fields other than `known`."""
     if not isinstance(value, dict):
@@ -47,21 +47,21 @@ def items(value: Any, where: str) -> list[Any]:
 
 
 def text(value: Any, where: str, *, may_be_empty: bool = False) -> str:
-    """Return a text that people can read."""
+    """Return a printable string of limited length."""
     if not isinstance(value, str) or not value.isprintable() or len(value) > TEXT_MAX or not (value or may_be_empty):
         raise PolicyError(f"{where}: expected a string of at most {TEXT_MAX} characters, not {shown(value)}")
     return value
 
 
 def number(value: Any, where: str, first: int, last: int) -> int:
-    """Return a whole number within limits, which are inclusive."""
+    """Return an integer within inclusive limits."""
     if not isinstance(value, int) or isinstance(value, bool) or not first <= value <= last:
         raise PolicyError(f"{where}: expected a number from {first} to {last}, not {shown(value)}")
     return value
 
 
 def invalid_port_name_reason(name: str) -> str:
-    """Say why no port can have this name; empty if one can."""
+    """Return why a string is not a valid port name, or an empty string."""
     if PORT_NAME.fullmatch(name):
         return ""
     return (
@@ -71,7 +71,7 @@ def invalid_port_name_reason(name: str) -> str:
 
 
 def selector(value: Any, where: str) -> Selector:
-    """Read a label selector."""
+    """Parse a label selector."""
     given = fields(value, where, ("matchLabels", "matchExpressions"))
     labels = given.get("matchLabels", {})
     if not isinstance(labels, dict) or len(labels) > ITEMS_MAX:

@@ -1,4 +1,4 @@
-"""The status of network policy as data: what `weave policy ls`, `weave status` and the page show."""
+"""The status of network policy, for `weave policy ls`, `weave status` and the web UI."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from core.policy.tables import Tables
 from core.policy.verdicts import rule_matches
 
 REACH_MAX = 20_000
-"""Containers times policies, up to which the status says who may reach whom: it takes some 50 ms."""
+"""The limit of containers times policies up to which the status includes reachability. That takes about 50 ms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,18 +32,18 @@ class OnePolicy:
     problem: str
     """Why it is not enforced as it is written; empty if it is."""
     author: str
-    """With the beginning of its cluster's identity, if there are policies of several Kubernetes clusters."""
+    """Followed by a prefix of the cluster ID if there are policies from several Kubernetes clusters."""
     at_ms: int
     """When it was applied, on the wall clock of the host on which that was done."""
     document: str
     """JSON."""
     selects: tuple[WorkloadId, ...] | None = None
-    """Containers of all hosts that it selects, ascending; None if there are too many to say, as below."""
+    """The containers on all hosts that it selects, ascending; None if `REACH_MAX` is exceeded."""
     receives_from: tuple[WorkloadId, ...] | None = None
-    """Containers that one of its rules lets send to these, on some port. None also if anybody may, or if it does not
-    say: a ClusterNetworkPolicy leaves that to others."""
+    """The containers that its ingress rules allow, on any port. Also None if it allows all sources, does not cover
+    ingress, or is a ClusterNetworkPolicy."""
     sends_to: tuple[WorkloadId, ...] | None = None
-    """Likewise, to whom these may send."""
+    """The same for egress."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +53,9 @@ class PolicyStatus:
     policies: tuple[OnePolicy, ...]
     """By name."""
     unlabelled: tuple[str, ...]
-    """Containers of this host whose labels nobody has published. Policies take them for containers without any."""
+    """Local containers whose labels have not been published. Policies treat them as having no labels."""
     hosts: int
-    """Hosts that can be reached, this one included."""
+    """The number of reachable hosts, including this one."""
     enforcing: int
     """How many of them enforce exactly these policies."""
     trouble: str
@@ -93,7 +93,7 @@ def describe(context: Context, registry: PolicyRegistry, tables: Tables, trouble
 
 
 def _reach(tables: Tables, policy: Policy) -> Iterator[tuple[WorkloadId, ...] | None]:
-    """Yield whom a policy selects, from whom these may receive, and to whom they may send. O(containers)."""
+    """Yield the containers that a policy selects, its allowed sources, and its allowed destinations. O(containers)."""
     classes = tables.classes
     there = {key: one for key, one in classes.workloads.items() if one.namespace is not None}
     selected = (

@@ -38,7 +38,7 @@ UNKNOWN_IDENTITY = Somebody()
 
 @dataclass(slots=True)
 class _InForce:
-    """A policy, and how many need it: the present state, and sets."""
+    """A policy with its reference count, from the current state and from sets."""
 
     policy: Policy
     users: int = 0
@@ -46,7 +46,7 @@ class _InForce:
 
 @dataclass(slots=True)
 class RuleSet:
-    """The policies that select a container in one direction, in the order in which they are asked."""
+    """The policies that select a container in one direction, in the order of evaluation."""
 
     set_id: SetId
     is_into: bool
@@ -54,17 +54,17 @@ class RuleSet:
     versions: tuple[int, ...]
     """Digests of the policies."""
     own_ports: tuple[NamedPort, ...]
-    """Named ports of the container that ingress rules ask for."""
+    """The container's named ports to which ingress rules refer."""
     index: RuleIndex
     users: dict[WorkloadId, None] = field(default_factory=dict)
     rules: dict[ClassId, tuple[PolicyRule, ...]] = field(default_factory=dict)
     known: dict[Somebody, tuple[Verdict, ...]] = field(default_factory=dict)
-    """Verdicts, by what the set can tell of somebody."""
+    """A cache of verdicts, keyed by the part of a peer's identity that this set distinguishes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sets:
-    """What decides for one container of this host."""
+    """The ingress and egress sets of a local container."""
 
     into: SetId = NO_SET
     out_of: SetId = NO_SET
@@ -101,11 +101,11 @@ class Tables:
         self._changed: dict[Key, PolicyEntry | None] = {}
         """Entries since the last change was taken, as they were before."""
         self._left: dict[Key, PolicyRule] = {}
-        """Rules of an earlier agent that interfaces may still need."""
+        """Rules of a previous agent that interfaces may still need."""
         self._holders: dict[Address, dict[WorkloadId, None]] = {}
         self._turns: dict[tuple[str, Address], tuple[int, str]] = {}
 
-    # What there is.
+    # Inputs.
 
     def set_policy(self, key: Hashable, policy: Policy | None) -> None:
         """Add, change or remove a policy."""
@@ -119,7 +119,7 @@ class Tables:
             self._by_namespace.setdefault(_space_of(policy), {})[key] = self._acquire(policy)
 
     def set_namespace(self, namespace: str, labels: dict[str, str], cluster: str = "") -> None:
-        """Set the labels that a cluster gives to a namespace, or people if it is none."""
+        """Set the labels that a cluster gives to a namespace, or users if it is none."""
         self.classes.set_namespace(namespace, labels, cluster)
         self._stale_local.update(dict.fromkeys(self._local))
 
@@ -143,7 +143,8 @@ class Tables:
             del self._local[workload_id]
 
     def set_turn(self, peer: str, address: Address, turn: tuple[int, str] | None) -> None:
-        """Set or remove a host's turn for an address that several containers were given, and its container for it."""
+        """Set or remove a host's conflict counter (`TurnRecord`) for a duplicate address, with the container that holds
+        it."""
         self._turns.pop((peer, address), None)
         if turn is not None:
             self._turns[peer, address] = turn
@@ -163,7 +164,7 @@ class Tables:
                 self._changed[key] = rule
 
     def compare(self, found: Iterable[PolicyEntry]) -> None:
-        """Take in what the kernel holds: the next change leads from there to what it should hold."""
+        """Process a dump of the kernel's maps, so that the next change turns them into the desired state."""
         there = {item.key: item for item in found}
         keys = dict.fromkeys((*self.entries, *there))
         self._changed = {key: there.get(key) for key in keys if there.get(key) != self.entries.get(key)}
@@ -175,10 +176,10 @@ class Tables:
         for key in self._left:
             del self._changed[key]
 
-    # What follows.
+    # Outputs.
 
     def refresh(self) -> None:
-        """Compute what follows from the changes so far."""
+        """Recompile whatever the changes so far affect."""
         stale, self._stale_local = self._stale_local, {}
         for workload_id in stale:
             if workload_id in self._local:
@@ -209,7 +210,7 @@ class Tables:
         return min((each for each in self._holders.get(address, ()) if at in ("", each[0])), key=rank, default=None)
 
     def sets_of(self, workload_id: WorkloadId) -> Sets:
-        """Return the numbers of a container of this host."""
+        """Return the set IDs of a local container."""
         return self._local.get(workload_id, Sets())
 
     def class_of(self, workload_id: WorkloadId, address: Address) -> ClassId:
@@ -217,8 +218,8 @@ class Tables:
         return self._classes_of.get(workload_id, {}).get(address, ANYBODY)
 
     def selecting(self, workload: Workload, *, is_into: bool) -> tuple[tuple[Policy, int], ...]:
-        """Return the policies that select a container in one direction, in the order in which they are asked, each with
-        its digest."""
+        """Return the policies that select a container in one direction, with their digests, in the order of
+        evaluation."""
         if workload.namespace is None:
             return ()
         around, labels = self.classes.labels_of(workload.namespace, workload.cluster), dict(workload.labels)
@@ -308,7 +309,7 @@ class Tables:
         content = (is_into, versions, own_ports)
         set_id = SetId(self._set_numbers.of(content))
         if set_id not in self.sets:
-            # An earlier agent may have left rules of this set, also for classes that have gone since.
+            # A previous agent may have left rules of this set, also for classes that have gone since.
             for key in [key for key, rule in self._left.items() if rule.set_id == set_id]:
                 self._changed[key] = self._left.pop(key)
             index = RuleIndex(policies, is_into=is_into)
@@ -377,7 +378,7 @@ class Tables:
             self._put(("address", text), AddressClass(text, class_id))
 
     def _enter(self, somebody: Somebody) -> ClassId:
-        """Return the class of somebody, and count one more member."""
+        """Return the class ID of an identity, and increment its reference count."""
         class_id = ANYBODY if somebody == UNKNOWN_IDENTITY else ClassId(self._numbers.of(somebody))
         self._class_users[class_id] = self._class_users.get(class_id, 0) + 1
         if class_id != ANYBODY and class_id not in self._somebodies:
@@ -400,7 +401,7 @@ class Tables:
         somebody = self._somebodies.get(class_id, UNKNOWN_IDENTITY)
         found = self.verdicts(rule_set, somebody)
         if class_id == ANYBODY:
-            # What has no rule is dropped anyway.
+            # The default is to drop, so a final deny rule is redundant.
             found = found if found[0][-1] else found[1:]
         elif found == self.verdicts(rule_set, UNKNOWN_IDENTITY):
             return
@@ -410,7 +411,7 @@ class Tables:
             self._put(rule.key, rule)
 
     def verdicts(self, rule_set: RuleSet, somebody: Somebody) -> tuple[Verdict, ...]:
-        """Return what a set decides about somebody, for every protocol and port."""
+        """Return a set's verdicts for an identity, for every protocol and port."""
         matched = tuple(each for each in somebody.seen(is_into=rule_set.is_into) if each in rule_set.index)
         asked = Somebody(matched, () if rule_set.is_into else somebody.ports)
         found = rule_set.known.get(asked)
@@ -432,7 +433,7 @@ class Tables:
 
 
 def _writing_order(item: PolicyEntry) -> tuple[int, bool]:
-    """Return the sort key by which entries are written: rules that deny, rules that allow, then who is who."""
+    """Return the sort key for writing: deny rules, allow rules, block classes, then address classes."""
     if isinstance(item, PolicyRule):
         return (0, item.is_allowed)
     return (1, isinstance(item, AddressClass))

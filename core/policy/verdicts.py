@@ -1,7 +1,7 @@
-"""Computes the rules of the kernel for one set of policies and one class of peers.
+"""Compiles one policy set and one class of peers into the kernel's port-prefix rules.
 
-`core/policy/tables.py` calls it for every pair of a set and a class that exists on this host. The result says for every
-protocol and port whether a packet passes, in as few prefixes as the verdicts allow.
+`core/policy/tables.py` calls it for every pair of set and class on this host. The result covers every protocol and
+port, with as few prefixes as possible.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from core.types import PORT_MAX
 NamedPort = tuple[str, int, int]
 """Name, protocol number and port of a container."""
 Verdict = tuple[int, int, int, bool]
-"""Protocol, port, leading bits of the port that count, and whether packets pass; see `PolicyRule`."""
+"""Protocol, port, prefix length of the port, and whether packets are allowed; see `PolicyRule`."""
 UNKNOWN = 0
-"""Stands among the matched peers of an address that is in the network, but whose container this host does not know yet.
-It may do what it might whoever it is, and no more; see `readings`."""
+"""Appears among the matched peers of an overlay address whose container is not known to this host yet. Only traffic
+that would be allowed for every possible container is allowed; see `readings`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Somebody:
-    """All that policies can tell about the other end of a connection."""
+    """The identity of a remote peer: everything about it that policies can distinguish."""
 
     matched: tuple[int, ...] = ()
-    """Digests of the peers of rules that select it, ascending."""
+    """The digests of the rule peers that match it, ascending."""
     ports: tuple[NamedPort, ...] = ()
     """Its ports whose names the sender's policies use, ascending."""
 
@@ -40,9 +40,9 @@ class Somebody:
 
 @dataclass(frozen=True, slots=True)
 class SomeHost(Somebody):
-    """A host's address in the network. Its packets come from there, but ingress rules may name its own addresses.
+    """The identity of a host's overlay address. Ingress rules also match it by the host's underlay addresses.
 
-    Egress rules that name those do not open the address in the network, which leads to imported services.
+    Egress rules do not, because the overlay address gives access to imported services.
     """
 
     as_caller: tuple[int, ...] = ()
@@ -53,16 +53,17 @@ class SomeHost(Somebody):
 
 
 def rule_matches(rule: Rule, matched: Collection[int]) -> bool:
-    """Say whether a rule certainly means somebody, whatever the port."""
+    """Return whether a rule definitely matches a peer, regardless of the port."""
     return rule.peers is None or not rule.peer_digests.isdisjoint(matched)
 
 
 def readings(policies: Iterable[Policy], matched: Collection[int], *, is_into: bool) -> tuple[tuple[Policy, ...], ...]:
-    """Return the policies with only the rules that speak of somebody; for somebody unknown, in two ways.
+    """Return the policies reduced to the rules that match a peer: one variant, or two if the peer is unknown.
 
-    A packet passes if it does in each way. Somebody unknown may be whoever a selector means, and his ports may have any
-    names. So a rule that may mean him counts if it denies, and does not if it accepts. If it passes on from the first
-    tier to the next, either may be worse. In the last tier nothing is worse than to go on with the other rules.
+    A packet is allowed only if every variant allows it. An unknown peer may match any selector and have any named
+    ports, so a rule that may match it applies if it denies, and does not if it accepts. For a Pass rule in the admin
+    tier either outcome can be the stricter one, hence the two variants. In the baseline tier, ignoring a Pass rule is
+    always at least as strict.
     """
     every = tuple(policies)
     ways = (False, True) if UNKNOWN in matched else (False,)
@@ -74,10 +75,10 @@ def readings(policies: Iterable[Policy], matched: Collection[int], *, is_into: b
 def verdicts(
     policies: Iterable[Policy], somebody: Somebody, own_ports: tuple[NamedPort, ...], *, is_into: bool
 ) -> tuple[Verdict, ...]:
-    """Return what a set of policies decides about packets from somebody (`is_into`) or to them. O(n log n) in ports.
+    """Return a set's verdicts for packets from a peer (`is_into`) or to it. O(n log n) in ports.
 
-    `own_ports` are the named ports of the container that the policies select. The first entry is for every protocol;
-    the others are exceptions from it.
+    `own_ports` are the named ports of the selected container. The first entry is the default for all protocols, and the
+    others are exceptions to it.
     """
     ways = readings(policies, somebody.matched, is_into=is_into)
     named = own_ports if is_into else somebody.ports
@@ -99,7 +100,7 @@ def verdicts(
 
 
 def prefixes(first: int, last: int) -> Iterator[tuple[int, int]]:
-    """Split a range of ports into prefixes: the lowest port of each, and how many leading bits count."""
+    """Split a port range into prefixes: the lowest port and the prefix length of each."""
     while first <= last:
         size = first & -first or 1 << PORT_BITS
         while size > last - first + 1:
@@ -109,7 +110,7 @@ def prefixes(first: int, last: int) -> Iterator[tuple[int, int]]:
 
 
 def _with_rules_for(policy: Policy, matched: Collection[int], *, is_into: bool, is_passed_on: bool) -> Policy:
-    """Return a policy with only the rules that speak of somebody; `is_passed_on` tells how to read those that may."""
+    """Return a policy with only the rules that match a peer. `is_passed_on` applies Pass rules that may match."""
     rules = policy.rules(is_into=is_into)
     if rules is not None and UNKNOWN in matched:
         counting = (Action.DENY, Action.PASS) if is_passed_on and policy.tier == Tier.ADMIN else (Action.DENY,)
@@ -121,7 +122,7 @@ def _with_rules_for(policy: Policy, matched: Collection[int], *, is_into: bool, 
 
 
 def _for_unknown(rule: Rule, matched: Collection[int], *, is_into: bool) -> Rule:
-    """Return a rule that means somebody unknown if this one may mean him, and all ports that may have a name in it."""
+    """Widen a rule for an unknown peer: it matches if it could, and its named ports become all ports."""
     may_mean = rule_matches(rule, matched) or any(isinstance(one, Workloads) for one in rule.peers or ())
     ports = rule.ports
     if not is_into and any(one.name for one in ports):
@@ -133,7 +134,7 @@ def _for_unknown(rule: Rule, matched: Collection[int], *, is_into: bool) -> Rule
 
 
 def has_port(rule: Rule, protocol: int, port: int, named: tuple[NamedPort, ...]) -> bool:
-    """Say whether a rule speaks of a port. `named` are the receiver's ports."""
+    """Return whether a rule matches a port. `named` are the receiver's named ports."""
     return not rule.ports or any(names_port(ports, protocol, port, named) for ports in rule.ports)
 
 

@@ -11,7 +11,7 @@ PROJECT = "com.docker.compose.project="
 
 
 def shared_names(status: Status, facts: FactIndex) -> dict[str, list[str]]:
-    """Return the projects of each such name. Names that were added by hand are shared on purpose. O(names)."""
+    """Return the projects of each such name. Names that were added manually are shared on purpose. O(names)."""
     projects: dict[str, dict[str, None]] = {}
     for entry in status.names:
         if not entry.is_present or reason_of(entry.why).cause is not Cause.ATTACH:

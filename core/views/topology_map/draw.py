@@ -14,7 +14,7 @@
 | `alarms` | the text | `text hint` |
 
 A container has `peer container name namespace ports workload ifname mac addresses netns why at_ms is_up waits_for`.
-`name` is what people call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
+`name` is what users call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
 itself, if it has an address in the network, is among them as `weave:expose`.
 
 The `state` of a link is `established` (packets take it), `half` (only one end says so) or `pending` (a connection

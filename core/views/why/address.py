@@ -138,7 +138,7 @@ def _claims(evidence: Evidence, ring: Ring, address: Address) -> Iterator[Step]:
     for said in (*evidence.standing(RingClaim), *evidence.replaced(RingClaim)):
         claim = said.body
         if said.key.startswith(prefix) and claim.lo <= address < claim.hi and is_sound(claim, ring.universe):
-            # A claim is written anew whenever a good part of it is given away; once is enough here.
+            # A claim is written again whenever a good part of it is given away; once is enough here.
             newest.setdefault((said.peer, claim.generation, claim.epoch, claim.owner, claim.why), said)
     chain = sorted(newest.values(), key=lambda said: (rank_of(said.body), said.peer == said.body.owner), reverse=True)
     for said in chain:

@@ -65,7 +65,7 @@ def _service(record: PortRecord) -> str:
 
 
 def _withheld(evidence: Evidence, peer: PeerName) -> str:
-    """Say why the names of a peer are withheld; empty if they are answered."""
+    """Return why the names of a peer are withheld; empty if they are answered."""
     if peer in evidence.dead:
         return f"{evidence.of(peer)} was removed and has published nothing since"
     if peer != evidence.me and not evidence.past.reachable(peer):

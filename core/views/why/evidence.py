@@ -1,8 +1,8 @@
 """Collects what explanations are made from: the facts of one host at one time, and the earlier ones from its history.
 
 Each module beside this one turns it into steps for one kind of thing. A step cites its fact as `7e:00:00:00:00:02@3
-#41`: peer, incarnation, number. Times are those of the writers' wall clocks, for people. If a fact carries no time, the
-step shows when this host learnt it.
+#41`: peer, incarnation, number. Times are those of the writers' wall clocks; for display. If a fact carries no time,
+the step shows when this host learnt it.
 """
 
 from __future__ import annotations
@@ -133,7 +133,7 @@ class Evidence:
         return PEER_NAME.sub(lambda found: self.of(found[0]), text)
 
     def heard(self, said: ParsedFact[B], at_ms: int) -> str:
-        """Say when this host learnt a fact that another wrote at `at_ms`; empty if that is not known or makes no
+        """Return when this host learnt a fact that another wrote at `at_ms`; empty if that is not known or makes no
         difference."""
         if said.peer == self.me or not said.heard_ms or abs(said.heard_ms - at_ms) < HEARD_LATE_MS:
             return ""
@@ -162,7 +162,7 @@ class Evidence:
 
 
 def cited(origin: Origin, seq: int) -> str:
-    """Return how people refer to a fact."""
+    """Return how users refer to a fact."""
     return f"{origin.peer}@{origin.incarnation} #{seq}"
 
 
