@@ -114,9 +114,9 @@ def host_port_of(text: str, port_unless_given: int = 0) -> HostPort:
 
     IPv6 addresses are normalised, and IPv4-mapped addresses become IPv4. Raises: ValueError, with Weave Net's message.
     """
-    found = _HOST_PORT.fullmatch(text)
+    matched = _HOST_PORT.fullmatch(text)
     # A text that is neither a name nor in brackets can only be an IPv6 address.
-    inside, name, digits = found.groups() if found else (text, None, None)
+    inside, name, digits = matched.groups() if matched else (text, None, None)
     port = port_unless_given if digits is None else int(digits)
     try:
         if digits is not None and not 0 < port <= PORT_MAX:

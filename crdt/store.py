@@ -108,12 +108,12 @@ class Pool:
 class Store:
     """The streams by origin. The map is mutable and the streams are not, so a copy shares them."""
 
-    __slots__ = ("_digest", "_lives", "_origins", "_pool", "_streams")
+    __slots__ = ("_digest", "_origins", "_origins_by_peer", "_pool", "_streams")
 
     def __init__(self, pool: Pool | None = None) -> None:
         self._pool = pool
         self._streams: dict[Origin, Stream] = {}
-        self._lives: dict[str, tuple[Origin, ...]] = {}
+        self._origins_by_peer: dict[str, tuple[Origin, ...]] = {}
         self._origins: tuple[Origin, ...] | None = ()
         self._digest = Digest()
 
@@ -201,7 +201,7 @@ class Store:
 
     def incarnations(self, peer: str) -> tuple[Origin, ...]:
         """Return the origins of one peer, which are its incarnations, oldest first. O(1)."""
-        return self._lives.get(peer, ())
+        return self._origins_by_peer.get(peer, ())
 
     def fact_count(self) -> int:
         """Return the number of facts, tombstones excluded. O(facts)."""
@@ -214,16 +214,16 @@ class Store:
             return False
         self._digest.change(origin, stream.checksum, 0)
         self._origins = None
-        lives = tuple(life for life in self._lives.pop(origin.peer) if life != origin)
-        if lives:
-            self._lives[origin.peer] = lives
+        origins = tuple(other for other in self._origins_by_peer.pop(origin.peer) if other != origin)
+        if origins:
+            self._origins_by_peer[origin.peer] = origins
         return True
 
     def copy(self) -> Store:
         """Return a store with the same streams. O(origins)."""
         other = Store(self._pool)
         other._streams = dict(self._streams)
-        other._lives = dict(self._lives)
+        other._origins_by_peer = dict(self._origins_by_peer)
         other._origins = self._origins
         other._digest = self._digest.copy()
         return other
@@ -239,7 +239,7 @@ class Store:
         self._digest.change(origin, 0 if old is None else old.checksum, new.checksum)
         if old is None:
             self._origins = None
-            self._lives[origin.peer] = tuple(sorted((*self._lives.get(origin.peer, ()), origin)))
+            self._origins_by_peer[origin.peer] = tuple(sorted((*self._origins_by_peer.get(origin.peer, ()), origin)))
 
 
 def _head_of(stream: Stream | None) -> StreamHead:

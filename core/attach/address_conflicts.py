@@ -85,20 +85,20 @@ class AddressConflicts(Component):
                     addresses = dict.fromkeys(cidr.address for cidr in cidrs_of(record))
                     concerned = (*addresses, *self._addresses_of.get((peer, key), ()))
                     touched.update(dict.fromkeys(concerned))
-                    had_several = had_several or any(len(self._ours(address)) > 1 for address in concerned)
-                    self._note((peer, key), tuple(addresses))
+                    had_several = had_several or any(len(self._local_addresses(address)) > 1 for address in concerned)
+                    self._update_holder((peer, key), tuple(addresses))
             touched.update((address, None) for address in map(read_turn_key, keys) if address is not None)
         self._changed_keys.clear()
         changes = [address for address in touched if self._has_changed(address)]
         # If several local containers want one address, its holder may have changed.
-        if changes or had_several or any(len(self._ours(address)) > 1 for address in touched):
+        if changes or had_several or any(len(self._local_addresses(address)) > 1 for address in touched):
             self._context.kernel.dirty()
 
     def rival(self, attachment: AttachmentId, address: Address) -> str:
         """Return the peer or local container that holds this attachment's address instead, or an empty string."""
         if address in self._winners:
             return self._winners[address]
-        keys, key = self._ours(address), attachment_key(*attachment)
+        keys, key = self._local_addresses(address), attachment_key(*attachment)
         if len(keys) < 2:
             return ""
         holder = holder_of(self._context, address, keys)
@@ -106,7 +106,7 @@ class AddressConflicts(Component):
 
     def assigned(self, attachment: AttachmentId, address: Address) -> None:
         """Record that this host assigns an address to a container, and decide who keeps it."""
-        others, ours, key = self._others(address), self._ours(address), attachment_key(*attachment)
+        others, ours, key = self._others(address), self._local_addresses(address), attachment_key(*attachment)
         if ours and address not in self._winners:
             if any(other != key for other in ours):
                 # Within one host, the most recent assignment is unambiguous.
@@ -147,7 +147,7 @@ class AddressConflicts(Component):
     def release(self, addresses: Iterable[Address]) -> None:
         """Record that a local container no longer has these addresses."""
         for address in addresses:
-            if len(self._ours(address)) > 1:
+            if len(self._local_addresses(address)) > 1:
                 continue
             self._waiting.pop(address, None)
             key = turn_key(address)
@@ -170,7 +170,7 @@ class AddressConflicts(Component):
         holder = holder or ("" if before is None else before.holder)
         self._context.write(put(turn_key(address), TurnRecord(turn, holder)))
 
-    def _ours(self, address: Address) -> Collection[str]:
+    def _local_addresses(self, address: Address) -> Collection[str]:
         """Return the keys of our attachments with an address."""
         return self._holders.get(address, {}).get(self._context.me, {})
 
@@ -191,10 +191,10 @@ class AddressConflicts(Component):
     def _turns(self, address: Address) -> dict[PeerName, int]:
         """Return the turns of all hosts that have assigned an address."""
         facts, key = self._context.facts, turn_key(address)
-        found = {peer: facts.get(peer, key, TurnRecord) for peer in self._holders.get(address, ())}
-        return {peer: 0 if record is None else record.turn for peer, record in found.items()}
+        records = {peer: facts.get(peer, key, TurnRecord) for peer in self._holders.get(address, ())}
+        return {peer: 0 if record is None else record.turn for peer, record in records.items()}
 
-    def _note(self, peer_and_key: tuple[PeerName, str], addresses: tuple[Address, ...]) -> None:
+    def _update_holder(self, peer_and_key: tuple[PeerName, str], addresses: tuple[Address, ...]) -> None:
         peer, key = peer_and_key
         for address in self._addresses_of.pop(peer_and_key, ()):
             holders = self._holders[address]

@@ -165,15 +165,17 @@ class Attachments(Component):
             self._context.answer(event.request, " ".join(map(str, cidrs)))
             return
         if not leaving:
-            asked = " ".join(event.addresses) or "the default subnet"
-            self._context.refuse(event.request, f"{event.container} has no address in {asked}; it has {' '.join(had)}")
+            requested = " ".join(event.addresses) or "the default subnet"
+            self._context.refuse(
+                event.request, f"{event.container} has no address in {requested}; it has {' '.join(had)}"
+            )
             return
         self.kept.drop_addresses(attachment, leaving)
         if kept is not None:
             self._context.answer(event.request, " ".join(leaving))
             return
         self._detaching[attachment] = PendingDetach(leaving, (event.request,), event.is_ended)
-        self._take_names(event.container)
+        self._register_names(event.container)
         self._reconciler.dirty(attachment)
         self.settle()
         self._set_timer()
@@ -242,7 +244,7 @@ class Attachments(Component):
         if not held or attachments is None:
             return
         if not attachments:
-            self._give_back(container, self._allocator.held(container), ())
+            self._release_addresses(container, self._allocator.held(container), ())
         for attachment in attachments:
             self._detaching[attachment] = PendingDetach(held, ())
         self.settle()
@@ -254,12 +256,12 @@ class Attachments(Component):
         This must run before the reconciler processes the dump, because it compares the dump with the previous state.
         """
         # Recreating the veth pair would not help, because libnetwork moves an interface only once.
-        there = [attachment_of(item) for item in event.objects if isinstance(item, LibnetworkVeth)]
+        present = [attachment_of(item) for item in event.objects if isinstance(item, LibnetworkVeth)]
         for container, ifname, record in self._interfaces.every(
             self._reconciler.attachments_in(event.of or EVERYTHING)
         ):
             attachment = (container, ifname)
-            if not (record.netns or self._is_busy(attachment) or attachment in there):
+            if not (record.netns or self._is_busy(attachment) or attachment in present):
                 self._context.following.append(ContainerGone(container))
 
     def disk_failed(self, why: str) -> None:
@@ -335,7 +337,7 @@ class Attachments(Component):
 
     def timer(self, _name: str) -> None:
         """Reject pending requests if the network does not admit this host."""
-        self._refuse_while_barred()
+        self._refuse_while_rejected()
 
     # Queries.
 
@@ -362,7 +364,7 @@ class Attachments(Component):
             self._is_timer_set = True
             self._context.timer(TIMER, PATIENCE_MS)
 
-    def _refuse_while_barred(self) -> None:
+    def _refuse_while_rejected(self) -> None:
         """Reject pending requests if the network does not admit this host."""
         barred, self._is_timer_set = self._context.barred, False
         if barred and not self._context.in_sync:
@@ -442,10 +444,10 @@ class Attachments(Component):
         self._allocator.cancel_wait(_key(event.request))
         if pending.record is None:
             # `Orphans` may have found the interface in the kernel meanwhile.
-            found = self._interfaces.latest(attachment)
-            kept = () if found is None else tuple(map(cidr_of, found.addresses))
+            record = self._interfaces.latest(attachment)
+            kept = () if record is None else tuple(map(cidr_of, record.addresses))
             held = self._allocator.held(event.container)
-            self._give_back(event.container, held, (*pending.held_before, *kept))
+            self._release_addresses(event.container, held, (*pending.held_before, *kept))
             self._withdraw_workload(event)
             return
         self._names.undone(pending.names)
@@ -457,7 +459,7 @@ class Attachments(Component):
             self._reconciler.dirty(attachment)
             self.settle()
 
-    def _take_names(self, container: str) -> None:
+    def _register_names(self, container: str) -> None:
         """Remove the DNS names of detaching addresses first, so that clients are not sent to a dead address."""
         leaving, left = dict[Address, None](), dict[Address, None]()
         for name, ifname, record in self._interfaces.every():
@@ -490,7 +492,7 @@ class Attachments(Component):
         if removal.is_ended:
             self._allocator.container_gone(ContainerGone(attachment[0]))
         else:
-            self._give_back(attachment[0], cidrs, ())
+            self._release_addresses(attachment[0], cidrs, ())
         self._reconciler.dirty(attachment)
         if removal.undone is not None:
             self._withdraw_workload(removal.undone)
@@ -510,7 +512,7 @@ class Attachments(Component):
         self._interfaces.forget(attachment)
         self._gratuitous_arp.left(attachment)
 
-    def _give_back(self, container: str, cidrs: tuple[Cidr, ...], kept: tuple[Cidr, ...]) -> None:
+    def _release_addresses(self, container: str, cidrs: tuple[Cidr, ...], kept: tuple[Cidr, ...]) -> None:
         leaving = tuple(cidr for cidr in self._allocator.held(container) if cidr in cidrs and cidr not in kept)
         if leaving:
             self._allocator.release(container, leaving)

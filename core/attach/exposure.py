@@ -74,9 +74,9 @@ class Exposure(Component):
         """Delete the options of subnets without an exposed address; `cidrs` are those still exposed."""
         kept = _subnets(cidrs)
         facts, me = self._context.facts, self._context.me
-        said: tuple[tuple[str, UnmaskedRecord | ClosedRecord], ...]
-        said = (*facts.of(me, UnmaskedRecord), *facts.of(me, ClosedRecord))
-        for key, body in said:
+        records: tuple[tuple[str, UnmaskedRecord | ClosedRecord], ...]
+        records = (*facts.of(me, UnmaskedRecord), *facts.of(me, ClosedRecord))
+        for key, body in records:
             if body.subnet not in kept:
                 self._context.write(gone(key, type(body)))
 

@@ -76,7 +76,7 @@ CACHED_MS = 60_000
 5 s, and then probes for 3 s."""
 
 FAILED = (RetryLater, Refused)
-TOLD_BY_DRIVER = (EndpointUp, LibnetworkVeth, BridgeAddress)
+ANNOUNCED_BY_DRIVER = (EndpointUp, LibnetworkVeth, BridgeAddress)
 """When the driver creates one of these, it announces the addresses itself."""
 
 
@@ -90,9 +90,11 @@ class GratuitousArp(Component):
         self._interfaces = interfaces
         self._links = context.facts.watch(LinkRecord)
         self._reached: frozenset[PeerName] | None = None
-        found = [read_attachment_key(key) for key, _ in context.facts.of(context.me, AttachmentRecord)]
+        attachments = [read_attachment_key(key) for key, _ in context.facts.of(context.me, AttachmentRecord)]
         everybody = frozenset((context.me, *context.facts.peers()))
-        self._missed_by: dict[AttachmentId, frozenset[PeerName]] = dict.fromkeys(found[-ATTACHMENTS_MAX:], everybody)
+        self._missed_by: dict[AttachmentId, frozenset[PeerName]] = dict.fromkeys(
+            attachments[-ATTACHMENTS_MAX:], everybody
+        )
         """The peers that have missed each announcement. Our own name stands for the containers of this host."""
         self._rounds_left_of: dict[PeerName, int] = {}
         """Peers that have become reachable, with the number of rounds that remain for each."""
@@ -121,11 +123,11 @@ class GratuitousArp(Component):
             elif op.verb is not Verb.REMOVE and isinstance(op.object, EndpointAddress | EndpointUp):
                 # A failed operation may have taken effect all the same.
                 self._uncertain[op.object] = None
-        told = {attachment_of(item): None for item in done if isinstance(item, TOLD_BY_DRIVER)}
+        announced = {attachment_of(item): None for item in done if isinstance(item, ANNOUNCED_BY_DRIVER)}
         added: dict[AttachmentId, dict[str, None]] = {}
         for item in done:
             attachment = attachment_of(item)
-            if attachment is not None and attachment in told:
+            if attachment is not None and attachment in announced:
                 self._arrived(attachment)
             elif attachment is not None and isinstance(item, EndpointAddress):
                 added.setdefault(attachment, {})[item.cidr] = None
@@ -136,7 +138,7 @@ class GratuitousArp(Component):
                 addresses = tuple(text for text in record.addresses if text in cidrs)
                 self._announce(attachment, replace(record, addresses=addresses))
         if any(isinstance(item, VxlanPort) for item in done):
-            self._begin_anew()
+            self._restart()
 
     def path_up(self, _event: PathUp) -> None:
         """Repeat the announcements of new addresses, because frames may have been lost on this path."""
@@ -220,10 +222,10 @@ class GratuitousArp(Component):
         if self._rounds and now_ms >= self._next_repetition_ms:
             self._rounds, self._next_repetition_ms = self._rounds - 1, now_ms + pause_ms
             self._due.update((one, None) for one, until_ms in self._new_until_ms.items() if now_ms < until_ms)
-        told = frozenset(peer for peer, rounds in self._rounds_left_of.items() if rounds == 1)
+        finished = frozenset(peer for peer, rounds in self._rounds_left_of.items() if rounds == 1)
         self._rounds_left_of = {peer: rounds - 1 for peer, rounds in self._rounds_left_of.items() if rounds > 1}
-        if told:
-            left = ((attachment, who - told) for attachment, who in self._missed_by.items())
+        if finished:
+            left = ((attachment, who - finished) for attachment, who in self._missed_by.items())
             self._missed_by = {attachment: who for attachment, who in left if who}
         self._is_round_due = False
         self._plan_round(ROUND_MS)
@@ -259,13 +261,13 @@ class GratuitousArp(Component):
         self._repeat_at_ms[attachment] = now_ms + AGAIN_MS
         self._missed_by.pop(attachment, None)
         # Frames may not yet reach hosts that have only just returned.
-        away = frozenset(self._context.facts.peers()) - ((self._reached or frozenset()) - self._rounds_left_of.keys())
-        away -= {self._context.me}
-        if away:
-            _store_newest(self._missed_by, attachment, away)
+        absent = frozenset(self._context.facts.peers()) - ((self._reached or frozenset()) - self._rounds_left_of.keys())
+        absent -= {self._context.me}
+        if absent:
+            _store_newest(self._missed_by, attachment, absent)
         _store_newest(self._new_until_ms, attachment, now_ms + CACHED_MS)
 
-    def _begin_anew(self) -> None:
+    def _restart(self) -> None:
         """Make all hosts repeat their recent announcements, because the local containers were isolated."""
         self._repeat_new()
         self._plan_round(AFTER_MS)

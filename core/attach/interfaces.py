@@ -54,7 +54,7 @@ class Interfaces:
         self._deleted: dict[AttachmentId, FactPosition] = {}
         self.detaching: dict[AttachmentId, PendingDetach] = {}
         """Interfaces whose addresses are being removed. `Attachments` maintains this map."""
-        self._begun: dict[AttachmentId, Endpoint] = {}
+        self._in_progress: dict[AttachmentId, Endpoint] = {}
         """The veth pairs of new interfaces whose records are not on disk yet."""
 
     # The facts, and the journal.
@@ -79,17 +79,17 @@ class Interfaces:
         A container that comes back at once may get the same record as before. That record is not on disk yet: the
         deletion of the earlier one comes first.
         """
-        found = self._find(attachment)
-        if found is None or self._deleted.get(attachment) == found[0]:
+        record = self._find(attachment)
+        if record is None or self._deleted.get(attachment) == record[0]:
             return None
         self._deleted.pop(attachment, None)
-        return found[1]
+        return record[1]
 
     def forget(self, attachment: AttachmentId) -> None:
         """Delete an interface's record. From now on, the copy in the journal is ignored."""
-        found = self._find(attachment)
-        if found is not None:
-            self._deleted[attachment] = found[0]
+        record = self._find(attachment)
+        if record is not None:
+            self._deleted[attachment] = record[0]
         self._context.write(gone(attachment_key(*attachment), AttachmentRecord))
         self.settings.forget(attachment)
 
@@ -113,12 +113,14 @@ class Interfaces:
         record = AttachmentRecord(mac, cidrs, event.netns, event.multicast_route, "attach", self._context.at.wall_ms)
         for item in endpoint_objects(self._context.config, *attachment, record):
             if isinstance(item, Endpoint):
-                self._begun[attachment] = item if event.settings is None else with_link_settings(item, event.settings)
+                self._in_progress[attachment] = (
+                    item if event.settings is None else with_link_settings(item, event.settings)
+                )
                 self._reconciler.dirty(attachment, is_awaited=True)
 
     def abandon(self, attachment: AttachmentId) -> None:
         """Remove the veth pair of a failed request."""
-        if self._begun.pop(attachment, None) is not None:
+        if self._in_progress.pop(attachment, None) is not None:
             self._reconciler.dirty(attachment)
 
     def records(self, attachments: Iterable[AttachmentId] | None = None) -> Iterator[tuple[str, str, AttachmentRecord]]:
@@ -137,9 +139,9 @@ class Interfaces:
     def desired(self, attachments: Collection[AttachmentId] | None = None) -> Iterator[KernelObject]:
         """Yield what the kernel should hold for all attachments or some."""
         for container, ifname, record in self.records(attachments):
-            self._begun.pop((container, ifname), None)
+            self._in_progress.pop((container, ifname), None)
             yield from self._objects((container, ifname), record)
-        yield from (pair for one, pair in self._begun.items() if attachments is None or one in attachments)
+        yield from (pair for one, pair in self._in_progress.items() if attachments is None or one in attachments)
 
     def is_up(self, attachment: AttachmentId, record: AttachmentRecord) -> bool:
         """Return whether the kernel has everything that belongs to a record."""
@@ -200,7 +202,7 @@ class Interfaces:
 
     def _status(self, attachment: AttachmentId, record: AttachmentRecord) -> AttachmentStatus:
         is_up = self.is_up(attachment, record)
-        holder, waits_for = ("", "") if is_up else self._why_down(attachment, record)
+        holder, waits_for = ("", "") if is_up else self._down_reason(attachment, record)
         return AttachmentStatus(
             container=attachment[0],
             ifname=attachment[1],
@@ -213,7 +215,7 @@ class Interfaces:
             rival=holder,
         )
 
-    def _why_down(self, attachment: AttachmentId, record: AttachmentRecord) -> tuple[str, str]:
+    def _down_reason(self, attachment: AttachmentId, record: AttachmentRecord) -> tuple[str, str]:
         """Return the conflicting holder of one of its addresses, if any, and the reason why the attachment is not
         up."""
         for text in record.addresses if attachment != EXPOSED else ():
@@ -221,8 +223,8 @@ class Interfaces:
             if holder:
                 return holder, f"{text} is in use by {holder}; detach it there"
         failures = self._reconciler.failures
-        said = (failure.result.why for failure in failures if attachment_of(failure.op.object) == attachment)
-        return "", next(said, "the kernel has not been configured yet")
+        errors = (failure.result.why for failure in failures if attachment_of(failure.op.object) == attachment)
+        return "", next(errors, "the kernel has not been configured yet")
 
     # Internal.
 

@@ -85,7 +85,7 @@ class MacOwners(Component):
         for owner, mac in self._mac_of.items() if shared else ():
             if mac[-2:] in shared and self._context.network.reachable(owner[0]):
                 owners.setdefault(mac, []).append(owner)
-        for mac in sorted(mac for mac, found in owners.items() if len(found) > 1)[:SHOWN_MAX]:
+        for mac in sorted(mac for mac, holders in owners.items() if len(holders) > 1)[:SHOWN_MAX]:
             who = " and ".join(self._describe(*owner) for owner in sorted(owners[mac])[:SHOWN_MAX])
             yield f"{who} have the same MAC address {mac}, so each loses packets: give each container its own"
 

@@ -101,7 +101,7 @@ class Orphans(Component):
         self._interfaces = interfaces
         self._gratuitous_arp = gratuitous_arp
         self._is_imported = context.config.seed.is_imported
-        self._found: dict[AttachmentId, Orphan] | None = None if context.config.datapath else {}
+        self._orphans: dict[AttachmentId, Orphan] | None = None if context.config.datapath else {}
         """Orphans that are not on disk as attachments yet; None before the first dump."""
         self._ended_containers: dict[str, None] = {}
         """Containers that have ended before the first dump."""
@@ -116,12 +116,12 @@ class Orphans(Component):
             attachment = attachment_of(item)
             if attachment is not None:
                 parts.setdefault(attachment, []).append(item)
-        if self._found is not None:
-            for attachment in [attachment for attachment in self._found if attachment not in parts]:
-                del self._found[attachment]
+        if self._orphans is not None:
+            for attachment in [attachment for attachment in self._orphans if attachment not in parts]:
+                del self._orphans[attachment]
                 self._allocator.cancel_wait(_key(attachment))
             return
-        self._found = {}
+        self._orphans = {}
         for attachment, items in parts.items():
             for item in items:
                 if not isinstance(item, Endpoint | LibnetworkVeth) or attachment[0] in self._ended_containers:
@@ -131,31 +131,31 @@ class Orphans(Component):
                     or isinstance(item, LibnetworkVeth)
                     or item.mac == self._interfaces.mac_of(attachment)
                 ):
-                    self._found[attachment] = Orphan(item, tuple(items))
+                    self._orphans[attachment] = Orphan(item, tuple(items))
             if attachment == EXPOSED:
-                self._found[attachment] = Orphan(None, tuple(items))
+                self._orphans[attachment] = Orphan(None, tuple(items))
         self._ended_containers.clear()
 
     def container_gone(self, event: ContainerGone) -> None:
         """Forget the orphans of a container that has exited: their records are being deleted, and nobody needs them
         back."""
         container = event.container
-        if self._found is None:
+        if self._orphans is None:
             self._ended_containers[container] = None
             return
-        for attachment in [attachment for attachment in self._found if attachment[0] == container]:
-            del self._found[attachment]
+        for attachment in [attachment for attachment in self._orphans if attachment[0] == container]:
+            del self._orphans[attachment]
             self._allocator.cancel_wait(_key(attachment))
             self._context.kernel.dirty()
 
     def facts_changed(self) -> None:
         """Claim the orphans when our own facts are complete, so that no record can be missing."""
-        if self._context.has_claimed or self._found is None or not has_recovered(self._context):
+        if self._context.has_claimed or self._orphans is None or not has_recovered(self._context):
             return
-        for attachment, orphan in tuple(self._found.items()):
+        for attachment, orphan in tuple(self._orphans.items()):
             is_handed = isinstance(orphan.pair, LibnetworkVeth)
             if self._attachments.is_known(attachment) or not (orphan.addresses or is_handed):
-                del self._found[attachment]
+                del self._orphans[attachment]
                 continue
             if is_handed:
                 self._claim_for_docker(orphan)
@@ -171,15 +171,15 @@ class Orphans(Component):
 
     def objects(self, attachments: tuple[AttachmentId, ...] | None = None) -> Iterator[KernelObject]:
         """Yield the objects of all orphans or some. They stay as they are until their attachment is on disk."""
-        for attachment, orphan in (self._found or {}).items():
+        for attachment, orphan in (self._orphans or {}).items():
             if self._context.has_claimed and (attachments is None or attachment in attachments):
                 yield from orphan.objects
 
     def persisted(self, _event: Persisted) -> None:
         """Forget the orphans whose attachment is on disk now."""
-        if self._found:
-            for container, ifname, _ in self._interfaces.records(tuple(self._found)):
-                del self._found[container, ifname]
+        if self._orphans:
+            for container, ifname, _ in self._interfaces.records(tuple(self._orphans)):
+                del self._orphans[container, ifname]
                 if self._is_imported:
                     self._gratuitous_arp.adopted((container, ifname))
 
@@ -197,11 +197,11 @@ class Orphans(Component):
 
     def _claimed(self, attachment: AttachmentId, orphan: Orphan) -> Callback:
         def claimed(result: tuple[Cidr, ...] | str) -> None:
-            assert self._found is not None, "something was found"
+            assert self._orphans is not None, "something was found"
             container, ifname = attachment
             what = f"{ifname} of {container} with {' '.join(orphan.addresses)}"
             if isinstance(result, str):
-                self._found.pop(attachment, None)
+                self._orphans.pop(attachment, None)
                 self._context.kernel.dirty()
                 self._context.mark("strays.refused")
                 text = f"removing unknown interface {what}: {result}; attach the container"

@@ -55,7 +55,7 @@ class Renumbering(Component):
         self._remote_leases: RemoteLeases | None = None
         self._has_provisional = True
         self._origin_of_leases: tuple[object, ...] = ()
-        self._asked: dict[Address, None] = {}
+        self._requested: dict[Address, None] = {}
         """Addresses for which a replacement is pending, or was refused."""
         self._first_seen: dict[PeerName, tuple[int, Position]] = {}
         """Reachable hosts that use one of our provisional addresses: since when, and how far they were known then."""
@@ -69,7 +69,7 @@ class Renumbering(Component):
         leases = [(key, one) for key, one in facts.of(context.me, AddressRecord) if Mark.PROVISIONAL in one.why.marks]
         self._origin_of_leases, self._has_provisional = origin, bool(leases)
         for key, lease in leases if has_recovered(context) else ():
-            if lease.address not in self._asked:
+            if lease.address not in self._requested:
                 self._step(read_address_key(key)[0], Cidr(Address(lease.address), lease.prefix), lease.why.cause)
 
     def _step(self, ident: str, old: Cidr, cause: Cause) -> None:
@@ -78,11 +78,11 @@ class Renumbering(Component):
         leases = self._allocator.leases
         records = (leases.record(ident, cidr.address) for cidr in leases.of(ident))
         if any(record is not None and record.why.text == why.text for record in records):
-            for attachment, record in self._carriers(ident, old).items():
+            for attachment, record in self._interfaces_with(ident, old).items():
                 if self._interfaces.is_complete(attachment, record):
                     self._attachments.detach(DetachRequested(NOBODY, *attachment, (str(old),)))
-        elif (rival := self._rival(old.address)) is not None and self._carriers(ident, old):
-            self._asked[old.address] = None
+        elif (rival := self._rival(old.address)) is not None and self._interfaces_with(ident, old):
+            self._requested[old.address] = None
             self._allocator.wait_for_replacement(f"renumber/{old}", ident, old, self._done(ident, old, rival), why)
 
     def _rival(self, address: Address) -> PeerName | None:
@@ -110,14 +110,14 @@ class Renumbering(Component):
             return Mark.ENDED not in lease.why.marks
         return any(read_attachment_key(key)[0] == ident for key, _ in self._context.facts.of(peer, AttachmentRecord))
 
-    def _carriers(self, ident: str, cidr: Cidr) -> dict[AttachmentId, AttachmentRecord]:
+    def _interfaces_with(self, ident: str, cidr: Cidr) -> dict[AttachmentId, AttachmentRecord]:
         """Return the interfaces that have an address; none while a request is changing one of them."""
-        found = {
+        attachments = {
             (container, ifname): record
             for container, ifname, record in self._interfaces.every()
             if container == ident and record.netns and str(cidr) in record.addresses
         }
-        return {} if any(map(self._attachments.is_changing, found)) else found
+        return {} if any(map(self._attachments.is_changing, attachments)) else attachments
 
     def _done(self, ident: str, old: Cidr, rival: PeerName) -> Callback:
         def done(result: tuple[Cidr, ...] | str) -> None:
@@ -125,8 +125,8 @@ class Renumbering(Component):
             if isinstance(result, str):
                 self._context.note(LogLevel.WARNING, f"{what} and cannot be replaced: {result}; restart the container")
                 return
-            del self._asked[old.address]
-            carriers = self._carriers(ident, old)
+            del self._requested[old.address]
+            carriers = self._interfaces_with(ident, old)
             if not carriers or self._rival(old.address) is None:
                 self._allocator.release(ident, result)
                 return

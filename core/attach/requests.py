@@ -129,10 +129,10 @@ def is_attachment(key: str, record: AttachmentRecord) -> bool:
     if exceeds_address_limit((container, ifname), len(record.addresses)):
         return False
     handed = record.mac if not record.netns else ""
-    asked = AttachRequested(
+    request = AttachRequested(
         NOBODY, container, ifname, record.netns, record.addresses, record.multicast_route, mac=handed
     )
-    return not problem_of(asked) and (container == EXPOSED[0] or MAC.fullmatch(record.mac) is not None)
+    return not problem_of(request) and (container == EXPOSED[0] or MAC.fullmatch(record.mac) is not None)
 
 
 ADDRESSES_MAX = 64
@@ -195,8 +195,8 @@ def check_limits(
         problem = unassignable_reason(cidr)
         if problem:
             raise ValueError(f"{cidr} {problem}")
-    there = dict.fromkeys((*map(cidr_of, had), *cidrs))
-    count = len(there) + sum(all(cidr.address not in subnet for cidr in there) for subnet in subnets)
+    combined = dict.fromkeys((*map(cidr_of, had), *cidrs))
+    count = len(combined) + sum(all(cidr.address not in subnet for cidr in combined) for subnet in subnets)
     if exceeds_address_limit(attachment, count):
         most = EXPOSED_MAX if attachment == EXPOSED else ADDRESSES_MAX
         raise ValueError(f"too many addresses: {count} (limit {most} per interface)")

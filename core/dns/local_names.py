@@ -16,7 +16,7 @@ class LocalNames:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._news = context.facts.watch_keys(KINDS)
+        self._changed_keys = context.facts.watch_keys(KINDS)
         self._records: dict[str, Record] = {}
         self._by_container: dict[str, dict[str, None]] = {}
         self._by_name: dict[str, dict[str, None]] = {}
@@ -44,7 +44,7 @@ class LocalNames:
     def refresh(self) -> None:
         """Process changed facts. Call it often, because changes on other hosts also accumulate until then."""
         facts, me = self._context.facts, self._context.me
-        for key in self._news.get(me, ()):
+        for key in self._changed_keys.get(me, ()):
             old, record = self._records.pop(key, None), record_of(facts, me, key)
             if old is not None:
                 _drop(self._by_container, old.container, key)
@@ -53,7 +53,7 @@ class LocalNames:
                 self._records[key] = record
                 self._by_container.setdefault(record.container, {})[key] = None
                 self._by_name.setdefault(key_of(record.name), {})[key] = None
-        self._news.clear()
+        self._changed_keys.clear()
 
 
 def _drop(index: dict[str, dict[str, None]], value: str, key: str) -> None:

@@ -74,7 +74,7 @@ class Registry(Component):
         self._local_names = LocalNames(context)
         self._withdrawn = Withdrawn()
         self._kept = KeptForRestart(context)
-        self._unanswered: dict[RequestId, str] = {}
+        self._pending_removals: dict[RequestId, str] = {}
         """Requests to remove names that wait, and the text of their answers."""
 
     # Requests.
@@ -105,7 +105,7 @@ class Registry(Component):
         except ValueError as error:
             self._context.refuse(request, f"Unable to remove name: {error}")
             return
-        if not has_recovered(self._context) and len(self._unanswered) >= REMOVALS_MAX:
+        if not has_recovered(self._context) and len(self._pending_removals) >= REMOVALS_MAX:
             text = (
                 f"{REMOVALS_MAX} removals are already waiting for this host to recover its state from its peers; try "
                 "again later"
@@ -113,12 +113,12 @@ class Registry(Component):
             self._context.refuse(request, f"Unable to remove name: {text}")
             return
         selection = Selection(command.container, key_of(name), addresses)
-        kept = [key for key, record in self._kept.names(command.container) if _is_meant(selection, record)]
+        kept = [key for key, record in self._kept.names(command.container) if _is_selected(selection, record)]
         for key in kept:
             self._kept.drop(key)
         count = self._withdraw(selection) + len(kept)
         # Until this host knows its previous incarnations, one of them may have registered the name.
-        self._unanswered[request] = "" if count or not has_recovered(self._context) else NOTHING_REMOVED
+        self._pending_removals[request] = "" if count or not has_recovered(self._context) else NOTHING_REMOVED
         self.facts_changed()
 
     def replace_names(self, request: RequestId, command: SetNames, addresses: tuple[Address, ...]) -> None:
@@ -180,7 +180,7 @@ class Registry(Component):
 
     def cancelled(self, event: RequestCancelled) -> None:
         """Drop the response to a client that has disconnected. The removal stays in effect."""
-        self._unanswered.pop(event.request, None)
+        self._pending_removals.pop(event.request, None)
 
     def lookup(self, request: RequestId, command: NameLookup) -> None:
         """Answer at once with the addresses of a name, one per line."""
@@ -189,8 +189,8 @@ class Registry(Component):
         except InvalidDnsName as error:
             self._context.refuse(request, str(error))
             return
-        found = self._zone.answers(key_of(name))
-        hosts = () if found is None else found.hosts
+        answers = self._zone.answers(key_of(name))
+        hosts = () if answers is None else answers.hosts
         text = "\n".join(dict.fromkeys(address_text(host.address) for host in hosts))
         self._context.emit(Answer(request, Ok(text)))
 
@@ -268,10 +268,10 @@ class Registry(Component):
     def facts_changed(self) -> None:
         """Answer requests to remove names if they are complete. Cheap if there are none."""
         self._local_names.refresh()
-        if self._unanswered and has_recovered(self._context):
-            for request, text in self._unanswered.items():
+        if self._pending_removals and has_recovered(self._context):
+            for request, text in self._pending_removals.items():
                 self._context.answer(request, text)
-            self._unanswered.clear()
+            self._pending_removals.clear()
 
     # Helpers.
 
@@ -310,10 +310,10 @@ class Registry(Component):
     def _withdraw(self, selection: Selection) -> int:
         """Remove the selected facts, now and if a previous incarnation brings them back; return how many there were."""
         self._withdrawn.add(selection)
-        found = self._local_names.find(selection)
-        for key, body in found:
+        records = self._local_names.find(selection)
+        for key, body in records:
             self._context.write(gone(key, type(body)))
-        return len(found)
+        return len(records)
 
     def _excess(self, wanted: Sequence[tuple[str, Record]]) -> str:
         """Return which limit these additional records would exceed, or an empty string."""
@@ -327,7 +327,7 @@ class Registry(Component):
         return self._context.excess(new) if new else ""
 
 
-def _is_meant(selection: Selection, record: object) -> bool:
+def _is_selected(selection: Selection, record: object) -> bool:
     return isinstance(record, Record) and selection.has(record)
 
 

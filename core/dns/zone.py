@@ -38,11 +38,11 @@ class Zone(Component):
     def __init__(self, context: Context) -> None:
         self._context = context
         self._hold = ReachabilityHold(context)
-        self._news = context.facts.watch_keys(KINDS)
+        self._changed_keys = context.facts.watch_keys(KINDS)
         self._links = context.facts.watch(LinkRecord)
         self._by_peer: dict[PeerName, dict[str, Record]] = {}
         self._by_name: dict[str, dict[tuple[PeerName, str], Record]] = {}
-        self._told: dict[str, NameAnswers] = {}
+        self._served: dict[str, NameAnswers] = {}
         self._changed: dict[str, None] = {}
         self._described: dict[str, tuple[NameStatus, ...]] = {}
         """The status of names that have not changed since it was asked for. Monitoring asks every few seconds."""
@@ -62,7 +62,7 @@ class Zone(Component):
 
     def answers(self, key: str) -> NameAnswers | None:
         """Return the answers for a name, given in lower case; None if there are none."""
-        return self._told.get(key)
+        return self._served.get(key)
 
     def asked(self, _event: DnsServerStarted) -> None:
         """Push the whole zone to a DNS server that has just started."""
@@ -79,9 +79,9 @@ class Zone(Component):
         for peer in self._hold.peer_facts_arrived(sorted(peer for peer in self._links if peer in connected)):
             self._mark_changed(peer)
         self._links.clear()
-        for peer, keys in self._news.items():
+        for peer, keys in self._changed_keys.items():
             self._read(peer, keys)
-        self._news.clear()
+        self._changed_keys.clear()
         self._send_changes()
 
     def timer(self, name: str) -> None:
@@ -120,7 +120,7 @@ class Zone(Component):
         records = self._by_peer.setdefault(peer, {})
         for key in keys:
             record = record_of(facts, peer, key)
-            if record is not None and not (_is_sound(record) and is_within(record.name, domain)):
+            if record is not None and not (_is_valid(record) and is_within(record.name, domain)):
                 record = None
             old = records.get(key)
             if old == record:
@@ -149,27 +149,27 @@ class Zone(Component):
             self._changed[_name_of(record)] = None
 
     def _send_changes(self) -> None:
-        news = []
+        updates = []
         for key in sorted(self._changed):
             self._described.pop(key, None)
             answers = self._answers(key)
-            if answers == self._told.get(key, NameAnswers(key)):
+            if answers == self._served.get(key, NameAnswers(key)):
                 continue
-            news.append(answers)
+            updates.append(answers)
             if answers == NameAnswers(key):
-                del self._told[key]
+                del self._served[key]
             else:
-                self._told[key] = answers
+                self._served[key] = answers
         self._changed.clear()
         if not self._context.config.dns:
             return
         self._has_caught_up = self._has_caught_up or (self._context.in_sync and self._has_copied_records())
         is_whole, is_partial = self._is_asked, not self._has_caught_up
         if is_whole:
-            news = [self._told[key] for key in sorted(self._told)]
-        if is_whole or news or (self._is_partial_at_server and not is_partial):
+            updates = [self._served[key] for key in sorted(self._served)]
+        if is_whole or updates or (self._is_partial_at_server and not is_partial):
             self._is_asked, self._is_partial_at_server = False, is_partial
-            self._context.emit(ServeNames(tuple(news), is_whole, is_partial))
+            self._context.emit(ServeNames(tuple(updates), is_whole, is_partial))
 
     def _has_copied_records(self) -> bool:
         """Return False while the records of hosts on Weave Net are missing. Its gateway's first fact follows them."""
@@ -209,16 +209,16 @@ class Zone(Component):
         If containers have the name, addresses of a service with it are left out.
         """
         records = sorted(self._by_name.get(key, {}).items(), key=_writer_and_key)
-        if not any(_is_of_service(record) for _, record in records):
+        if not any(_is_service_record(record) for _, record in records):
             return records
         others = {
             record.address: None
             for (peer, _), record in records
-            if isinstance(record, NameRecord) and not _is_of_service(record) and self._hold.is_present(peer)
+            if isinstance(record, NameRecord) and not _is_service_record(record) and self._hold.is_present(peer)
         }
         if not others:
             return records
-        return [item for item in records if not _is_of_service(item[1]) or item[1].address in others]
+        return [item for item in records if not _is_service_record(item[1]) or item[1].address in others]
 
     def _ttl_s(self, record: Record) -> int:
         return self._context.config.dns_ttl_s if record.ttl_s < 0 else record.ttl_s
@@ -228,7 +228,7 @@ def _writer_and_key(item: tuple[tuple[PeerName, str], Record]) -> tuple[PeerName
     return item[0]
 
 
-def _is_of_service(record: Record) -> TypeGuard[NameRecord]:
+def _is_service_record(record: Record) -> TypeGuard[NameRecord]:
     return isinstance(record, NameRecord) and record.container in (EXPORTED, IMPORTED)
 
 
@@ -238,7 +238,7 @@ def _name_of(record: Record) -> str:
     return key_of(record.name)
 
 
-def _is_sound(record: Record) -> bool:
+def _is_valid(record: Record) -> bool:
     """Validate a fact, which may come from any peer."""
     if problem_of(record.name) or not -1 <= record.ttl_s <= TTL_MAX_S:
         return False

@@ -93,9 +93,9 @@ class FactIndex:
         self._notify(peer, change.touched)
         if self._key_watchers and change.touched:
             keys = dict.fromkeys((*removed, *(fact.key for fact in changed)))
-            for kinds, news in self._key_watchers:
+            for kinds, changes in self._key_watchers:
                 if any(kind in kinds for kind in change.touched):
-                    news.setdefault(peer, {}).update(keys)
+                    changes.setdefault(peer, {}).update(keys)
 
     def preview(self, change: Change) -> None:
         """Apply a change to this host's own stream before it has a sequence number."""
@@ -146,9 +146,9 @@ class FactIndex:
 
     def watch(self, kind: type[Body]) -> dict[PeerName, None]:
         """Return a dict that collects the peers whose facts of a kind change. The caller must clear it often."""
-        news: dict[PeerName, None] = {}
-        self._watchers.setdefault(kind, []).append(news)
-        return news
+        changed_peers: dict[PeerName, None] = {}
+        self._watchers.setdefault(kind, []).append(changed_peers)
+        return changed_peers
 
     def watch_keys(self, kinds: tuple[type[Body], ...]) -> dict[PeerName, dict[str, None]]:
         """Return a dict that collects, by peer, the keys under which facts of some kinds change.
@@ -156,13 +156,13 @@ class FactIndex:
         It starts with all such keys, and the caller must clear it often. If other kinds change at the same time, their
         keys are in it, too. The cost is that of the changes.
         """
-        news: dict[PeerName, dict[str, None]] = {}
+        changes: dict[PeerName, dict[str, None]] = {}
         for peer, parsed in self._parsed.items():
             keys = dict.fromkeys(key for kind in kinds for key in parsed.keys(kind))
             if keys:
-                news[peer] = keys
-        self._key_watchers.append((kinds, news))
-        return news
+                changes[peer] = keys
+        self._key_watchers.append((kinds, changes))
+        return changes
 
     def peers(self) -> tuple[PeerName, ...]:
         """Return all known peers, ascending. They are sorted again only when there is a new one."""
@@ -201,7 +201,7 @@ class FactIndex:
         for peer in self.peers() if left else ():
             facts = self.of(peer, kind)
             for key, body in facts:
-                yield peer, key, self._as_it_counts(peer, self._newest[peer], key, body) if may_count_less else body
+                yield peer, key, self._effective(peer, self._newest[peer], key, body) if may_count_less else body
             left -= bool(facts)
             if not left:
                 break
@@ -210,9 +210,9 @@ class FactIndex:
                 for incarnation in sorted(self._unadopted[peer]):
                     for key, claim in sorted(self._unadopted[peer][incarnation].items()):
                         assert isinstance(claim, kind)
-                        yield peer, key, self._as_it_counts(peer, incarnation, key, claim)
+                        yield peer, key, self._effective(peer, incarnation, key, claim)
 
-    def _as_it_counts(self, peer: PeerName, incarnation: int, key: str, body: B) -> B:
+    def _effective(self, peer: PeerName, incarnation: int, key: str, body: B) -> B:
         """Return the effective form of a fact: a claim that a fenced peer wrote after the fence has no owner."""
         fence = self._fences.get(peer)
         if fence is None or not isinstance(body, RingClaim) or body.owner != self._me.peer:
@@ -269,7 +269,7 @@ class FactIndex:
     def _drop_adopted(self, peer: PeerName) -> None:
         adopted = self.adopted(peer)
         unadopted = self._unadopted.get(peer, {})
-        for incarnation in [life for life in unadopted if life <= adopted]:
+        for incarnation in [number for number in unadopted if number <= adopted]:
             del unadopted[incarnation]
             self._claim_seqs.get(peer, {}).pop(incarnation, None)
             self._versions[RingClaim] += 1
@@ -280,10 +280,10 @@ class FactIndex:
         if parsed is not None:
             self._count(parsed.kinds(), -1)
             self._notify(peer, parsed.kinds())
-            for kinds, news in self._key_watchers:
+            for kinds, changes in self._key_watchers:
                 keys = dict.fromkeys(key for kind in kinds for key in parsed.keys(kind))
                 if keys:
-                    news.setdefault(peer, {}).update(keys)
+                    changes.setdefault(peer, {}).update(keys)
 
     def _notify(self, peer: PeerName, kinds: Iterable[Kind]) -> None:
         versions, watchers, is_ours = self._versions, self._watchers, peer == self._me.peer
@@ -292,5 +292,5 @@ class FactIndex:
             if is_ours:
                 self._own_versions[kind] += 1
             if kind in watchers:
-                for news in watchers[kind]:
-                    news[peer] = None
+                for changed_peers in watchers[kind]:
+                    changed_peers[peer] = None

@@ -51,7 +51,7 @@ def short_id_key() -> str:
 
 def target_key(target: str) -> str:
     """Key of a configured connection target."""
-    return _fitting(f"target/{target}")
+    return _shortened(f"target/{target}")
 
 
 def target_list_key(number: int) -> str:
@@ -204,7 +204,7 @@ def is_decided_key(key: str) -> bool:
 
 def name_key(container: str, name: str, address: int) -> str:
     """Key of one address of a name."""
-    return _fitting(f"{NAME_PREFIX}{name.lower()}/{container}/{address:x}")
+    return _shortened(f"{NAME_PREFIX}{name.lower()}/{container}/{address:x}")
 
 
 def read_name_key(key: str) -> tuple[str, str]:
@@ -215,32 +215,32 @@ def read_name_key(key: str) -> tuple[str, str]:
 
 def port_key(container: str, name: str, service: str, port: int) -> str:
     """Key of one port of a service."""
-    return _fitting(f"{PORT_PREFIX}{service}.{name}/{container}/{port}".lower())
+    return _shortened(f"{PORT_PREFIX}{service}.{name}/{container}/{port}".lower())
 
 
 def text_key(container: str, name: str) -> str:
     """Key of the texts of a name."""
-    return _fitting(f"{TEXT_PREFIX}{name.lower()}/{container}")
+    return _shortened(f"{TEXT_PREFIX}{name.lower()}/{container}")
 
 
 def service_key(name: str) -> str:
     """Key of a service."""
-    return _fitting(f"{SERVICE_PREFIX}{name}")
+    return _shortened(f"{SERVICE_PREFIX}{name}")
 
 
 def endpoint_key(service: str, target: str, address: int, port: int) -> str:
     """Key of one endpoint of a service."""
-    return _fitting(f"ep/{service}/{target.lower()}/{address:x}/{port}")
+    return _shortened(f"ep/{service}/{target.lower()}/{address:x}/{port}")
 
 
 def kept_key(key: str) -> str:
     """Key of the copy that is kept of the fact with another key."""
-    return _fitting(f"{KEPT_PREFIX}/{key}")
+    return _shortened(f"{KEPT_PREFIX}/{key}")
 
 
 def policy_key(namespace: str, name: str) -> str:
     """Key of a network policy; without a namespace, of one for all; without a name, of the labels of a namespace."""
-    return _fitting(f"{POLICY_PREFIX}{namespace}/{name}")
+    return _shortened(f"{POLICY_PREFIX}{namespace}/{name}")
 
 
 def enforced_key() -> str:
@@ -287,7 +287,7 @@ def _address_in(text: str) -> Address | None:
     return Address(address) if f"{address:x}" == text else None
 
 
-def _fitting(key: str) -> str:
+def _shortened(key: str) -> str:
     """Return the key, or a hash of it if it is too long."""
     if len(key.encode("utf-8", "surrogatepass")) <= KEY_SIZE_MAX:
         return key

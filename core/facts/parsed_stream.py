@@ -60,11 +60,11 @@ class ParsedStream:
 
     def items(self, kind: type[B]) -> tuple[tuple[str, B], ...]:
         """Return key and body of all facts of a kind, by key."""
-        found = self._sorted.get(kind)
-        if found is None:
-            found = self._sorted[kind] = tuple(sorted(self._facts.get(kind, {}).items(), key=_key))
+        items = self._sorted.get(kind)
+        if items is None:
+            items = self._sorted[kind] = tuple(sorted(self._facts.get(kind, {}).items(), key=_key))
         # Facts are filed under the type of their body.
-        return cast("tuple[tuple[str, B], ...]", found)
+        return cast("tuple[tuple[str, B], ...]", items)
 
     def keys(self, kind: Kind) -> tuple[str, ...]:
         """Return the keys of all facts of a kind, in no particular order."""

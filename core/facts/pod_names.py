@@ -14,9 +14,9 @@ CONTAINER = re.compile(r"\b[0-9a-f]{64}\b")
 def with_pod_names(text: str, facts: FactIndex) -> str:
     """Return the text with pod names in place of container IDs. O(peers) for each ID."""
 
-    def name_of(found: re.Match[str]) -> str:
-        records = filter(None, (facts.get(peer, workload_key(found[0]), WorkloadRecord) for peer in facts.peers()))
-        names = (f"{record.namespace}/{record.name}" for record in records if record.uid != found[0])
-        return next(filter(str.isprintable, names), found[0])
+    def name_of(matched: re.Match[str]) -> str:
+        records = filter(None, (facts.get(peer, workload_key(matched[0]), WorkloadRecord) for peer in facts.peers()))
+        names = (f"{record.namespace}/{record.name}" for record in records if record.uid != matched[0])
+        return next(filter(str.isprintable, names), matched[0])
 
     return CONTAINER.sub(name_of, text)

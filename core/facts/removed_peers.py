@@ -36,16 +36,16 @@ def removed_peers(context: Context) -> dict[PeerName, None]:
 
     A peer that has written more than its remover knew is alive, or was at the removal, so it counts like any other.
     """
-    found: dict[PeerName, None] = {}
+    removed: dict[PeerName, None] = {}
     for _, key, record in context.facts.all(RetiredRecord):
         peer = read_retired_key(key)
         if position(context, peer) <= (record.incarnation, record.seq):
-            found[peer] = None
-    return found
+            removed[peer] = None
+    return removed
 
 
 def removals(context: Context, peer: PeerName) -> list[tuple[PeerName, RetiredRecord]]:
     """Return the removals of a peer with their removers, oldest first by the clocks of the removers."""
     key = retired_key(peer)
-    found = [(writer, record) for writer, place, record in context.facts.all(RetiredRecord) if place == key]
-    return sorted(found, key=lambda entry: (entry[1].at_ms, entry[0]))
+    records = [(writer, record) for writer, place, record in context.facts.all(RetiredRecord) if place == key]
+    return sorted(records, key=lambda entry: (entry[1].at_ms, entry[0]))

@@ -160,12 +160,12 @@ class Recording:
             )
             raise RecordingError(f"{rule}: it begins with {data[: len(MAGIC)]!r}")
         self._records = self._read(data)
-        _, begun = next(self._records, (0, None))
-        if not isinstance(begun, Begun):
+        _, header = next(self._records, (0, None))
+        if not isinstance(header, Begun):
             raise RecordingError("record 1: expected the header with the agent's configuration")
-        self.begun = begun
+        self.begun = header
         """The replica's constructor arguments."""
-        self.recovered = Recovered(begun.origin, tuple(self._found(begun.stream_count)))
+        self.recovered = Recovered(header.origin, tuple(self._read_streams(header.stream_count)))
         """The contents of the journal at startup."""
 
     def entries(self) -> Iterator[Entry]:
@@ -189,7 +189,7 @@ class Recording:
         if waiting is not None:
             yield Entry(*waiting, None)
 
-    def _found(self, count: int) -> Iterator[Delta]:
+    def _read_streams(self, count: int) -> Iterator[Delta]:
         if not 0 <= count <= STORE_ORIGINS_MAX:
             raise RecordingError(f"record 1: Begun.stream_count: not from 0 to {STORE_ORIGINS_MAX}")
         for index in range(count):

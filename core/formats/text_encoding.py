@@ -24,7 +24,7 @@ def text_of(data: bytes) -> str:
 
     Without a byte order mark, the file is read as UTF-8 unless its first two bytes look like UTF-16.
     """
-    mark, encoding = next((found for found in MARKS if data.startswith(found[0])), (b"", _unmarked(data)))
+    mark, encoding = next((entry for entry in MARKS if data.startswith(entry[0])), (b"", _unmarked(data)))
     try:
         text = data[len(mark) :].decode(encoding)
     except UnicodeDecodeError as error:

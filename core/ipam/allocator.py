@@ -343,7 +343,7 @@ class Allocator(Component):
             parts.space_requests.refused(source, body)
         else:
             if body.exact:
-                self._take_from_ended(body.lo)
+                self._reclaim_from_exited(body.lo)
             why = "it is cut off or shutting down" if self.is_suspended else parts.space_grants.answer(source, body)
             if why:
                 self._context.network.send_to(source, SpaceRefused(body.lo, body.hi, why))
@@ -490,11 +490,15 @@ class Allocator(Component):
         unsettled: dict[str, None] = {}
         for allocation in tuple(self._pending.values()):
             is_behind_claim = allocation.ident in unsettled and not allocation.is_in_use
-            if is_behind_claim or self._duplicates.is_probing(allocation.key) or self._is_held_up(allocation):
+            if (
+                is_behind_claim
+                or self._duplicates.is_probing(allocation.key)
+                or self._is_blocked_by_suspension(allocation)
+            ):
                 continue
             for want in allocation.wants:
                 if isinstance(want, Cidr):
-                    self._take_from_ended(want.address)
+                    self._reclaim_from_exited(want.address)
             refusal = self._duplicates.refusal(allocation.key)
             result = AllocationFailed(refusal) if refusal else parts.finder.look(allocation)
             if isinstance(result, SpaceNeeded):
@@ -517,7 +521,7 @@ class Allocator(Component):
         for allocation, answer in done:
             allocation.callback(answer)
 
-    def _is_held_up(self, allocation: PendingAllocation) -> bool:
+    def _is_blocked_by_suspension(self, allocation: PendingAllocation) -> bool:
         """Return whether a request needs a new address while this host is suspended."""
         if not self.is_suspended or allocation.is_in_use:
             return False
@@ -527,7 +531,7 @@ class Allocator(Component):
             for want in allocation.wants
         )
 
-    def _take_from_ended(self, address: Address) -> None:
+    def _reclaim_from_exited(self, address: Address) -> None:
         """Release a specifically requested address if it is only reserved for a container that has exited."""
         holder = self.leases.at(address)
         if (
@@ -612,7 +616,7 @@ class Allocator(Component):
         if probing is not None:
             return probing
         parts = self._ready()
-        if parts is not None and self._is_held_up(allocation):
+        if parts is not None and self._is_blocked_by_suspension(allocation):
             # Right after its start, a host has not had the time to find out whether it is cut off.
             is_starting = not self._allowed_until_ms and self._context.at.mono_ms < self._context.started_ms + START_MS
             return CATCHING_UP if is_starting else Delay(Obstacle.UNREACHABLE, self.suspension)

@@ -182,11 +182,11 @@ class Bootstrap:
         if self.ring is not None or not self._is_needed or not self._is_voter():
             return ""
         peers = self._context.facts.peers()
-        mute = [peer for peer in peers if not self._may_vote(peer)]
+        non_voters = [peer for peer in peers if not self._may_vote(peer)]
         quorum = self.quorum()
-        if not mute or len(peers) - len(mute) >= quorum:
+        if not non_voters or len(peers) - len(non_voters) >= quorum:
             return ""
-        listed = PeerLabels(self._context).listed(mute)
+        listed = PeerLabels(self._context).listed(non_voters)
         names = ",".join(peers[:NAMES_MAX])
         return (
             f"the hosts cannot agree how to divide {self.universe}: the quorum is {quorum}, and these hosts lost "
@@ -227,23 +227,23 @@ class Bootstrap:
         """Take the names from the first source that has any."""
         facts, me = self._context.facts, self._context.me
         own = facts.get(me, self.decided_key, SeedAccepted)
-        given = tuple(sorted(dict.fromkeys(self._context.config.seed.names)))
+        configured = tuple(sorted(dict.fromkeys(self._context.config.seed.names)))
         if own is not None and own.value:
             self._adopt(own.value)
-            if given and given != own.value:
+            if configured and configured != own.value:
                 self._context.note(
                     LogLevel.WARNING,
-                    f"--ipalloc-init seed={','.join(given)} is ignored: the range is already divided among "
+                    f"--ipalloc-init seed={','.join(configured)} is ignored: the range is already divided among "
                     f"{','.join(own.value)}; run 'weave reset' to discard that",
                 )
         elif self._context.config.seed.mode == "seed":
-            self._adopt(given)
+            self._adopt(configured)
         elif self._context.in_sync:
-            written = self._prevailing()
+            written = self._effective_decision()
             self._adopt(written or self._chosen())
             self.has_founded = self.ring is not None and not written and not self.is_kept_by_api_server
 
-    def _prevailing(self) -> tuple[str, ...]:
+    def _effective_decision(self) -> tuple[str, ...]:
         """Return the effective recorded decision; empty if there is none.
 
         Normally there is at most one. Otherwise that of this host's previous incarnation wins, then the one with the

@@ -87,7 +87,7 @@ class Decommission:
             )
             return
         self._request, self._successors, self._tried, self.is_under_way = request, successors, [], True
-        self._ask_next()
+        self._try_next_successor()
         self.facts_changed()
 
     def cancel(self, request: RequestId) -> None:
@@ -131,7 +131,7 @@ class Decommission:
             return
         self._context.mark("leaving.heir-silent")
         if self._is_trying and self._successors:
-            self._ask_next()
+            self._try_next_successor()
             self.facts_changed()
             return
         pending = [grant.owner for grant in self._space.pending_grants()]
@@ -143,7 +143,7 @@ class Decommission:
         )
         self._abort()
 
-    def _ask_next(self) -> None:
+    def _try_next_successor(self) -> None:
         """Grant one address to the next candidate, to find out whether it answers."""
         self._successor = self._successors.pop(0) if self._successors else None
         self._has_granted = False

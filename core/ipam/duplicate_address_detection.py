@@ -91,20 +91,20 @@ class DuplicateAddressDetection:
         probe = self._probes.get(key)
         return "" if probe is None else probe.refusal
 
-    def check(self, key: str, found: AddressesFound) -> AddressesFound | AllocationFailed | None:
+    def check(self, key: str, candidates: AddressesFound) -> AddressesFound | AllocationFailed | None:
         """Return the found addresses if they may be assigned now; None while a probe for them is in progress."""
         if not self._context.config.datapath:
-            return found
+            return candidates
         universe = self._context.config.universe
         fresh = [
             cidr.address
-            for cidr in found.cidrs
+            for cidr in candidates.cidrs
             if universe is not None and cidr.address in universe and self._leases.at(cidr.address) is None
         ]
         probe = self._probes.get(key) or _Probe(0, (), {})
-        unsure = tuple(address for address in fresh if address not in probe.clear)[:PROBED_MAX]
-        if not unsure:
-            return found
+        unprobed = tuple(address for address in fresh if address not in probe.clear)[:PROBED_MAX]
+        if not unprobed:
+            return candidates
         if len(self.foreign_addresses) >= FOREIGN_ADDRESSES_MAX:
             address, device = next(reversed(self.foreign_addresses.items()))
             use = self._describe_use(address, device.mac)
@@ -112,21 +112,21 @@ class DuplicateAddressDetection:
                 f"unknown devices answer for {FOREIGN_ADDRESSES_MAX} addresses, most recently: {use}; look for a "
                 "device that does proxy ARP"
             )
-        if any(self._leases.is_reserved(address) for address in unsure):
+        if any(self._leases.is_reserved(address) for address in unprobed):
             # Another request probes for it, and will have its result in a moment.
             return None
         self._last_number += 1
-        probe.number, probe.addresses = self._last_number, unsure
+        probe.number, probe.addresses = self._last_number, unprobed
         self._probes[key] = probe
-        self._leases.reserve(unsure)
-        self._context.emit(ProbeAddresses(probe.number, unsure))
+        self._leases.reserve(unprobed)
+        self._context.emit(ProbeAddresses(probe.number, unprobed))
         return None
 
     def answered(self, event: AddressesProbed, pending: Mapping[str, PendingAllocation]) -> None:
         """Handle the result of a probe. `pending` are the requests by key."""
-        found = [(key, one) for key, one in self._probes.items() if one.number == event.probe]
+        probes = [(key, one) for key, one in self._probes.items() if one.number == event.probe]
         answers = dict(event.answers)
-        for key, probe in found:
+        for key, probe in probes:
             allocation = pending[key]
             answers = {address: mac for address, mac in answers.items() if not self._is_own(allocation.ident, mac)}
             self._leases.unreserve(probe.addresses)
@@ -179,8 +179,8 @@ class DuplicateAddressDetection:
             for item in context.kernel.observed or ()
         ):
             return True
-        said = context.facts.of(context.me, AttachmentRecord)
-        return any(record.mac == mac and read_attachment_key(key)[0] == container for key, record in said)
+        attachments = context.facts.of(context.me, AttachmentRecord)
+        return any(record.mac == mac and read_attachment_key(key)[0] == container for key, record in attachments)
 
     def _describe_use(self, address: Address, mac: str) -> str:
         users = (

@@ -80,37 +80,39 @@ class Founder(Component):
             seen = (context.facts.version(HomeRecord, RingClaim, SeedAccepted), context.network.reached)
             if seen != self._seen:
                 self._seen = seen
-                self._meet(bootstrap)
+                self._switch_if_older_ring(bootstrap)
 
     def timer(self, _name: str) -> None:
         """Close the window, which makes the ring permanent."""
         self._close()
 
-    def _meet(self, bootstrap: Bootstrap) -> None:
+    def _switch_if_older_ring(self, bootstrap: Bootstrap) -> None:
         """Switch to an older ring if one is known, unless this host's ring has been shared."""
         context, facts = self._context, self._context.facts
         if facts.adopted(context.me) and self._has_had_several_owners(bootstrap, bootstrap.names):
-            self._give_way(bootstrap.names)
+            self._mark_leases_provisional(bootstrap.names)
         elif bootstrap.membership.neighbours():
             self._close()
         else:
-            met = [record.ring for peer, _, record in facts.all(HomeRecord) if context.network.reachable(peer)]
+            reachable_rings = [
+                record.ring for peer, _, record in facts.all(HomeRecord) if context.network.reachable(peer)
+            ]
             rings = [
-                (met.count(ring_id_of(bootstrap.universe, names)), names)
+                (reachable_rings.count(ring_id_of(bootstrap.universe, names)), names)
                 for names in bootstrap.other_ring_ids()
                 if self._has_had_several_owners(bootstrap, names)
             ]
             count, names = max(rings, default=(0, ()))
             if count:
                 self._allocator.switch(names)
-                self._give_way(names)
+                self._mark_leases_provisional(names)
 
     def _has_had_several_owners(self, bootstrap: Bootstrap, names: tuple[str, ...]) -> bool:
         prefix = ring_prefix(ring_id_of(bootstrap.universe, names))
         owners = (claim.owner for _, key, claim in self._context.facts.all(RingClaim) if key.startswith(prefix))
         return len(names) > 1 or any(owner not in (*names, NOBODY) for owner in owners)
 
-    def _give_way(self, names: tuple[str, ...]) -> None:
+    def _mark_leases_provisional(self, names: tuple[str, ...]) -> None:
         context = self._context
         context.write(gone(founder_key(), FounderRecord))
         context.timer(TIMER, None)

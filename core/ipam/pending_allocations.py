@@ -34,7 +34,7 @@ STILL_ON_WEAVE_NET = (
 PENDING_MAX = 1024
 """Requests that may be pending at once. This is more than a host has containers: only a client that retries without
 cancelling gets there."""
-AWAY = "it has since been launched with a different --ipalloc-range or --ipalloc-init"
+RELAUNCHED = "it has since been launched with a different --ipalloc-range or --ipalloc-init"
 
 Callback = Callable[[tuple[Cidr, ...] | str], None]
 
@@ -104,12 +104,12 @@ class SpaceNeeded:
     delay: Delay
 
 
-def answering(context: Context, request: RequestId, trouble: str = "", *, is_silent: bool = False) -> Callback:
+def answering(context: Context, request: RequestId, error_prefix: str = "", *, is_silent: bool = False) -> Callback:
     """Return a callback that answers a request with the addresses, or refuses it with `trouble` and the reason."""
 
     def answer(result: tuple[Cidr, ...] | str) -> None:
         if isinstance(result, str):
-            context.refuse(request, trouble + result)
+            context.refuse(request, error_prefix + result)
         else:
             context.answer(request, "" if is_silent else " ".join(str(cidr) for cidr in result))
 
@@ -141,24 +141,24 @@ class AddressFinder:
 
     def look(self, allocation: PendingAllocation) -> AddressesFound | AllocationFailed | SpaceNeeded:
         """Find all addresses that a request wants."""
-        found: dict[Subnet | Cidr, Cidr] = {}
+        chosen: dict[Subnet | Cidr, Cidr] = {}
         ranges: dict[WantedRange, Delay] = {}
         for want in allocation.wants:
-            if want in found:
+            if want in chosen:
                 continue
             if isinstance(want, Cidr):
                 answer = self._claim(allocation.ident, want, is_in_use=allocation.is_in_use)
             else:
-                answer = self._allocate(allocation, want, [cidr.address for cidr in found.values()])
+                answer = self._allocate(allocation, want, [cidr.address for cidr in chosen.values()])
             if isinstance(answer, AllocationFailed):
                 return answer
             if isinstance(answer, SpaceNeeded):
                 ranges.update(dict.fromkeys(answer.ranges, answer.delay))
             else:
-                found[want] = answer.cidrs[0]
+                chosen[want] = answer.cidrs[0]
         if ranges:
             return SpaceNeeded(tuple(ranges), next(iter(ranges.values())))
-        return AddressesFound(tuple(found[want] for want in allocation.wants))
+        return AddressesFound(tuple(chosen[want] for want in allocation.wants))
 
     def _allocate(
         self, allocation: PendingAllocation, subnet: Subnet, taken: list[Address]
@@ -202,21 +202,21 @@ class AddressFinder:
             return AddressesFound((cidr,)) if is_in_use else AllocationFailed(why)
         key = (address, Address(address + 1), True)
         if owner == NOBODY:
-            why = f"address {text} {self._why_void(address)}"
+            why = f"address {text} {self._unowned_reason(address)}"
             return (
                 AllocationFailed(why)
                 if self._space_requests.failure(key)
                 else SpaceNeeded((key,), Delay(Obstacle.UNOWNED, why))
             )
         name = "unknown" if owner is None else self._labels.of(owner)
-        is_away = owner is not None and self._space_requests.is_on_other_ring(owner)
-        failure = AWAY if is_away else self._space_requests.failure(key)
+        is_on_other_ring = owner is not None and self._space_requests.is_on_other_ring(owner)
+        failure = RELAUNCHED if is_on_other_ring else self._space_requests.failure(key)
         if failure:
             return AllocationFailed(f"address {text} is owned by other peer {name} - {failure}")
         why = f"address {text} is owned by other peer {name}; waiting for its response"
         return SpaceNeeded((key,), Delay(Obstacle.ASKED, why))
 
-    def _why_void(self, address: Address) -> str:
+    def _unowned_reason(self, address: Address) -> str:
         """Return why no owner of an address is known, and what to do."""
         grantor, taker = self._space_requests.void_grant(address)
         name = "another peer" if grantor is None else self._labels.of(grantor)
@@ -245,7 +245,7 @@ class AddressFinder:
             why = f"this host has no free address in {subnet}; about to request more from other peers"
             return Delay(Obstacle.ASKED, why)
         lost = [peer for peer in tried if tried[peer] in (Outcome.UNREACHABLE, Outcome.SILENT)]
-        away = [peer for peer in tried if tried[peer] is Outcome.ELSEWHERE]
+        other_ring = [peer for peer in tried if tried[peer] is Outcome.ELSEWHERE]
         others = "1 other owner" if count == 1 else f"{count} other owners"
         problem, remedies = f"no free address in {subnet}: {others}", []
         if WEAVE_NET in lost:
@@ -255,12 +255,12 @@ class AddressFinder:
             problem += f", {len(lost)} unreachable ({self._labels.listed(lost)})"
             caveat = removal_caveat(self._context, lost)
             remedies.append(f"wait for them or run 'weave rmpeer {self._labels.typed(lost)}'{caveat}")
-        if away:
-            problem += f", {len(away)} launched with other settings since ({self._labels.listed(away)})"
+        if other_ring:
+            problem += f", {len(other_ring)} launched with other settings since ({self._labels.listed(other_ring)})"
             remedies.append("launch them with --ipalloc-range and --ipalloc-init as here")
         if not remedies:
             return Delay(Obstacle.FULL, f"{problem}, none has any: {RANGE_FULL_HINT}")
-        obstacle = Obstacle.UNREACHABLE if lost or not away else Obstacle.ELSEWHERE
+        obstacle = Obstacle.UNREACHABLE if lost or not other_ring else Obstacle.ELSEWHERE
         return Delay(obstacle, f"{problem}; {'; '.join(remedies)}")
 
 

@@ -95,24 +95,24 @@ class RingView:
         by_writer: dict[PeerName, list[RingClaim]] = {}
         for writer, claim in claims:
             by_writer.setdefault(writer, []).append(claim)
-        for writer, said in by_writer.items():
-            self.replace(writer, said)
+        for writer, written in by_writer.items():
+            self.replace(writer, written)
 
     def replace(self, writer: PeerName, claims: Iterable[RingClaim]) -> None:
         """Replace all claims of a writer. O(its claims), and O(log of all claims) for each that has changed."""
-        said = tuple(claims)
+        written = tuple(claims)
         before, old = self._claims_by_writer.get(writer, ()), self._layers_by_writer.get(writer, {})
-        if len(said) == len(before) and all(map(is_, said, before)):
+        if len(written) == len(before) and all(map(is_, written, before)):
             return
-        layers = {part: old.get(part) or _layer(writer, part[2]) for part in _parts_of(said)}
+        layers = {part: old.get(part) or _layer(writer, part[2]) for part in _parts_of(written)}
         for part, layer in old.items():
             if part not in layers:
                 self._layers.remove(part[0], part[1], layer)
         for part, layer in layers.items():
             if part not in old:
                 self._layers.add(part[0], part[1], layer)
-        if said:
-            self._claims_by_writer[writer], self._layers_by_writer[writer] = said, layers
+        if written:
+            self._claims_by_writer[writer], self._layers_by_writer[writer] = written, layers
         else:
             del self._claims_by_writer[writer], self._layers_by_writer[writer]
         self._cached_runs = self._cached_conflicts = None
@@ -151,8 +151,8 @@ class RingView:
 
     def claims_at(self, address: Address) -> tuple[tuple[PeerName, RingClaim], ...]:
         """Return pairs of writer and claim for an address, by writer; of each writer the claim that counts."""
-        found = (layer.content for layer in self._layers.at(address))
-        return tuple(sorted((said for said in found if said is not None), key=_writer))
+        contents = (layer.content for layer in self._layers.at(address))
+        return tuple(sorted((written for written in contents if written is not None), key=_writer))
 
     def between(self, lo: Address, hi: Address) -> tuple[OwnedRange, ...]:
         """Return the parts of runs that lie in `[lo, hi)`."""
@@ -174,8 +174,8 @@ class RingView:
 
     def owners(self, lo: Address, hi: Address) -> tuple[PeerName, ...]:
         """Return all peers that own anything in `[lo, hi)`, ascending. O(owners log)."""
-        found = (owner for owner in self._layers.groups() if owner != NOBODY)
-        return tuple(sorted(PeerName(owner) for owner in found if any(self._layers.grouped(owner, lo, hi))))
+        owners = (owner for owner in self._layers.groups() if owner != NOBODY)
+        return tuple(sorted(PeerName(owner) for owner in owners if any(self._layers.grouped(owner, lo, hi))))
 
     def shares(self, lo: int = 0, hi: int = ADDRESS_END) -> dict[PeerName, int]:
         """Return how many addresses in `[lo, hi)` each peer owns, by name. O(owners log) for the whole universe."""
@@ -207,18 +207,18 @@ class RingView:
             if claim.owner == NOBODY:
                 continue
             groups.setdefault((claim.generation, claim.epoch), []).append(claim)
-        found: dict[Conflict, None] = {}
+        conflicts: dict[Conflict, None] = {}
         for level in sorted(groups):
             active: list[RingClaim] = []
             for claim in sorted(groups[level], key=_claim_order):
                 active = [other for other in active if other.hi > claim.lo]
                 for other in active:
                     if other.owner != claim.owner:
-                        found.update(self._standing(level, claim, other))
+                        conflicts.update(self._unresolved(level, claim, other))
                 active.append(claim)
-        return tuple(found)
+        return tuple(conflicts)
 
-    def _standing(self, level: tuple[int, int], one: RingClaim, other: RingClaim) -> dict[Conflict, None]:
+    def _unresolved(self, level: tuple[int, int], one: RingClaim, other: RingClaim) -> dict[Conflict, None]:
         """Return the parts of a conflict that no higher claim has settled."""
         first, second = sorted((PeerName(one.owner), PeerName(other.owner)))
         parts: dict[Conflict, None] = {}
@@ -270,11 +270,11 @@ class Ring:
         return Ring(facts, self.ring_id, self.universe, self._division)
 
     def _read_all(self) -> None:
-        said: dict[PeerName, list[RingClaim]] = {writer: [] for writer in self._view.writers}
+        by_writer: dict[PeerName, list[RingClaim]] = {writer: [] for writer in self._view.writers}
         for writer, key, claim in self._facts.all(RingClaim):
             if self._is_ours(key, claim):
-                said.setdefault(writer, []).append(claim)
-        for writer, claims in said.items():
+                by_writer.setdefault(writer, []).append(claim)
+        for writer, claims in by_writer.items():
             self._view.replace(writer, claims)
 
     def _is_ours(self, key: str, claim: RingClaim) -> bool:
@@ -328,5 +328,5 @@ def _layer(writer: PeerName, claim: RingClaim) -> Layer[WrittenClaim | None]:
     return Layer(rank_of(claim), order, (writer, claim))
 
 
-def _writer(said: WrittenClaim) -> PeerName:
-    return said[0]
+def _writer(written: WrittenClaim) -> PeerName:
+    return written[0]

@@ -2,7 +2,7 @@
 
 It reads the ring view and the local and remote leases, and writes this host's ring claims. These are disjoint, and are
 of two kinds: claims for this host, with a hint of the free space, and grants, which name another owner. Invariants:
-- A new claim never ranks lower at any address than an earlier claim of this host: `_restate` takes the pointwise
+- A new claim never ranks lower at any address than an earlier claim of this host: `_rewrite_claims` takes the pointwise
   maximum.
 - An address is used only if the view assigns it to this host and none of this host's grants ranks as high as that
   claim. A grant is therefore irrevocable, whichever streams have been received.
@@ -30,7 +30,7 @@ from core.types import Address, PeerName, address_text
 from crdt.fact import size_of
 from crdt.intervals import IntervalMap
 
-CLAIMS_TIDY = 128
+COMPACT_FROM_CLAIMS = 128
 """The number of own claims at which grants are compacted. Below it, compaction is not worth a write."""
 ASSERT_STEP = 2
 """Epochs from a grant to the receiver's own claim: one is enough to win, one leaves room for the merged grant."""
@@ -112,12 +112,12 @@ class Space:
         """
         avoid = sorted(dict.fromkeys((*without, *self._remote_leases.doubtful(lo, hi))))
         for spans in self._by_generation(lo, hi) if self._context.facts.has(EphemeralRecord) else [[(lo, hi)]]:
-            is_found = False
+            has_yielded = False
             for start, end in (run for span in spans for run in self.free_runs(*span)):
                 for run in _gaps(start, end, avoid[bisect_left(avoid, start) : bisect_left(avoid, end)]):
-                    is_found = True
+                    has_yielded = True
                     yield run
-            if is_found:
+            if has_yielded:
                 return
 
     def lowest_free(self, lo: int, hi: int, without: Iterable[Address] = ()) -> Address | None:
@@ -194,7 +194,7 @@ class Space:
         runs = self._ring.view().runs_of(peer)
         me = self._context.me
         why, at = taken_over(me, peer), -self._context.at.wall_ms
-        self._restate([(run.lo, run.hi, (run.generation + 1, run.epoch + 1, me, why, at)) for run in runs])
+        self._rewrite_claims([(run.lo, run.hi, (run.generation + 1, run.epoch + 1, me, why, at)) for run in runs])
         self.settle()
         return sum(run.hi - run.lo for run in runs)
 
@@ -205,7 +205,7 @@ class Space:
         """
         own, changed_addresses = self._claims(), self._leases.changed_addresses()
         dead = self._context.facts.version(RetiredRecord)
-        grants = self._ring.view().version if len(own) >= CLAIMS_TIDY else 0
+        grants = self._ring.view().version if len(own) >= COMPACT_FROM_CLAIMS else 0
         state = (own, self.ranges(), self._remote_leases.version, dead, grants)
         if state == self._seen_by_settle and changed_addresses is not None:
             self._correct_hints_at(own, changed_addresses)
@@ -214,19 +214,19 @@ class Space:
         received = list(self._within_room((*self._received(own), *self._inherited())))
         additions = [*received, *self._first_claims(self.ranges())]
         if additions or any(self._hint(claim) != claim.free for claim in own if claim.owner == self._context.me):
-            self._restate(additions)
-        if len(own) >= CLAIMS_TIDY:
+            self._rewrite_claims(additions)
+        if len(own) >= COMPACT_FROM_CLAIMS:
             joined = tuple(self._merged_grants())
             if joined:
                 self._context.mark("ipam.joined-notes")
-            self._restate((*joined, *self._merged_takeovers()))
+            self._rewrite_claims((*joined, *self._merged_takeovers()))
         return bool(received)
 
     def adopt(self, claims: Iterable[RingClaim]) -> None:
         """Re-assert the claims of a previous incarnation of this host."""
         sound = [claim for claim in claims if is_sound(claim, self._ring.universe)]
         additions = ((Address(claim.lo), Address(claim.hi), _statement(claim)) for claim in sound)
-        self._restate(self._within_room(additions))
+        self._rewrite_claims(self._within_room(additions))
 
     def _within_room(self, additions: Iterable[Addition]) -> Iterator[Addition]:
         """Yield the additions that fit into this host's stream, because peers can fragment its ranges arbitrarily."""
@@ -243,9 +243,9 @@ class Space:
     def _write_grant(self, lo: Address, hi: Address, peer: PeerName, why: str) -> None:
         why, at = f"given by {self._context.me} to {peer} {why}", -self._context.at.wall_ms
         runs = self._ring.view().between(lo, hi)
-        self._restate([(run.lo, run.hi, (run.generation, run.epoch + 1, peer, why, at)) for run in runs])
+        self._rewrite_claims([(run.lo, run.hi, (run.generation, run.epoch + 1, peer, why, at)) for run in runs])
 
-    def _restate(self, additions: Iterable[Addition]) -> None:
+    def _rewrite_claims(self, additions: Iterable[Addition]) -> None:
         """Rewrite our claims so that they include `additions`, with as few facts as possible."""
         me, ring_id = self._context.me, self._ring.ring_id
         old = {ring_key(ring_id, Address(claim.lo)): claim for claim in self._claims()}
@@ -279,7 +279,7 @@ class Space:
             if claim is not None and claim.owner == self._context.me and address < claim.hi:
                 is_off = is_off or self._hint(claim) != claim.free
         if additions or is_off:
-            self._restate(dict.fromkeys(additions))
+            self._rewrite_claims(dict.fromkeys(additions))
 
     def _hint(self, claim: RingClaim) -> int:
         """Return log2 of the free addresses in a claim, or the present hint if that is near enough."""
@@ -291,11 +291,17 @@ class Space:
     def _received(self, own: tuple[RingClaim, ...]) -> Iterator[Addition]:
         """Yield our own claims to all ranges that only the streams of other hosts give to us."""
         me = self._context.me
-        for group in _neighbours(self.ranges()):
+        for group in _adjacent_groups(self.ranges()):
             unclaimed = [run for run in group if run.rank[:2] != (0, 0) and not _is_claimed(own, run)]
             if unclaimed:
                 epoch = max(run.epoch for run in group) + ASSERT_STEP
-                statement = (group[0].generation, epoch, me, self._why(unclaimed[0]), -self._context.at.wall_ms)
+                statement = (
+                    group[0].generation,
+                    epoch,
+                    me,
+                    self._claim_reason(unclaimed[0]),
+                    -self._context.at.wall_ms,
+                )
                 yield group[0].lo, group[-1].hi, statement
 
     def _inherited(self) -> Iterator[Addition]:
@@ -337,7 +343,7 @@ class Space:
     def _merged_takeovers(self) -> Iterator[Addition]:
         """Yield one claim in place of adjacent ones that takeovers have left; each ephemeral host would leave one."""
         own, why = self._claims(), "taken over from several removed hosts"
-        for group in _neighbours(run for run in self.ranges() if run.generation):
+        for group in _adjacent_groups(run for run in self.ranges() if run.generation):
             lo, hi = group[0].lo, group[-1].hi
             if bisect_left(own, int(hi), key=_claim_lo) - bisect_left(own, int(lo), key=_claim_lo) > 1:
                 highest = max(run.epoch for run in group)
@@ -347,14 +353,14 @@ class Space:
                     (group[0].generation, highest + ASSERT_STEP, self._context.me, why, -self._context.at.wall_ms),
                 )
 
-    def _why(self, run: OwnedRange) -> str:
-        found = (claim for _, claim in self._ring.view().claims_at(run.lo) if rank_of(claim) == run.rank)
-        return next((claim.why for claim in found), "")
+    def _claim_reason(self, run: OwnedRange) -> str:
+        claims = (claim for _, claim in self._ring.view().claims_at(run.lo) if rank_of(claim) == run.rank)
+        return next((claim.why for claim in claims), "")
 
     def _by_generation(self, lo: int, hi: int) -> list[list[tuple[int, int]]]:
         """Return our ranges within `[lo, hi)`, grouped by generation, the lowest first."""
         spans: dict[int, list[tuple[int, int]]] = {}
-        for group in _neighbours(self._ranges_in(lo, hi)):
+        for group in _adjacent_groups(self._ranges_in(lo, hi)):
             spans.setdefault(group[0].generation, []).append((max(lo, group[0].lo), min(hi, group[-1].hi)))
         return [spans[generation] for generation in sorted(spans)]
 
@@ -417,7 +423,7 @@ def _merged_runs(levels: IntervalMap[Statement]) -> Iterator[tuple[int, int, Sta
         yield last
 
 
-def _neighbours(runs: Iterable[OwnedRange]) -> list[list[OwnedRange]]:
+def _adjacent_groups(runs: Iterable[OwnedRange]) -> list[list[OwnedRange]]:
     """Group adjacent runs of one generation, because only a takeover may raise the generation of an address."""
     groups: list[list[OwnedRange]] = []
     for run in runs:

@@ -66,7 +66,7 @@ class _Request:
     """Outcome by owner, in this round."""
     slow: dict[PeerName, None] = field(default_factory=dict)
     """Owners that have not answered within `PROMPT_MS`."""
-    is_hurried: bool = False
+    has_short_timeout: bool = False
     """The donor has only `PROMPT_MS` to answer."""
     donor: PeerName | None = None
     """The owner that was asked and has not answered; None while resting."""
@@ -144,7 +144,7 @@ class SpaceRequests:
             if request.donor is None:
                 request.tried.clear()
                 request.rounds += 1
-            elif request.is_hurried:
+            elif request.has_short_timeout:
                 request.slow[request.donor] = None
             else:
                 self._context.mark("ipam.owner-silent")
@@ -203,8 +203,8 @@ class SpaceRequests:
                 if request.tried:
                     self._context.mark("ipam.asked-next-owner")
                 has_choice = any(free and network.reachable(other) for free, other in ranked[index + 1 :])
-                request.donor, request.is_hurried = owner, has_choice and owner not in request.slow
-                request.due_ms = self._context.at.mono_ms + (PROMPT_MS if request.is_hurried else SILENCE_MS)
+                request.donor, request.has_short_timeout = owner, has_choice and owner not in request.slow
+                request.due_ms = self._context.at.mono_ms + (PROMPT_MS if request.has_short_timeout else SILENCE_MS)
                 return
             else:
                 self._context.mark("ipam.owner-unreachable")

@@ -312,21 +312,21 @@ def _held_by_ident(leases: Leases) -> tuple[tuple[str, tuple[Cidr, ...]], ...]:
 
 def _idle(context: Context, leases: Leases, delayed_release: DelayedRelease) -> tuple[IdleStatus, ...]:
     left = dict(delayed_release.left_behind())
-    found = []
+    idle = []
     for ident, cidrs in unattached(context, leases):
         records = (leases.record(ident, cidr.address) for cidr in cidrs)
         since_ms = max(record.at_ms for record in records if record is not None)
-        found.append(IdleStatus(ident, cidrs, since_ms, left.get(ident, ())))
-    return tuple(found)
+        idle.append(IdleStatus(ident, cidrs, since_ms, left.get(ident, ())))
+    return tuple(idle)
 
 
 def _stranded(context: Context, leases: Leases, view: RingView) -> tuple[tuple[str, str, PeerName], ...]:
-    found = []
+    stranded = []
     for address, ident in leases.items():
         owner = view.owner_at(address)
         if owner is not None and owner != context.me:
-            found.append((address_text(address), ident, owner))
-    return tuple(found)
+            stranded.append((address_text(address), ident, owner))
+    return tuple(stranded)
 
 
 def _pending(allocation: PendingAllocation, delay: Delay) -> PendingStatus:

@@ -91,7 +91,7 @@ class Takeover:
         self._seen: tuple[object, ...] = ()
         self._waiting: dict[RequestId, tuple[tuple[str, ...], bool]] = {}
         """Names, and whether it is forced, of each removal that waits for its turn."""
-        self._unordered: dict[PeerName, None] = {}
+        self._automatic_targets: dict[PeerName, None] = {}
         """The ephemeral targets that nobody has named."""
         self._due: Mapping[PeerName, Position] = {}
         """The ephemeral peers whose timeout is over, with how far their facts were known all that time."""
@@ -102,29 +102,29 @@ class Takeover:
         """Start to take over all addresses of these peers, or refuse and change nothing."""
         peers: dict[str, str] = {}
         for name in names:
-            found = self._find(name)
-            if isinstance(found, str):
-                self._context.refuse(request, found)
+            resolved = self._resolve(name)
+            if isinstance(resolved, str):
+                self._context.refuse(request, resolved)
                 return
-            peers[found[0]] = name
+            peers[resolved[0]] = name
         self._resume()
         record = self._record()
         if record is not None and self._request is not None and len(self._waiting) < WAITING_MAX:
             self._waiting[request] = names, force
             return
-        obstacle = self._obstacle(record, peers, force=force)
+        obstacle = self._conflict_reason(record, peers, force=force)
         if obstacle:
             self._context.refuse(request, obstacle)
             return
         self._request, self._names, self._results, self._is_late = request, peers, {}, False
-        self._unordered = {peer: None for peer in self._unordered if peer not in peers}
+        self._automatic_targets = {peer: None for peer in self._automatic_targets if peer not in peers}
         earlier = {} if record is None else attempts_of(record)
-        self._note(peers)
+        self._snapshot_targets(peers)
         targets = tuple(sorted({**earlier, **peers}))
         waits = not force and (record is not None or waits_indefinitely(self._context, targets))
         attempts = tuple(earlier.get(target) or self._new_attempt() for target in targets) if waits else ()
         since_ms = record.since_ms if record is not None and waits else self._context.at.wall_ms
-        self._ask(TakeoverRecord(targets, 0, "", force, since_ms, attempts))
+        self._publish(TakeoverRecord(targets, 0, "", force, since_ms, attempts))
         self._context.timer(TIMER, ANSWER_MS)
         self.step()
 
@@ -132,7 +132,7 @@ class Takeover:
         """Remove the `due` ones of the `lost` ephemeral peers, and stop removing all that are not lost any more."""
         self._resume()
         self._due = due
-        self.spare([peer for peer in self._unordered if peer not in lost], "is no longer known to be down")
+        self.spare([peer for peer in self._automatic_targets if peer not in lost], "is no longer known to be down")
         context, record = self._context, self._record()
         others = [taker for taker in takeovers(context) if taker != context.me and taker not in lost]
         if not due or others or (record is not None and not record.attempts):
@@ -141,11 +141,11 @@ class Takeover:
         missing = lost if record is None else self.waits_for()
         new = [peer for peer in lost if peer not in attempts and (peer in due or peer in missing)]
         if new := new[: max(0, min(TARGETS_MAX, context.room // REMOVAL_SIZE) - len(attempts))]:
-            self._note(new)
-            self._unordered.update(dict.fromkeys(new))
+            self._snapshot_targets(new)
+            self._automatic_targets.update(dict.fromkeys(new))
             attempts = {peer: attempts.get(peer) or self._new_attempt() for peer in sorted((*attempts, *new))}
             since_ms = context.at.wall_ms if record is None else record.since_ms
-            self._ask(TakeoverRecord(tuple(attempts), 0, "", False, since_ms, tuple(attempts.values())))
+            self._publish(TakeoverRecord(tuple(attempts), 0, "", False, since_ms, tuple(attempts.values())))
         self.step()
 
     def cancel(self, request: RequestId) -> None:
@@ -161,29 +161,29 @@ class Takeover:
         """Drop these targets from a takeover that has no timeout."""
         record = self._record()
         if record is not None and record.attempts and (spared := [peer for peer in peers if peer in record.targets]):
-            self._withdraw(record, spared, f"{self._called(spared)} {why}: nothing was removed")
+            self._withdraw(record, spared, f"{self._display_names(spared)} {why}: nothing was removed")
 
     def step(self) -> None:
         """Continue as far as the facts allow. Cheap when there is no takeover."""
         self._resume()
-        self._let_others_in()
+        self._start_queued()
         record = self._record()
         if record is None:
             return
-        problem = self._problem(record)
+        problem = self._abort_reason(record)
         renewed = [target for target in record.targets if self._node_of(target) != self._nodes[target]]
         if problem:
             self._withdraw(record, record.targets, problem)
         elif renewed and not record.force:
             # The target is alive, although it may not be known to be reachable yet.
             self._context.mark("takeover.node-came-back")
-            why = f"{self._called(renewed)} has registered as a new node: nothing was removed"
+            why = f"{self._display_names(renewed)} has registered as a new node: nothing was removed"
             self._withdraw(record, renewed, why)
-        elif not self._is_doubtful(record) and self._has_news(record):
+        elif not self._target_seems_alive(record) and self._votes_may_have_changed(record):
             voters = required_voters(self._context, record.targets)
             if ballot_of(record.nonce, record.targets, voters) != record.ballot:
                 self._context.mark("takeover.voters-changed")
-                self._ask(record)
+                self._publish(record)
             elif group := removable(self._context, record, voters, self._held()):
                 self._complete(record, group, ())
 
@@ -192,7 +192,7 @@ class Takeover:
         record = self._record()
         if record is None:
             return
-        missing, back = self.waits_for(), self._back(record)
+        missing, back = self.waits_for(), self._reachable_targets(record)
         if record.attempts:
             self._answer_early(
                 missing,
@@ -201,7 +201,7 @@ class Takeover:
                 f"host{removal_caveat(self._context, missing)}",
             )
         elif back and (self._is_late or not record.force):
-            self._withdraw(record, back, f"{self._called(back)} has come back: nothing was removed")
+            self._withdraw(record, back, f"{self._display_names(back)} has come back: nothing was removed")
         elif not record.force:
             self._context.mark("takeover.gave-up")
             self._withdraw(record, record.targets, self._unanswered(record, missing))
@@ -217,7 +217,7 @@ class Takeover:
     def target_returned_timer(self) -> None:
         """End the removal of targets that have stayed reachable."""
         record = self._record()
-        if record is None or not self._is_doubtful(record):
+        if record is None or not self._target_seems_alive(record):
             return
         self._context.timer(TARGET_RETURNED_TIMER, BACK_MS)
         back = [
@@ -229,7 +229,7 @@ class Takeover:
         ]
         if back:
             self._context.mark("takeover.target-came-back")
-            self._withdraw(record, back, f"{self._called(back)} has come back: nothing was removed")
+            self._withdraw(record, back, f"{self._display_names(back)} has come back: nothing was removed")
 
     def waits_for(self) -> tuple[PeerName, ...]:
         """Return the hosts that have not answered yet."""
@@ -240,7 +240,7 @@ class Takeover:
 
     # Internal.
 
-    def _let_others_in(self) -> None:
+    def _start_queued(self) -> None:
         """Start the next queued removal if none is in progress. Reject queued ones if the wait could take minutes."""
         while self._waiting and (self._record() is None or self._request is None):
             request = next(iter(self._waiting))
@@ -250,7 +250,7 @@ class Takeover:
     def _record(self) -> TakeoverRecord | None:
         return self._context.facts.get(self._context.me, takeover_key(), TakeoverRecord)
 
-    def _obstacle(self, record: TakeoverRecord | None, peers: dict[str, str], *, force: bool) -> str:
+    def _conflict_reason(self, record: TakeoverRecord | None, peers: dict[str, str], *, force: bool) -> str:
         """Return why a removal cannot begin beside the takeovers that are in progress; empty if it can."""
         if record is None:
             for taker, other in sorted(takeovers(self._context).items()):
@@ -275,13 +275,13 @@ class Takeover:
             "its targets as well"
         )
 
-    def _ask(self, record: TakeoverRecord) -> None:
+    def _publish(self, record: TakeoverRecord) -> None:
         """Publish a takeover with a new ballot."""
         nonce = self._context.entropy.getrandbits(NONCE_BITS)
         ballot = ballot_of(nonce, record.targets, required_voters(self._context, record.targets))
         self._context.write(put(takeover_key(), replace(record, nonce=nonce, ballot=ballot)))
 
-    def _note(self, targets: Iterable[str]) -> None:
+    def _snapshot_targets(self, targets: Iterable[str]) -> None:
         """Record the current state of new targets, to detect later that they are alive."""
         for target in targets:
             self._nodes[target] = self._node_of(target)
@@ -296,12 +296,12 @@ class Takeover:
         self._is_resumed = True
         if record is None:
             return
-        self._note(record.targets)
+        self._snapshot_targets(record.targets)
         if record.force:
             self._is_late = True
             self._context.timer(TIMER, FORCE_MS)
         elif record.attempts:
-            self._ask(replace(record, attempts=tuple(self._new_attempt() for _ in record.targets)))
+            self._publish(replace(record, attempts=tuple(self._new_attempt() for _ in record.targets)))
             # `cluster_nodes` names those again that are still deleted.
             self.spare(
                 (peer for peer, node in self._nodes.items() if node), "may have rejoined the cluster since the restart"
@@ -313,31 +313,31 @@ class Takeover:
             self._context.mark("takeover.nobody-waits")
             self._withdraw(record, record.targets, "")
 
-    def _problem(self, record: TakeoverRecord) -> str:
+    def _abort_reason(self, record: TakeoverRecord) -> str:
         """Return why a takeover must be aborted, or an empty string."""
         for taker, other in sorted(takeovers(self._context).items()):
             if taker < self._context.me and taker not in record.targets:
                 if record.attempts and other.attempts:
                     # Each would wait forever for the targets of the other.
-                    return self._referral(taker, other, self._called(record.targets))
+                    return self._referral(taker, other, self._display_names(record.targets))
                 shared = [target for target in record.targets if target in other.targets]
                 if shared:
                     self._context.mark("takeover.yielded")
-                    names = self._called(shared, ", ")
+                    names = self._display_names(shared, ", ")
                     return (
                         f"{self._labels.of(taker)} is already removing {names}: 'weave status ipam' shows the progress"
                     )
         return ""
 
-    def _back(self, record: TakeoverRecord) -> list[str]:
+    def _reachable_targets(self, record: TakeoverRecord) -> list[str]:
         """Return the targets that are reachable."""
         return [target for target in record.targets if self._context.network.reachable(PeerName(target))]
 
     def _held(self) -> list[PeerName]:
         """Return the ephemeral targets whose timeout is not over."""
-        return [peer for peer in self._unordered if self._due.get(peer) != position(self._context, peer)]
+        return [peer for peer in self._automatic_targets if self._due.get(peer) != position(self._context, peer)]
 
-    def _called(self, targets: Iterable[str], glue: str = " ") -> str:
+    def _display_names(self, targets: Iterable[str], glue: str = " ") -> str:
         return glue.join(self._names.get(target) or self._labels.of(target) for target in targets)
 
     def _node_of(self, target: str) -> str:
@@ -345,15 +345,15 @@ class Takeover:
         record = self._context.facts.get(PeerName(target), node_key(), NodeRecord)
         return "" if record is None else record.uid
 
-    def _is_doubtful(self, record: TakeoverRecord) -> bool:
+    def _target_seems_alive(self, record: TakeoverRecord) -> bool:
         """Return whether a target seems to be alive, and start the timer that will settle it."""
         before, now_ms = self._back_since_ms, self._context.at.mono_ms
-        self._back_since_ms = {target: before.get(target, now_ms) for target in self._back(record)}
+        self._back_since_ms = {target: before.get(target, now_ms) for target in self._reachable_targets(record)}
         if bool(before) != bool(self._back_since_ms):
             self._context.timer(TARGET_RETURNED_TIMER, None if before else BACK_MS)
         return bool(self._back_since_ms)
 
-    def _has_news(self, record: TakeoverRecord) -> bool:
+    def _votes_may_have_changed(self, record: TakeoverRecord) -> bool:
         """Return whether voters or answers may have changed. A takeover may wait for days, while other facts change."""
         facts, store = self._context.facts, self._context.store
         held = [store.head(origin) for target in record.targets for origin in store.incarnations(target)]
@@ -365,14 +365,14 @@ class Takeover:
         """Take over all addresses of a group of targets, in one commit, so that others see all of it or nothing."""
         context = self._context
         for peer in map(PeerName, group):
-            line = f"{amount(self._space.take_over(peer))} IPs taken over from {self._called((peer,))}"
+            line = f"{amount(self._space.take_over(peer))} IPs taken over from {self._display_names((peer,))}"
             context.write(retire(context, peer, missing))
             context.mark("takeover.peer-removed")
             if self._request is not None and peer in self._names:
                 self._results[peer] = line
             else:
                 context.note(LogLevel.INFO, line)
-        self._go_on_without(record, group)
+        self._drop_targets(record, group)
         if self._request is not None and len(self._results) == len(self._names):
             context.answer(self._request, "\n".join(self._results[peer] for peer in self._names))
             self._request = None
@@ -384,14 +384,14 @@ class Takeover:
             self._request, targets = None, (*targets, *self._names)
         elif why:
             self._context.note(LogLevel.WARNING, f"peer removal aborted: {why}")
-        self._go_on_without(record, targets)
+        self._drop_targets(record, targets)
 
-    def _go_on_without(self, record: TakeoverRecord, targets: Collection[str]) -> None:
+    def _drop_targets(self, record: TakeoverRecord, targets: Collection[str]) -> None:
         """End the takeover, unless it has other targets and no time limit."""
         rest = {target: attempt for target, attempt in attempts_of(record).items() if target not in targets}
-        self._unordered = {peer: None for peer in self._unordered if peer in rest}
+        self._automatic_targets = {peer: None for peer in self._automatic_targets if peer in rest}
         if rest:
-            self._ask(replace(record, targets=tuple(rest), attempts=tuple(rest.values())))
+            self._publish(replace(record, targets=tuple(rest), attempts=tuple(rest.values())))
             return
         self._context.write(gone(takeover_key(), TakeoverRecord))
         self._context.timer(TIMER, None)
@@ -401,7 +401,7 @@ class Takeover:
             self._context.timer(TARGET_RETURNED_TIMER, None)
 
     def _unanswered(self, record: TakeoverRecord, missing: tuple[PeerName, ...]) -> str:
-        names = self._called(record.targets)
+        names = self._display_names(record.targets)
         if not missing:
             return f"{names} cannot be removed yet: some of its address transfers have not reached this host; try again"
         return (
@@ -423,9 +423,9 @@ class Takeover:
         ]
         self._context.answer(self._request, "\n".join(lines))
         self._request = None
-        self._let_others_in()
+        self._start_queued()
 
-    def _find(self, name: str) -> tuple[PeerName] | str:
+    def _resolve(self, name: str) -> tuple[PeerName] | str:
         """Return the peer with a name or nickname, or the reason why it cannot be removed."""
         facts = self._context.facts
         known = list(dict.fromkeys([*facts.peers(), *self._ring.view().shares()]))

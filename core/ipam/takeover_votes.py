@@ -67,13 +67,13 @@ class TakeoverVotes(Component):
         self._seen = seen
         if may_promise:
             standing = takeovers(self._context)
-            self._end(standing)
+            self._lift_fences(standing)
             for taker in sorted(standing):
                 if taker != self._context.me:
-                    self._answer(taker, standing)
+                    self._vote(taker, standing)
         apply_fences(self._context)
 
-    def _answer(self, taker: PeerName, standing: dict[PeerName, TakeoverRecord]) -> None:
+    def _vote(self, taker: PeerName, standing: dict[PeerName, TakeoverRecord]) -> None:
         """Give a remover fences against all its targets, or none."""
         context, record = self._context, standing[taker]
         if context.me in record.targets:
@@ -106,7 +106,7 @@ class TakeoverVotes(Component):
             new = FenceRecord(taker, incarnation, record.ballot, incarnations, seqs, attempts.get(target, 0))
             context.write(put(fence_key(target), new))
 
-    def _end(self, standing: dict[PeerName, TakeoverRecord]) -> None:
+    def _lift_fences(self, standing: dict[PeerName, TakeoverRecord]) -> None:
         """Delete the fences whose takeovers are over."""
         facts, me = self._context.facts, self._context.me
         absent = removed_peers(self._context)
@@ -157,11 +157,11 @@ def attempts_of(record: TakeoverRecord) -> dict[str, int]:
 def fences_for(context: Context, taker: PeerName, record: TakeoverRecord) -> dict[str, dict[PeerName, FenceRecord]]:
     """Return the fences that answer a takeover, by target and by the host that gave them."""
     attempts, targets = attempts_of(record), {fence_key(target): target for target in record.targets}
-    found: dict[str, dict[PeerName, FenceRecord]] = {target: {} for target in record.targets}
+    by_target: dict[str, dict[PeerName, FenceRecord]] = {target: {} for target in record.targets}
     for peer, key, fence in context.facts.all(FenceRecord):
         if key in targets and _counts(fence, taker, record.ballot, attempts.get(targets[key])):
-            found[targets[key]][peer] = fence
-    return found
+            by_target[targets[key]][peer] = fence
+    return by_target
 
 
 def unanswered(context: Context, taker: PeerName, record: TakeoverRecord, voters: Iterable[PeerName]) -> list[PeerName]:

@@ -25,7 +25,7 @@ READABLE_MAX = 1 << 40
 """Larger counts are shown as powers of two."""
 IPAM_DISABLED = "IP address allocation must be enabled to use 'net:'"
 NOT_FOR_CONTAINERS = "IPv6 below 100::, link-local, site-local and multicast addresses are not for containers"
-_UNFIT = tuple(subnet_of(text) for text in ("::/8", "fe80::/9", "ff00::/8"))
+_UNUSABLE = tuple(subnet_of(text) for text in ("::/8", "fe80::/9", "ff00::/8"))
 """IPv6 ranges that no container can use: special, link-local, site-local and multicast addresses.
 
 Source: IANA's address space registry."""
@@ -42,7 +42,7 @@ class Universe:
         """Check the parts. Raises: ValueError with a message for users."""
         if not self.parts:
             raise ValueError("the address range is empty")
-        _check_apart(self.parts)
+        _check_disjoint(self.parts)
 
     @property
     def size(self) -> int:
@@ -92,10 +92,10 @@ def subnets_of(text: str) -> tuple[Subnet, ...]:
     """
     subnets = tuple(sorted(subnet_of(item.strip()) for item in text.split(",")))
     for subnet in subnets:
-        is_unfit = any(unfit.lo < subnet.hi and subnet.lo < unfit.hi for unfit in _UNFIT)
+        is_unfit = any(unfit.lo < subnet.hi and subnet.lo < unfit.hi for unfit in _UNUSABLE)
         if subnet.family == IPV6 and is_unfit:
             raise ValueError(f"{subnet}: {NOT_FOR_CONTAINERS}; use a subnet of fd00::/8")
-    _check_apart(subnets)
+    _check_disjoint(subnets)
     return subnets
 
 
@@ -110,7 +110,7 @@ def unusable_subnet_reason(universe: Universe, subnet: Subnet) -> str:
 
 def unusable_address_reason(address: Address) -> str:
     """Return why no container can use an address; empty when one can."""
-    if not is_v4(address) and any(address in unfit for unfit in _UNFIT):
+    if not is_v4(address) and any(address in unfit for unfit in _UNUSABLE):
         return NOT_FOR_CONTAINERS
     return ""
 
@@ -146,7 +146,7 @@ def amount(count: int) -> str:
     return f"2^{exponent}" if tenths == 1 else f"{tenths:g}*2^{exponent}"
 
 
-def _check_apart(subnets: tuple[Subnet, ...]) -> None:
+def _check_disjoint(subnets: tuple[Subnet, ...]) -> None:
     for one, other in pairwise(subnets):
         if one.family == other.family:
             raise ValueError(f"{one} and {other} are both {one.family}; only one range per address family is allowed")

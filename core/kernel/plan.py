@@ -57,12 +57,12 @@ def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, m
     """
     want: Objects = {item.key: item for item in desired}
     have: Objects = {item.key: item for item in observed}
-    doomed = _doomed(want, have, may_remove)
-    removals = sorted(doomed.values(), key=creation_order, reverse=True)
+    to_remove = _removals(want, have, may_remove)
+    removals = sorted(to_remove.values(), key=creation_order, reverse=True)
     ops = [Op(Verb.REMOVE, item) for item in removals]
-    kept = {key: item for key, item in have.items() if key not in doomed}
-    lacking = (item for key, item in want.items() if kept.get(key) != item)
-    for item in sorted(lacking, key=lambda item: (not _precedes_repair(item, kept), creation_order(item))):
+    kept = {key: item for key, item in have.items() if key not in to_remove}
+    missing = (item for key, item in want.items() if kept.get(key) != item)
+    for item in sorted(missing, key=lambda item: (not _precedes_repair(item, kept), creation_order(item))):
         ops.append(Op(Verb.CHANGE if item.key in kept else Verb.CREATE, item))
     return tuple(ops)
 
@@ -130,35 +130,35 @@ def removed_together_with(item: KernelObject, objects: Iterable[KernelObject]) -
     return ()
 
 
-def _doomed(want: Objects, have: Objects, may_remove: bool) -> Objects:
-    doomed: Objects = {}
+def _removals(want: Objects, have: Objects, may_remove: bool) -> Objects:
+    to_remove: Objects = {}
     parts: dict[AttachmentId, list[KernelObject]] = {}
     for key, item in have.items():
         wanted = want.get(key)
         if may_remove if wanted is None else not _fits_in_place(item, wanted):
-            doomed[key] = item
+            to_remove[key] = item
         attachment = attachment_of(item)
         if attachment is not None:
             parts.setdefault(attachment, []).append(item)
     wanted_addresses = {attachment_of(item): True for item in want.values() if isinstance(item, EndpointAddress)}
     for attachment, members in parts.items():
         for item in members:
-            if isinstance(item, Endpoint) and item.key in doomed:
-                doomed.update((other.key, other) for other in removed_together_with(item, members))
-        guarded = any(isinstance(item, EndpointAddress) and item.key not in doomed for item in members)
-        ipv4 = [item.key in doomed for item in members if isinstance(item, EndpointAddress) and item.is_ipv4]
+            if isinstance(item, Endpoint) and item.key in to_remove:
+                to_remove.update((other.key, other) for other in removed_together_with(item, members))
+        guarded = any(isinstance(item, EndpointAddress) and item.key not in to_remove for item in members)
+        ipv4 = [item.key in to_remove for item in members if isinstance(item, EndpointAddress) and item.is_ipv4]
         if ipv4 and all(ipv4):
             # The kernel deletes these routes with the last IPv4 address, even if IPv6 addresses remain.
-            doomed.update((item.key, item) for item in members if isinstance(item, EndpointRoute))
+            to_remove.update((item.key, item) for item in members if isinstance(item, EndpointRoute))
         for item in members:
             if not isinstance(item, EndpointUp):
                 continue
             if not guarded and attachment in wanted_addresses:
                 # Between its last old address and its first new one, an interface must be down.
-                doomed[item.key] = item
-            if item.key in doomed:
-                doomed.update((other.key, other) for other in removed_together_with(item, members))
-    return doomed
+                to_remove[item.key] = item
+            if item.key in to_remove:
+                to_remove.update((other.key, other) for other in removed_together_with(item, members))
+    return to_remove
 
 
 def _precedes_repair(item: KernelObject, kept: Objects) -> bool:

@@ -238,10 +238,10 @@ def verdict(rules: Mapping[Key, PolicyRule], set_id: SetId, class_id: ClassId, p
     """
     if set_id == NO_SET:
         return True
-    for who in dict.fromkeys((class_id, ANYBODY)):
+    for candidate in dict.fromkeys((class_id, ANYBODY)):
         prefixes = ((protocol, port >> bits << bits, PORT_BITS - bits) for bits in range(PORT_BITS + 1))
         for prefix in (*prefixes, (ANY_PROTOCOL, 0, 0)):
-            found = rules.get(("rule", set_id, who, *prefix))
-            if found is not None:
-                return found.is_allowed
+            rule = rules.get(("rule", set_id, candidate, *prefix))
+            if rule is not None:
+                return rule.is_allowed
     return False

@@ -323,8 +323,8 @@ class Reconciler(Component):
     def _replace_part(self, known: KnownObjects, objects: tuple[KernelObject, ...], part: Part) -> None:
         """Replace what is known of the owners of a part, and mark them as stale."""
         names = dict.fromkeys(part.interfaces)
-        unsure = (owner for owner in self._uncertain.values() if owner != EXPOSED and host_ifname(*owner) in names)
-        owners = dict.fromkeys((*known.owners(part), *map(owner_of, objects), *unsure))
+        uncertain = (owner for owner in self._uncertain.values() if owner != EXPOSED and host_ifname(*owner) in names)
+        owners = dict.fromkeys((*known.owners(part), *map(owner_of, objects), *uncertain))
         for owner in owners:
             for item in known.of(owner):
                 known.drop(item.key)
@@ -467,8 +467,8 @@ class KnownObjects:
         """Return the owners of everything that is known in a part of the kernel."""
         if part.is_everything:
             return tuple(self._of)
-        found = dict.fromkeys(self._names[name] for name in part.interfaces if name in self._names)
-        return (*found, EXPOSED) if part.has_host else tuple(found)
+        owners = dict.fromkeys(self._names[name] for name in part.interfaces if name in self._names)
+        return (*owners, EXPOSED) if part.has_host else tuple(owners)
 
     def within(self, part: Part) -> Part:
         """Return a part without the interfaces that are not known, such as those that we have just removed."""

@@ -124,8 +124,8 @@ class Incarnations(Component):
     def facts_changed(self) -> None:
         """Republish the facts of previous incarnations once this host is in sync and has therefore received them."""
         context = self._context
-        lives = previous_incarnations(context) if context.in_sync else ()
-        if not lives:
+        previous = previous_incarnations(context) if context.in_sync else ()
+        if not previous:
             return
         for key, body in tuple(previous_facts(context)):
             if isinstance(body, AttachmentRecord) and not is_attachment(key, body):
@@ -139,7 +139,7 @@ class Incarnations(Component):
             return
         record = context.facts.get(context.me, peer_key(), PeerRecord)
         assert record is not None, "our first fact"
-        context.write(put(peer_key(), replace(record, adopts=lives[-1].incarnation)))
+        context.write(put(peer_key(), replace(record, adopts=previous[-1].incarnation)))
         context.forget_superseded(context.me)
         self._is_writing = True
 

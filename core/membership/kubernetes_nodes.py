@@ -106,15 +106,15 @@ class ClusterNodes(Component):
         if bootstrap.names or bootstrap.needed_since_ms is None or not self._context.in_sync:
             return bootstrap.names
         listed = {node.uid: None for node in event.nodes}
-        there = {
+        present = {
             record.uid: peer
             for peer, record in self._records(event).items()
             if record.uid in listed and (peer == self._context.me or self._mesh.reachable(peer))
         }
-        is_main_part = event.nodes[0].uid in there or 2 * len(there) > len(listed)
+        is_main_part = event.nodes[0].uid in present or 2 * len(present) > len(listed)
         patience_ms = GATHER_MS if is_main_part else CUT_OFF_MS
         is_over = self._context.at.mono_ms - bootstrap.needed_since_ms >= patience_ms
-        return tuple(sorted(there.values()))[:NAMES_MAX] if is_over or len(there) == len(listed) else ()
+        return tuple(sorted(present.values()))[:NAMES_MAX] if is_over or len(present) == len(listed) else ()
 
     def listed(self, event: NodesListed) -> None:
         """Process a list. One that is older than an earlier one is ignored for `OLD_MS`."""
@@ -133,14 +133,14 @@ class ClusterNodes(Component):
         self._publish(event)
         others = (node for node in event.nodes if node.name != event.node)
         self._mesh.dialler.follow({target: None for node in others if (target := self._target(node))})
-        self._look(event)
+        self._check_deleted(event)
         if event.is_fresh and self.wants_list:
             self._take_over()
 
     def timer(self, _name: str) -> None:
         """Look whether a deleted node is to be removed."""
         if self._list is not None:
-            self._look(self._list)
+            self._check_deleted(self._list)
         alarms = self.alarms()
         for alarm in alarms:
             if alarm not in self._logged:
@@ -209,7 +209,7 @@ class ClusterNodes(Component):
             return f"{families[IPV4]}:{self._context.config.port}"
         return next((f"[{text}]:{self._context.config.port}" for text in families.values()), "")
 
-    def _look(self, event: NodesListed) -> None:
+    def _check_deleted(self, event: NodesListed) -> None:
         """Note which deleted nodes are out of reach, and whether it is our turn to remove them."""
         now_ms = self._context.at.mono_ms
         deleted = self._deleted(event)
@@ -252,15 +252,15 @@ class ClusterNodes(Component):
         """Return the peers to remove now; none while it is another host's turn, or somebody must be waited for."""
         context, event = self._context, self._list
         since_ms = context.at.mono_ms - GONE_MS
-        found = tuple(peer for peer, lost_ms in self._lost_ms.items() if lost_ms <= since_ms)
-        if not found or event is None or self._allocator.ring is None:
+        expired = tuple(peer for peer, lost_ms in self._lost_ms.items() if lost_ms <= since_ms)
+        if not expired or event is None or self._allocator.ring is None:
             return ()
         under_way = takeovers(context)
         ours = under_way.get(context.me)
         if ours is not None and ours.attempts:
-            return tuple(peer for peer in found if peer not in ours.targets)[: TARGETS_MAX - len(ours.targets)]
-        if any(taker not in found for taker in under_way) or (
-            self._unreached(found) and not waits_indefinitely(context, found)
+            return tuple(peer for peer in expired if peer not in ours.targets)[: TARGETS_MAX - len(ours.targets)]
+        if any(taker not in expired for taker in under_way) or (
+            self._unreached(expired) and not waits_indefinitely(context, expired)
         ):
             return ()
         listed = {node.uid: None for node in event.nodes}
@@ -271,7 +271,7 @@ class ClusterNodes(Component):
             if peer < context.me and record.uid in listed and self._mesh.reachable(peer)
         ]
         turn_ms = min(len(before_us), TURNS_MAX) * TURN_MS
-        return found if all(self._lost_ms[peer] <= since_ms - turn_ms for peer in found) else ()
+        return expired if all(self._lost_ms[peer] <= since_ms - turn_ms for peer in expired) else ()
 
     def _unreached(self, lost: tuple[PeerName, ...]) -> tuple[PeerName, ...]:
         """Return the peers that have yet to agree to a removal and cannot be reached."""

@@ -48,8 +48,8 @@ class PeerAddresses(Component):
         if not self._context.config.guards_ports:
             return ()
         if self._rules is None:
-            found = dict.fromkeys(address for addresses in self._addresses.values() for address in addresses)
-            self._rules = AgentPortFirewall(self._context.config.port, tuple(sorted(found)))
+            unique = dict.fromkeys(address for addresses in self._addresses.values() for address in addresses)
+            self._rules = AgentPortFirewall(self._context.config.port, tuple(sorted(unique)))
         return (self._rules,)
 
     def _add(self, peer: PeerName, address: str) -> None:

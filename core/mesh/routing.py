@@ -108,13 +108,15 @@ def members(bits: int) -> Iterator[int]:
 
 def _within(neighbours: list[tuple[int, ...]]) -> list[list[int]]:
     """Return, for each distance from 0 on and for each peer, the set of peers within that distance."""
-    found = [[1 << index for index in range(len(neighbours))]]
+    levels = [[1 << index for index in range(len(neighbours))]]
     while True:
-        last = found[-1]
-        wider = [reduce(or_, map(last.__getitem__, around), own) for own, around in zip(last, neighbours, strict=True)]
+        last = levels[-1]
+        wider = [
+            reduce(or_, map(last.__getitem__, adjacent), own) for own, adjacent in zip(last, neighbours, strict=True)
+        ]
         if wider == last:
-            return found
-        found.append(wider)
+            return levels
+        levels.append(wider)
 
 
 def _parents(within: list[list[int]], peer: int, neighbours: tuple[int, ...]) -> dict[int, int]:

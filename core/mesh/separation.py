@@ -44,13 +44,13 @@ def _naming(facts: FactIndex, forgotten: dict[Pair, None]) -> Iterator[Pair]:
         peers_at.setdefault(record.nickname, {})[peer] = None
     for _, key, link in facts.all(LinkRecord):
         peers_at.setdefault(link.address.rpartition(":")[0].strip("[]"), {})[read_link_key(key)] = None
-    unsure: dict[PeerName, None] = {}
+    uncertain: dict[PeerName, None] = {}
     for writer, _, target in facts.all(TargetRecord):
         try:
             yield from ((writer, peer) for peer in peers_at[host_port_of(target.name).host])
         except (KeyError, ValueError):
-            unsure[writer] = None
+            uncertain[writer] = None
     # A name in the DNS may stand for any neighbour.
-    for writer in unsure:
+    for writer in uncertain:
         pairs = ((writer, read_link_key(key)) for key, _ in facts.of(writer, LinkRecord))
         yield from (pair for pair in pairs if pair not in forgotten)

@@ -73,7 +73,7 @@ class ShortIds:
         if self._context.facts.get(self._context.me, short_id_key(), ShortIdRecord) is not None:
             self._context.mark("shortids.clash-lost")
         taken = dict.fromkeys(self.of_peers().values())
-        for former in (self._in_kernel, self._said_earlier()):
+        for former in (self._in_kernel, self._previous_id()):
             if former is not None and is_short_id(former) and former not in taken:
                 self._context.write(put(short_id_key(), ShortIdRecord(former)))
                 return
@@ -81,10 +81,10 @@ class ShortIds:
         if free:
             self._context.write(put(short_id_key(), ShortIdRecord(self._context.entropy.choice(free))))
 
-    def _said_earlier(self) -> int | None:
+    def _previous_id(self) -> int | None:
         """Return this host's short ID from its last incarnation that had one, as far as other hosts know it."""
-        said = [body.short_id for _, body in previous_facts(self._context) if isinstance(body, ShortIdRecord)]
-        return said[-1] if said else None
+        short_ids = [body.short_id for _, body in previous_facts(self._context) if isinstance(body, ShortIdRecord)]
+        return short_ids[-1] if short_ids else None
 
 
 def is_short_id(value: int) -> bool:

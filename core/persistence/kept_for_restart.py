@@ -133,8 +133,8 @@ class KeptForRestart:
         for _, kept in self._of(container):
             if not kept.ended_ms:
                 self._context.write(put(kept_key(kept.key), replace(kept, ended_ms=self._context.at.wall_ms)))
-        found = [kept for _, kept in self._of("") if kept.ended_ms]
-        for kept in sorted(found, key=lambda kept: (kept.ended_ms, kept.key))[: max(0, len(found) - ENDED_MAX)]:
+        exited = [kept for _, kept in self._of("") if kept.ended_ms]
+        for kept in sorted(exited, key=lambda kept: (kept.ended_ms, kept.key))[: max(0, len(exited) - ENDED_MAX)]:
             self.drop(kept)
 
     def back(self, container: str) -> None:
@@ -173,8 +173,8 @@ class KeptForRestart:
     # Internal.
 
     def _of(self, container: str) -> list[tuple[str, KeptRecord]]:
-        found = self._context.facts.of(self._context.me, KeptRecord)
-        return [(key, kept) for key, kept in found if container in ("", kept.container)]
+        records = self._context.facts.of(self._context.me, KeptRecord)
+        return [(key, kept) for key, kept in records if container in ("", kept.container)]
 
     def _missing(self, container: str, netns: str, interface: AttachmentRecord) -> Iterator[str]:
         universe = self._context.config.universe
@@ -191,8 +191,8 @@ class KeptForRestart:
                 yield text
 
     def _cidrs(self, container: str) -> tuple[Cidr, ...]:
-        found = self._context.facts.of(self._context.me, AttachmentRecord)
-        own = (record for key, record in found if read_attachment_key(key)[0] == container)
+        attachments = self._context.facts.of(self._context.me, AttachmentRecord)
+        own = (record for key, record in attachments if read_attachment_key(key)[0] == container)
         return tuple(cidr_of(text) for record in own for text in record.addresses)
 
     def _keep_interface(self, attachment: AttachmentId, record: AttachmentRecord) -> None:

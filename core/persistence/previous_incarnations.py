@@ -73,12 +73,12 @@ def previous_incarnations(context: Context) -> tuple[Origin, ...]:
     now = context.facts.incarnation(context.me)
     if now is None:
         return ()
-    lives = context.store.incarnations(context.me)
-    if not lives or lives[0].incarnation >= now:
+    origins = context.store.incarnations(context.me)
+    if not origins or origins[0].incarnation >= now:
         # This is called at every event, and normally there is only one incarnation.
         return ()
     adopted = context.facts.adopted(context.me)
-    return tuple(origin for origin in lives if adopted < origin.incarnation < now)
+    return tuple(origin for origin in origins if adopted < origin.incarnation < now)
 
 
 def previous_facts(context: Context) -> Iterator[tuple[str, Body]]:

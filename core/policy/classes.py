@@ -109,22 +109,22 @@ class Classes:
         Labels applied by users count if the cluster sets none. Failing both, containers outside any cluster get the
         labels on which all clusters agree for a namespace of that name.
         """
-        said = self.namespaces.get(namespace, {})
-        found = said.get(cluster) or said.get("") or ({} if cluster else _common(said.values()))
-        return {**found, NAMESPACE_LABEL: namespace, CLUSTER_LABEL: cluster}
+        by_cluster = self.namespaces.get(namespace, {})
+        labels = by_cluster.get(cluster) or by_cluster.get("") or ({} if cluster else _common(by_cluster.values()))
+        return {**labels, NAMESPACE_LABEL: namespace, CLUSTER_LABEL: cluster}
 
     def set_namespace(self, namespace: str, labels: dict[str, str], cluster: str = "") -> None:
         """Set a namespace's labels from a cluster, or from users if `cluster` is empty.
 
         Empty labels delete the entry.
         """
-        said = self.namespaces.setdefault(namespace, {})
-        if said.get(cluster, {}) == labels:
+        by_cluster = self.namespaces.setdefault(namespace, {})
+        if by_cluster.get(cluster, {}) == labels:
             return
-        said[cluster] = labels
+        by_cluster[cluster] = labels
         if not labels:
-            del said[cluster]
-        if not said:
+            del by_cluster[cluster]
+        if not by_cluster:
             del self.namespaces[namespace]
         for group in self._groups_by_namespace.get(namespace, {}).values():
             group.matched = self._matched(group)
@@ -250,10 +250,13 @@ class Classes:
         namespace = group.key[0]
         if namespace is None:
             return {}
-        around = self.labels_of(namespace, group.key[2])
+        namespace_labels = self.labels_of(namespace, group.key[2])
         near, far = (self._selectors_by_namespace.get(name, {}) for name in (namespace, ""))
         return {
-            number: None for one in (near, far) for number, peer in one.items() if peer.selects(around, group.labels)
+            number: None
+            for one in (near, far)
+            for number, peer in one.items()
+            if peer.selects(namespace_labels, group.labels)
         }
 
     def _candidates(self, peer: Workloads) -> Iterable[_Group]:
@@ -287,20 +290,20 @@ class _Blocks:
     def of_host(self, inner: Address, own: list[Address]) -> tuple[int, ...]:
         """Return the blocks that contain any address of a host and exclude none of its underlay addresses,
         ascending."""
-        found = {number: block for each in (inner, *own) for number, block in self.around(each, 128).items()}
-        excepting = {key for key, block in found.items() for part in block.excepts for each in own if each in part}
-        return tuple(number for number in sorted(found) if number not in excepting)
+        blocks = {number: block for each in (inner, *own) for number, block in self.around(each, 128).items()}
+        excepting = {key for key, block in blocks.items() for part in block.excepts for each in own if each in part}
+        return tuple(number for number in sorted(blocks) if number not in excepting)
 
     def around(self, address: Address, length: int) -> dict[int, Block]:
         """Return the blocks that contain a whole prefix, given by its first address and its length in 128 bits."""
         width = 32 if is_v4(address) else 128
         subnet = Subnet(address, length - 128 + width)
-        found: dict[int, Block] = {}
+        matching: dict[int, Block] = {}
         for each, same in self._by_length.items():
             if each <= length:
                 blocks = same.get(address >> 128 - each << 128 - each, {})
-                found.update((number, block) for number, block in blocks.items() if block.has(subnet))
-        return found
+                matching.update((number, block) for number, block in blocks.items() if block.has(subnet))
+        return matching
 
 
 def _common(labels: Iterable[dict[str, str]]) -> dict[str, str]:

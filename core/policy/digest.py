@@ -15,12 +15,12 @@ def digest(content: object, size_bytes: int = 8) -> int:
 
 def peer_digest(peer: object) -> int:
     """Return the hash of a rule's peer. The result is cached."""
-    found = _DIGESTS.get(peer)
-    if found is None:
+    cached = _DIGESTS.get(peer)
+    if cached is None:
         if len(_DIGESTS) >= _DIGESTS_MAX:
             _DIGESTS.clear()
-        found = _DIGESTS[peer] = digest(peer)
-    return found
+        cached = _DIGESTS[peer] = digest(peer)
+    return cached
 
 
 _DIGESTS: dict[object, int] = {}

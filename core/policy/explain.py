@@ -51,8 +51,8 @@ def explain(context: Context, registry: PolicyRegistry, tables: Tables, command:
     into = _decide(tables, (target, source), protocol, port, is_into=True)
     is_allowed = out.is_allowed and into.is_allowed
     lines = [f"{'allowed' if is_allowed else 'denied'}: {source.title} to {to}"]
-    lines += _said(registry, source, out, "egress of")
-    lines += _said(registry, target, into, "ingress of")
+    lines += _decision_lines(registry, source, out, "egress of")
+    lines += _decision_lines(registry, target, into, "ingress of")
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -67,20 +67,23 @@ def _decide(tables: Tables, ends: tuple[End, End], protocol: int, port: int, *, 
     own, other = ends
     if other.key is None:
         width = 32 if is_v4(other.address) else 128
-        somebody = tables.classes.outside(Subnet(other.address, width))
+        identity = tables.classes.outside(Subnet(other.address, width))
     else:
-        somebody = tables.classes.somebody(other.workload, other.address)
+        identity = tables.classes.somebody(other.workload, other.address)
     named = own.workload.ports if is_into else other.workload.ports
     policies = sorted((policy for policy, _ in tables.selecting(own.workload, is_into=is_into)), key=order)
-    ways = readings(policies, somebody.seen(is_into=is_into), is_into=is_into)
-    found = [evaluate(way, is_into=is_into, matches=lambda rule: has_port(rule, protocol, port, named)) for way in ways]
-    decision, way = min(zip(found, ways, strict=True), key=lambda pair: pair[0].is_allowed)
+    variants = readings(policies, identity.seen(is_into=is_into), is_into=is_into)
+    decisions = [
+        evaluate(variant, is_into=is_into, matches=lambda rule: has_port(rule, protocol, port, named))
+        for variant in variants
+    ]
+    decision, variant = min(zip(decisions, variants, strict=True), key=lambda pair: pair[0].is_allowed)
     # Each variant has the same policies in the same order, reduced to the rules that match this peer.
-    whole = (policy for policy, read in zip(policies, way, strict=True) if read is decision.policy)
+    whole = (policy for policy, read in zip(policies, variant, strict=True) if read is decision.policy)
     return replace(decision, policy=next(whole, None))
 
 
-def _said(registry: PolicyRegistry, end: End, decision: Decision, direction: str) -> Iterator[str]:
+def _decision_lines(registry: PolicyRegistry, end: End, decision: Decision, direction: str) -> Iterator[str]:
     policy = decision.policy
     if policy is None:
         yield f"  {direction} {end.title}: not restricted by any policy"
@@ -100,13 +103,13 @@ def _ends(context: Context, tables: Tables, text: str) -> list[End]:
     try:
         address = address_of(text.removeprefix("[").removesuffix("]"))
     except ValueError:
-        found = dict.fromkeys((*_by_title(context, text), *_by_name(context, text)))
+        matches = dict.fromkeys((*_by_title(context, text), *_by_name(context, text)))
     else:
         holder = tables.holder(address)
         if holder is None:
             return [End(address_text(address), address, Workload(None), None)]
         return [End(_title(context, holder), address, tables.classes.workloads[holder], holder)]
-    present = [key for key in found if key in tables.classes.workloads]
+    present = [key for key in matches if key in tables.classes.workloads]
     if len(present) > 1:
         names = ", ".join(_title(context, key) for key in present[:MATCHES_MAX])
         raise AmbiguousTarget(f"{text} is ambiguous, it matches {names}: use NAMESPACE/NAME or an address")

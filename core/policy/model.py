@@ -206,16 +206,16 @@ def policy_within(policy: Policy, cluster: str) -> Policy:
     def narrowed(some: Workloads) -> Workloads:
         return Workloads(Selector(tuple(sorted((*some.namespaces.requirements, own)))), some.containers)
 
-    def peer(given: Peer) -> Peer:
-        if isinstance(given, Block) or any(one.key == CLUSTER_LABEL for one in given.namespaces.requirements):
-            return given
-        return narrowed(given)
+    def peer(original: Peer) -> Peer:
+        if isinstance(original, Block) or any(one.key == CLUSTER_LABEL for one in original.namespaces.requirements):
+            return original
+        return narrowed(original)
 
-    def rules(given: tuple[Rule, ...] | None) -> tuple[Rule, ...] | None:
-        return None if given is None else tuple(map(rule, given))
+    def rules(original: tuple[Rule, ...] | None) -> tuple[Rule, ...] | None:
+        return None if original is None else tuple(map(rule, original))
 
-    def rule(given: Rule) -> Rule:
-        return given if given.peers is None else replace(given, peers=tuple(map(peer, given.peers)))
+    def rule(original: Rule) -> Rule:
+        return original if original.peers is None else replace(original, peers=tuple(map(peer, original.peers)))
 
     into, out_of = rules(policy.ingress), rules(policy.egress)
     return replace(policy, subject=narrowed(policy.subject), ingress=into, egress=out_of, cluster=cluster)
@@ -247,10 +247,10 @@ def evaluate(policies: Iterable[Policy], *, is_into: bool, matches: Callable[[Ru
             break
         if policy.tier == Tier.NAMESPACE:
             isolating = isolating or policy
-        found = next((rule for rule in rules if matches(rule)), None)
-        if found is not None and found.action is not Action.PASS:
-            return Decision(found.action is Action.ACCEPT, policy, found)
-        if found is not None:
+        matching = next((rule for rule in rules if matches(rule)), None)
+        if matching is not None and matching.action is not Action.PASS:
+            return Decision(matching.action is Action.ACCEPT, policy, matching)
+        if matching is not None:
             passed = policy.tier
     return Decision(True) if isolating is None else Decision(False, isolating)
 

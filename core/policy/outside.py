@@ -26,28 +26,28 @@ def outside_rules(tables: Tables, set_id: SetId) -> EgressRules:
             for peer in rule.peers or ():
                 if isinstance(peer, Block):
                     blocks.update(dict.fromkeys((peer.cidr, *peer.excepts)))
-    found: list[EgressRule] = []
+    rules: list[EgressRule] = []
     for block in sorted(blocks, key=lambda one: (-one.prefix, one.lo)):
-        somebody = tables.classes.class_of_block(block) or UNKNOWN_IDENTITY
-        found.extend(_rules(str(block), tables.verdicts(rule_set, somebody)))
-    anybody = tables.verdicts(rule_set, UNKNOWN_IDENTITY)
-    if len(anybody) > 1 or anybody[0][-1]:
-        found.extend(rule for cidr in EVERYWHERE if cidr not in map(str, blocks) for rule in _rules(cidr, anybody))
-    return EgressRules(set_id, tuple(found))
+        identity = tables.classes.class_of_block(block) or UNKNOWN_IDENTITY
+        rules.extend(_rules(str(block), tables.verdicts(rule_set, identity)))
+    default = tables.verdicts(rule_set, UNKNOWN_IDENTITY)
+    if len(default) > 1 or default[0][-1]:
+        rules.extend(rule for cidr in EVERYWHERE if cidr not in map(str, blocks) for rule in _rules(cidr, default))
+    return EgressRules(set_id, tuple(rules))
 
 
 def _rules(cidr: str, verdicts: tuple[Verdict, ...]) -> Iterator[EgressRule]:
     """Yield the rules of one block: the exceptions, with adjacent ports in one rule, then the rest."""
     (_, _, _, rest), *others = verdicts
-    begun: tuple[int, int, int] | None = None
+    current: tuple[int, int, int] | None = None
     for protocol, port, bits, _ in others:
         last = port + (1 << PORT_BITS - bits) - 1
-        if begun is not None and begun[0] == protocol and begun[2] + 1 == port:
-            begun = (protocol, begun[1], last)
+        if current is not None and current[0] == protocol and current[2] + 1 == port:
+            current = (protocol, current[1], last)
             continue
-        if begun is not None:
-            yield EgressRule(not rest, cidr, *begun)
-        begun = (protocol, port, last)
-    if begun is not None:
-        yield EgressRule(not rest, cidr, *begun)
+        if current is not None:
+            yield EgressRule(not rest, cidr, *current)
+        current = (protocol, port, last)
+    if current is not None:
+        yield EgressRule(not rest, cidr, *current)
     yield EgressRule(rest, cidr, ANY_PROTOCOL)

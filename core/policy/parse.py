@@ -112,10 +112,10 @@ def identity_of(document: Any) -> tuple[str, str, str]:
 
 def label_name(value: Any, where: str) -> str:
     """Parse the name of a policy or namespace."""
-    found = text(value, where)
-    if len(found) > NAME_MAX or not all(each.isascii() and (each.isalnum() or each in "-._") for each in found):
+    name = text(value, where)
+    if len(name) > NAME_MAX or not all(each.isascii() and (each.isalnum() or each in "-._") for each in name):
         raise PolicyError(f"{where}: expected letters, digits, '-', '_' and '.', not {shown(value)}")
-    return found
+    return name
 
 
 def _named(namespace: str) -> Selector:
@@ -145,53 +145,53 @@ def _network_policy(value: Any, where: str, namespace: str, name: str) -> Policy
     )
     into, out_of = ingress if INGRESS in types else None, egress if EGRESS in types else None
     # Such a name matches no port. The other rules of a policy that exists stay as they are.
-    wrong = (invalid_port_name_reason(port.name) for rule in (*ingress, *egress) for port in rule.ports if port.name)
-    return Policy(Tier.NAMESPACE, namespace, name, subject, into, out_of, problem=next(filter(None, wrong), ""))
+    errors = (invalid_port_name_reason(port.name) for rule in (*ingress, *egress) for port in rule.ports if port.name)
+    return Policy(Tier.NAMESPACE, namespace, name, subject, into, out_of, problem=next(filter(None, errors), ""))
 
 
 def _rule(value: Any, where: str, end: str, namespace: str, name: str) -> Rule:
-    given = fields(value, where, (end, "ports"))
-    entries = items(given.get(end), f"{where}.{end}")
+    spec = fields(value, where, (end, "ports"))
+    entries = items(spec.get(end), f"{where}.{end}")
     peers = tuple(_peer(each, f"{where}.{end}[{index}]", namespace) for index, each in enumerate(entries))
-    ports = tuple(_port(each, f"{where}.ports") for each in items(given.get("ports"), f"{where}.ports"))
+    ports = tuple(_port(each, f"{where}.ports") for each in items(spec.get("ports"), f"{where}.ports"))
     return Rule(Action.ACCEPT, peers or None, ports, name)
 
 
 def _peer(value: Any, where: str, namespace: str) -> Peer:
-    given = fields(value, where, ("podSelector", "namespaceSelector", "ipBlock"))
-    if "ipBlock" in given:
-        if len(given) > 1:
+    spec = fields(value, where, ("podSelector", "namespaceSelector", "ipBlock"))
+    if "ipBlock" in spec:
+        if len(spec) > 1:
             raise PolicyError(f"{where}: ipBlock cannot be combined with selectors; use two entries")
-        block = fields(given["ipBlock"], f"{where}.ipBlock", ("cidr", "except"))
+        block = fields(spec["ipBlock"], f"{where}.ipBlock", ("cidr", "except"))
         cidr = _subnet(block.get("cidr"), f"{where}.ipBlock.cidr")
         excepts = [_subnet(each, f"{where}.ipBlock.except") for each in items(block.get("except"), where)]
         for each in excepts:
             if each.width != cidr.width or not (cidr.lo <= each.lo and each.hi <= cidr.hi):
                 raise PolicyError(f"{where}.ipBlock.except: {each} is not within {cidr}")
         return Block(cidr, tuple(sorted(dict.fromkeys(excepts))))
-    if not given:
+    if not spec:
         raise PolicyError(f"{where}: expected podSelector, namespaceSelector or ipBlock")
-    spaces, pods = given.get("namespaceSelector"), given.get("podSelector", {})
-    around = _named(namespace) if spaces is None else selector(spaces, f"{where}.namespaceSelector")
-    return Workloads(around, selector(pods, f"{where}.podSelector"))
+    spaces, pods = spec.get("namespaceSelector"), spec.get("podSelector", {})
+    namespaces = _named(namespace) if spaces is None else selector(spaces, f"{where}.namespaceSelector")
+    return Workloads(namespaces, selector(pods, f"{where}.podSelector"))
 
 
 def _port(value: Any, where: str) -> Ports:
-    given = fields(value, where, ("protocol", "port", "endPort"))
-    protocol = given.get("protocol", "TCP")
+    spec = fields(value, where, ("protocol", "port", "endPort"))
+    protocol = spec.get("protocol", "TCP")
     if protocol not in tuple(PROTOCOLS):
         raise PolicyError(f"{where}: expected {', '.join(PROTOCOLS)}, not {shown(protocol)}")
-    port = given.get("port")
+    port = spec.get("port")
     if isinstance(port, str):
-        if "endPort" in given:
+        if "endPort" in spec:
             raise PolicyError(f"{where}: endPort requires a numeric port, not {shown(port)}")
         return Ports(PROTOCOLS[protocol], name=text(port, where))
     if port is None:
-        if "endPort" in given:
+        if "endPort" in spec:
             raise PolicyError(f"{where}: endPort requires a port")
         return Ports(PROTOCOLS[protocol])
     first = number(port, where, 1, PORT_MAX)
-    return Ports(PROTOCOLS[protocol], first, number(given.get("endPort", first), f"{where}.endPort", first, PORT_MAX))
+    return Ports(PROTOCOLS[protocol], first, number(spec.get("endPort", first), f"{where}.endPort", first, PORT_MAX))
 
 
 def _subnet(value: Any, where: str) -> Subnet:
@@ -229,25 +229,25 @@ def _cluster_policy(value: Any, where: str, name: str) -> Policy:
 
 def _cluster_rule(value: Any, where: str, end: str, name: str, problems: list[str]) -> Rule:
     """Parse a rule. Unknown fields are added to `problems`, and make the rule fail closed."""
-    given = value if isinstance(value, dict) else fields(value, where, ())
+    spec = value if isinstance(value, dict) else fields(value, where, ())
     try:
-        action = Action(given.get("action"))
+        action = Action(spec.get("action"))
     except ValueError as error:
         names = ", ".join(item.value for item in Action)
-        raise PolicyError(f"{where}.action: expected {names}, not {shown(given.get('action'))}") from error
-    title = text(given.get("name") or name, f"{where}.name")
+        raise PolicyError(f"{where}.action: expected {names}, not {shown(spec.get('action'))}") from error
+    title = text(spec.get("name") or name, f"{where}.name")
     before = len(problems)
     problems.extend(
-        f"{where}: unknown field {shown(each)}" for each in given if each not in ("name", "action", end, "protocols")
+        f"{where}: unknown field {shown(each)}" for each in spec if each not in ("name", "action", end, "protocols")
     )
     peers: list[Peer] = []
-    for index, each in enumerate(items(given.get(end), f"{where}.{end}")):
+    for index, each in enumerate(items(spec.get(end), f"{where}.{end}")):
         peers.extend(_cluster_peers(each, f"{where}.{end}[{index}]", problems, has_networks=end == "to"))
-    if not items(given.get(end), where):
+    if not items(spec.get(end), where):
         problems.append(f"{where}: no {end}")
     has_unknown = len(problems) > before
     ports: list[Ports] = []
-    protocols = items(given.get("protocols"), f"{where}.protocols")
+    protocols = items(spec.get("protocols"), f"{where}.protocols")
     for index, each in enumerate(protocols):
         ports.extend(_cluster_ports(each, f"{where}.protocols[{index}]", problems))
     if len(problems) > before and action is not Action.ACCEPT:
@@ -259,11 +259,11 @@ def _cluster_rule(value: Any, where: str, end: str, name: str, problems: list[st
 def _cluster_peers(value: Any, where: str, problems: list[str], *, has_networks: bool) -> list[Peer]:
     if has_networks and isinstance(value, dict) and list(value) == ["networks"]:
         return [Block(_subnet(each, f"{where}.networks")) for each in items(value["networks"], f"{where}.networks")]
-    found = _workloads(value, where)
-    if found is None:
+    workloads = _workloads(value, where)
+    if workloads is None:
         names = ", ".join(map(str, value)) if isinstance(value, dict) and value else "nothing"
         problems.append(f"{where}: {names[:60]} cannot be enforced")
-    return [] if found is None else [found]
+    return [] if workloads is None else [workloads]
 
 
 def _workloads(value: Any, where: str) -> Workloads | None:
@@ -275,8 +275,8 @@ def _workloads(value: Any, where: str) -> Workloads | None:
     if "pods" not in value:
         return None
     pods = fields(value["pods"], f"{where}.pods", ("namespaceSelector", "podSelector"))
-    around = selector(pods.get("namespaceSelector", {}), f"{where}.pods.namespaceSelector")
-    return Workloads(around, selector(pods.get("podSelector", {}), f"{where}.pods.podSelector"))
+    namespaces = selector(pods.get("namespaceSelector", {}), f"{where}.pods.namespaceSelector")
+    return Workloads(namespaces, selector(pods.get("podSelector", {}), f"{where}.pods.podSelector"))
 
 
 def _cluster_ports(value: Any, where: str, problems: list[str]) -> list[Ports]:
@@ -295,8 +295,8 @@ def _destination(protocol: int, value: Any, where: str, problems: list[str]) -> 
         return [Ports(protocol)]
     port = value.get("destinationPort") if isinstance(value, dict) and len(value) == 1 else None
     if isinstance(port, dict) and list(port) == ["number"]:
-        found = number(port["number"], f"{where}.number", 1, PORT_MAX)
-        return [Ports(protocol, found, found)]
+        single = number(port["number"], f"{where}.number", 1, PORT_MAX)
+        return [Ports(protocol, single, single)]
     if isinstance(port, dict) and list(port) == ["range"]:
         ends = fields(port["range"], f"{where}.range", ("start", "end"))
         first = number(ends.get("start"), f"{where}.range.start", 1, PORT_MAX)

@@ -17,14 +17,14 @@ from crdt.fact import FACT_BODY_SIZE_MAX
 
 SIZE_MAX = FACT_BODY_SIZE_MAX - 1024
 """Bytes of both documents together. The rest is for the other fields."""
-SHORT_MAX = 2048
+PLACEHOLDER_SIZE_MAX = 2048
 """Bytes of the placeholder."""
 DOCUMENT_MAX = 256 * 1024
 """Bytes of a decompressed document. Real policies compress to a sixth or less; the limit stops decompression bombs."""
 LEFT_OUT = "weavenet/left-out"
 """The annotation that marks a placeholder."""
 TOO_LARGE = "the policy is too large to replicate, so it allows nothing on this host; split it into several policies"
-EVERYBODY: dict[str, list[dict[str, Any]]] = {
+DENY_ALL: dict[str, list[dict[str, Any]]] = {
     "ingress": [{"action": "Deny", "from": [{"namespaces": {}}]}],
     "egress": [{"action": "Deny", "to": [{"namespaces": {}}, {"networks": ["0.0.0.0/0", "::/0"]}]}],
 }
@@ -36,8 +36,8 @@ def packed(record: PolicyRecord) -> PolicyRecord:
     text = record.document.encode("utf-8", "surrogatepass")
     if len(text) <= SIZE_MAX:
         return record
-    short, compressed = _short(record.document), zlib.compress(text, 9)
-    fits = len(text) <= DOCUMENT_MAX and len(compressed) <= SIZE_MAX - SHORT_MAX
+    short, compressed = _placeholder(record.document), zlib.compress(text, 9)
+    fits = len(text) <= DOCUMENT_MAX and len(compressed) <= SIZE_MAX - PLACEHOLDER_SIZE_MAX
     return replace(record, document=short, compressed=compressed if fits else b"")
 
 
@@ -67,19 +67,19 @@ def is_placeholder(document: dict[str, Any]) -> bool:
     return isinstance(notes, dict) and LEFT_OUT in notes
 
 
-def _short(document: str) -> str:
+def _placeholder(document: str) -> str:
     """Return a placeholder with the same name that selects the same containers and allows no traffic.
 
     If the selector itself is too long, the placeholder selects every container in its scope.
     """
-    found = json.loads(document)
-    spec, about = found.get("spec"), {**found["metadata"], "annotations": {LEFT_OUT: "rules"}}
+    parsed = json.loads(document)
+    spec, about = parsed.get("spec"), {**parsed["metadata"], "annotations": {LEFT_OUT: "rules"}}
     about.pop("labels", None)
-    short = {**found, "metadata": about}
+    short = {**parsed, "metadata": about}
     if isinstance(spec, dict):
         is_for_cluster = "subject" in spec
         short["spec"] = _closed_cluster_spec(spec) if is_for_cluster else _closed_spec(spec)
-        if len(json.dumps(short)) > SHORT_MAX:
+        if len(json.dumps(short)) > PLACEHOLDER_SIZE_MAX:
             short["spec"] |= {"subject": {"namespaces": {}}} if is_for_cluster else {"podSelector": {}}
     elif spec is not None:
         short["spec"] = {}
@@ -97,7 +97,7 @@ def _closed_cluster_spec(spec: dict[str, Any]) -> dict[str, Any]:
     Without the rules that accept or pass, other policies decide.
     """
     kept = {name: spec[name] for name in ("tier", "priority", "subject") if name in spec}
-    for direction, deny in EVERYBODY.items():
+    for direction, deny in DENY_ALL.items():
         if '"Deny"' in json.dumps(spec.get(direction)):
             kept[direction] = deny
     return kept

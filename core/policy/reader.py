@@ -72,26 +72,26 @@ def invalid_port_name_reason(name: str) -> str:
 
 def selector(value: Any, where: str) -> Selector:
     """Parse a label selector."""
-    given = fields(value, where, ("matchLabels", "matchExpressions"))
-    labels = given.get("matchLabels", {})
+    spec = fields(value, where, ("matchLabels", "matchExpressions"))
+    labels = spec.get("matchLabels", {})
     if not isinstance(labels, dict) or len(labels) > ITEMS_MAX:
         raise PolicyError(f"{where}.matchLabels: expected labels, not {shown(labels)}")
-    found = [
+    requirements = [
         Requirement(text(key, where), Operator.IN.value, (text(content, f"{where}.{key}", may_be_empty=True),))
         for key, content in labels.items()
     ]
-    for index, each in enumerate(items(given.get("matchExpressions"), where)):
-        found.append(_requirement(each, f"{where}.matchExpressions[{index}]"))
-    return Selector(tuple(sorted(dict.fromkeys(found))))
+    for index, each in enumerate(items(spec.get("matchExpressions"), where)):
+        requirements.append(_requirement(each, f"{where}.matchExpressions[{index}]"))
+    return Selector(tuple(sorted(dict.fromkeys(requirements))))
 
 
 def _requirement(value: Any, where: str) -> Requirement:
-    given = fields(value, where, ("key", "operator", "values"))
-    key, operator = text(given.get("key"), f"{where}.key"), given.get("operator")
+    spec = fields(value, where, ("key", "operator", "values"))
+    key, operator = text(spec.get("key"), f"{where}.key"), spec.get("operator")
     names = [item.value for item in Operator]
     if operator not in names:
         raise PolicyError(f"{where}.operator: expected {', '.join(names)}, not {shown(operator)}")
-    values = [text(item, f"{where}.values", may_be_empty=True) for item in items(given.get("values"), where)]
+    values = [text(item, f"{where}.values", may_be_empty=True) for item in items(spec.get("values"), where)]
     if bool(values) != (operator in (Operator.IN.value, Operator.NOT_IN.value)):
         raise PolicyError(f"{where}: In and NotIn require values, and other operators must have none")
     return Requirement(key, operator, tuple(sorted(dict.fromkeys(values))))
@@ -102,7 +102,7 @@ def shown(value: Any) -> str:
     if value is None:
         return "nothing"
     try:
-        found = repr(value)
+        printed = repr(value)
     except RecursionError:
-        found = "a value that is nested too deeply"
-    return found if len(found) <= 60 else f"{found[:60]}…"
+        printed = "a value that is nested too deeply"
+    return printed if len(printed) <= 60 else f"{printed[:60]}…"

@@ -70,7 +70,7 @@ def describe(context: Context, registry: PolicyRegistry, tables: Tables, trouble
             users.setdefault((policy.cluster, policy.title), {}).update(rule_set.users)
     count = len(tables.classes.workloads) * len(tables.policies)
     clusters = dict.fromkeys(one.record.cluster for one in registry.known.values() if one.record.cluster)
-    found = [
+    policies = [
         OnePolicy(
             one.content.title,
             _kind(one.content),
@@ -86,7 +86,7 @@ def describe(context: Context, registry: PolicyRegistry, tables: Tables, trouble
     ]
     here = (container for _, container in tables.local() if container != EXPOSED[0])
     has_none = (one for one in here if context.facts.get(context.me, workload_key(one), WorkloadRecord) is None)
-    by_name, reached = sorted(found, key=lambda one: (one.name, one.author)), context.network.reached
+    by_name, reached = sorted(policies, key=lambda one: (one.name, one.author)), context.network.reached
     same = f"{registry.digest:016x}"
     enforcing = [peer for peer, _, one in context.facts.all(EnforcedRecord) if peer in reached and one.digest == same]
     return PolicyStatus(tuple(by_name), tuple(sorted(has_none)), len(reached), len(enforcing), trouble)
@@ -95,23 +95,25 @@ def describe(context: Context, registry: PolicyRegistry, tables: Tables, trouble
 def _reach(tables: Tables, policy: Policy) -> Iterator[tuple[WorkloadId, ...] | None]:
     """Yield the containers that a policy selects, its allowed sources, and its allowed destinations. O(containers)."""
     classes = tables.classes
-    there = {key: one for key, one in classes.workloads.items() if one.namespace is not None}
+    containers = {key: one for key, one in classes.workloads.items() if one.namespace is not None}
     selected = (
         key
-        for key, one in there.items()
+        for key, one in containers.items()
         if policy.subject.selects(classes.labels_of(one.namespace or "", one.cluster), dict(one.labels))
     )
     yield tuple(sorted(selected))
     matched = {
         key: {each: None for address in one.addresses for each in classes.somebody(one, address).matched}
-        for key, one in there.items()
+        for key, one in containers.items()
     }
     for rules in (policy.ingress, policy.egress):
         accepting = [rule for rule in rules or () if rule.action is Action.ACCEPT]
         if policy.tier != Tier.NAMESPACE or rules is None or any(rule.peers is None for rule in accepting):
             yield None
         else:
-            yield tuple(sorted(key for key in there if any(rule_matches(rule, matched[key]) for rule in accepting)))
+            yield tuple(
+                sorted(key for key in containers if any(rule_matches(rule, matched[key]) for rule in accepting))
+            )
 
 
 def _kind(policy: Policy) -> str:

@@ -92,7 +92,7 @@ class Tables:
         """How many policies in force ask for a named port at the other end."""
         self._peer_users: dict[int, int] = {}
         self._numbers, self._set_numbers = Numbers(), Numbers()
-        self._somebodies: dict[ClassId, Somebody] = {}
+        self._identities: dict[ClassId, Somebody] = {}
         self._class_users: dict[ClassId, int] = {}
         self._classes_of: dict[WorkloadId, dict[Address, ClassId]] = {}
         self._local: dict[WorkloadId, Sets] = {}
@@ -100,7 +100,7 @@ class Tables:
         self._held: dict[SetId, None] = {}
         self._changed: dict[Key, PolicyEntry | None] = {}
         """Entries since the last change was taken, as they were before."""
-        self._left: dict[Key, PolicyRule] = {}
+        self._leftover_rules: dict[Key, PolicyRule] = {}
         """Rules of a previous agent that interfaces may still need."""
         self._holders: dict[Address, dict[WorkloadId, None]] = {}
         self._turns: dict[tuple[str, Address], tuple[int, str]] = {}
@@ -158,22 +158,22 @@ class Tables:
         for each in before:
             if each not in self._held:
                 self._drop_unused(each)
-        for key in [key for key, rule in self._left.items() if rule.set_id not in in_kernel]:
-            rule = self._left.pop(key)
+        for key in [key for key, rule in self._leftover_rules.items() if rule.set_id not in in_kernel]:
+            rule = self._leftover_rules.pop(key)
             if key not in self.entries:
                 self._changed[key] = rule
 
-    def compare(self, found: Iterable[PolicyEntry]) -> None:
+    def compare(self, observed: Iterable[PolicyEntry]) -> None:
         """Process a dump of the kernel's maps, so that the next change turns them into the desired state."""
-        there = {item.key: item for item in found}
-        keys = dict.fromkeys((*self.entries, *there))
-        self._changed = {key: there.get(key) for key in keys if there.get(key) != self.entries.get(key)}
-        self._left = {
+        in_kernel = {item.key: item for item in observed}
+        keys = dict.fromkeys((*self.entries, *in_kernel))
+        self._changed = {key: in_kernel.get(key) for key in keys if in_kernel.get(key) != self.entries.get(key)}
+        self._leftover_rules = {
             key: item
-            for key, item in there.items()
+            for key, item in in_kernel.items()
             if key not in self.entries and isinstance(item, PolicyRule) and item.set_id not in self.sets
         }
-        for key in self._left:
+        for key in self._leftover_rules:
             del self._changed[key]
 
     # Outputs.
@@ -222,12 +222,15 @@ class Tables:
         evaluation."""
         if workload.namespace is None:
             return ()
-        around, labels = self.classes.labels_of(workload.namespace, workload.cluster), dict(workload.labels)
+        namespace_labels, labels = self.classes.labels_of(workload.namespace, workload.cluster), dict(workload.labels)
         spaces = [self._by_namespace.get(space, {}) for space in dict.fromkeys(("", workload.namespace))]
-        found = [(self.policies[key], version) for space in spaces for key, version in space.items()]
-        found = [one for one in found if one[0].rules(is_into=is_into) is not None]
+        candidates = [(self.policies[key], version) for space in spaces for key, version in space.items()]
+        candidates = [one for one in candidates if one[0].rules(is_into=is_into) is not None]
         return tuple(
-            sorted((one for one in found if one[0].subject.selects(around, labels)), key=lambda one: order(one[0]))
+            sorted(
+                (one for one in candidates if one[0].subject.selects(namespace_labels, labels)),
+                key=lambda one: order(one[0]),
+            )
         )
 
     @property
@@ -290,8 +293,8 @@ class Tables:
             workload = self.classes.workloads[workload_id]
             if workload.namespace is None:
                 continue
-            around = self.classes.labels_of(workload.namespace, workload.cluster)
-            if policy.subject.selects(around, dict(workload.labels)):
+            namespace_labels = self.classes.labels_of(workload.namespace, workload.cluster)
+            if policy.subject.selects(namespace_labels, dict(workload.labels)):
                 self._stale_local[workload_id] = None
 
     # Sets.
@@ -304,20 +307,22 @@ class Tables:
         if not selecting:
             return NO_SET
         policies, versions = tuple(one for one, _ in selecting), tuple(version for _, version in selecting)
-        asked = {ports.name: None for one in policies if is_into for rule in one.ingress or () for ports in rule.ports}
-        own_ports = tuple(port for port in workload.ports if port[0] in asked)
+        port_names = {
+            ports.name: None for one in policies if is_into for rule in one.ingress or () for ports in rule.ports
+        }
+        own_ports = tuple(port for port in workload.ports if port[0] in port_names)
         content = (is_into, versions, own_ports)
         set_id = SetId(self._set_numbers.of(content))
         if set_id not in self.sets:
             # A previous agent may have left rules of this set, also for classes that have gone since.
-            for key in [key for key, rule in self._left.items() if rule.set_id == set_id]:
-                self._changed[key] = self._left.pop(key)
+            for key in [key for key, rule in self._leftover_rules.items() if rule.set_id == set_id]:
+                self._changed[key] = self._leftover_rules.pop(key)
             index = RuleIndex(policies, is_into=is_into)
-            made = self.sets[set_id] = RuleSet(set_id, is_into, policies, versions, own_ports, index)
+            rule_set = self.sets[set_id] = RuleSet(set_id, is_into, policies, versions, own_ports, index)
             for policy in policies:
                 self._acquire(policy)
-            for class_id in (ANYBODY, *self._somebodies):
-                self._add_rules(made, class_id)
+            for class_id in (ANYBODY, *self._identities):
+                self._add_rules(rule_set, class_id)
         return set_id
 
     def _use(self, workload_id: WorkloadId, sets: Sets) -> None:
@@ -361,8 +366,8 @@ class Tables:
 
     def _classify_block(self, block: Subnet) -> None:
         key: Key = ("block", str(block))
-        before, somebody = self.entries.get(key), self.classes.class_of_block(block)
-        self._put(key, None if somebody is None else BlockClass(str(block), self._enter(somebody)))
+        before, identity = self.entries.get(key), self.classes.class_of_block(block)
+        self._put(key, None if identity is None else BlockClass(str(block), self._enter(identity)))
         if isinstance(before, BlockClass):
             self._class_users[before.class_id] -= 1
 
@@ -377,12 +382,12 @@ class Tables:
         if class_id is not None:
             self._put(("address", text), AddressClass(text, class_id))
 
-    def _enter(self, somebody: Somebody) -> ClassId:
+    def _enter(self, identity: Somebody) -> ClassId:
         """Return the class ID of an identity, and increment its reference count."""
-        class_id = ANYBODY if somebody == UNKNOWN_IDENTITY else ClassId(self._numbers.of(somebody))
+        class_id = ANYBODY if identity == UNKNOWN_IDENTITY else ClassId(self._numbers.of(identity))
         self._class_users[class_id] = self._class_users.get(class_id, 0) + 1
-        if class_id != ANYBODY and class_id not in self._somebodies:
-            self._somebodies[class_id] = somebody
+        if class_id != ANYBODY and class_id not in self._identities:
+            self._identities[class_id] = identity
             for each in self.sets.values():
                 self._add_rules(each, class_id)
         return class_id
@@ -392,34 +397,34 @@ class Tables:
             del self._class_users[class_id]
             if class_id == ANYBODY:
                 continue
-            self._numbers.forget(self._somebodies.pop(class_id))
+            self._numbers.forget(self._identities.pop(class_id))
             for each in self.sets.values():
                 for rule in each.rules.pop(class_id, ()):
                     self._put(rule.key, None)
 
     def _add_rules(self, rule_set: RuleSet, class_id: ClassId) -> None:
-        somebody = self._somebodies.get(class_id, UNKNOWN_IDENTITY)
-        found = self.verdicts(rule_set, somebody)
+        identity = self._identities.get(class_id, UNKNOWN_IDENTITY)
+        verdicts = self.verdicts(rule_set, identity)
         if class_id == ANYBODY:
             # The default is to drop, so a final deny rule is redundant.
-            found = found if found[0][-1] else found[1:]
-        elif found == self.verdicts(rule_set, UNKNOWN_IDENTITY):
+            verdicts = verdicts if verdicts[0][-1] else verdicts[1:]
+        elif verdicts == self.verdicts(rule_set, UNKNOWN_IDENTITY):
             return
-        rules = tuple(PolicyRule(rule_set.set_id, class_id, *each) for each in found)
+        rules = tuple(PolicyRule(rule_set.set_id, class_id, *each) for each in verdicts)
         rule_set.rules[class_id] = rules
         for rule in rules:
             self._put(rule.key, rule)
 
-    def verdicts(self, rule_set: RuleSet, somebody: Somebody) -> tuple[Verdict, ...]:
+    def verdicts(self, rule_set: RuleSet, identity: Somebody) -> tuple[Verdict, ...]:
         """Return a set's verdicts for an identity, for every protocol and port."""
-        matched = tuple(each for each in somebody.seen(is_into=rule_set.is_into) if each in rule_set.index)
-        asked = Somebody(matched, () if rule_set.is_into else somebody.ports)
-        found = rule_set.known.get(asked)
-        if found is None:
-            found = rule_set.known[asked] = rules_of.verdicts(
-                rule_set.index.policies_for(matched), asked, rule_set.own_ports, is_into=rule_set.is_into
+        matched = tuple(each for each in identity.seen(is_into=rule_set.is_into) if each in rule_set.index)
+        cache_key = Somebody(matched, () if rule_set.is_into else identity.ports)
+        verdicts = rule_set.known.get(cache_key)
+        if verdicts is None:
+            verdicts = rule_set.known[cache_key] = rules_of.verdicts(
+                rule_set.index.policies_for(matched), cache_key, rule_set.own_ports, is_into=rule_set.is_into
             )
-        return found
+        return verdicts
 
     def _put(self, key: Key, item: PolicyEntry | None) -> None:
         before = self.entries.get(key)

@@ -73,30 +73,32 @@ def readings(policies: Iterable[Policy], matched: Collection[int], *, is_into: b
 
 
 def verdicts(
-    policies: Iterable[Policy], somebody: Somebody, own_ports: tuple[NamedPort, ...], *, is_into: bool
+    policies: Iterable[Policy], identity: Somebody, own_ports: tuple[NamedPort, ...], *, is_into: bool
 ) -> tuple[Verdict, ...]:
     """Return a set's verdicts for packets from a peer (`is_into`) or to it. O(n log n) in ports.
 
     `own_ports` are the named ports of the selected container. The first entry is the default for all protocols, and the
     others are exceptions to it.
     """
-    ways = readings(policies, somebody.matched, is_into=is_into)
-    named = own_ports if is_into else somebody.ports
-    rest = all(evaluate(way, is_into=is_into, matches=lambda rule: not rule.ports).is_allowed for way in ways)
-    found: list[Verdict] = [(ANY_PROTOCOL, 0, 0, rest)]
+    variants = readings(policies, identity.matched, is_into=is_into)
+    named = own_ports if is_into else identity.ports
+    rest = all(
+        evaluate(variant, is_into=is_into, matches=lambda rule: not rule.ports).is_allowed for variant in variants
+    )
+    entries: list[Verdict] = [(ANY_PROTOCOL, 0, 0, rest)]
     for protocol in PROTOCOLS.values():
-        sweeps = [_sweep(way, protocol, named, is_into=is_into) for way in ways]
+        sweeps = [_sweep(variant, protocol, named, is_into=is_into) for variant in variants]
         allowed = [rest] * len(sweeps)
-        begun: int | None = None
+        range_start: int | None = None
         for start in (*sorted(dict.fromkeys(chain.from_iterable(sweeps))), PORT_MAX + 1):
             allowed = [sweep.get(start, before) for sweep, before in zip(sweeps, allowed, strict=True)]
             is_other = start <= PORT_MAX and all(allowed) != rest
-            if is_other and begun is None:
-                begun = start
-            elif not is_other and begun is not None:
-                found.extend((protocol, port, bits, not rest) for port, bits in prefixes(begun, start - 1))
-                begun = None
-    return tuple(found)
+            if is_other and range_start is None:
+                range_start = start
+            elif not is_other and range_start is not None:
+                entries.extend((protocol, port, bits, not rest) for port, bits in prefixes(range_start, start - 1))
+                range_start = None
+    return tuple(entries)
 
 
 def prefixes(first: int, last: int) -> Iterator[tuple[int, int]]:
@@ -114,8 +116,8 @@ def _with_rules_for(policy: Policy, matched: Collection[int], *, is_into: bool, 
     rules = policy.rules(is_into=is_into)
     if rules is not None and UNKNOWN in matched:
         counting = (Action.DENY, Action.PASS) if is_passed_on and policy.tier == Tier.ADMIN else (Action.DENY,)
-        found = (_for_unknown(rule, matched, is_into=is_into) if rule.action in counting else rule for rule in rules)
-        rules = tuple(found)
+        widened = (_for_unknown(rule, matched, is_into=is_into) if rule.action in counting else rule for rule in rules)
+        rules = tuple(widened)
     kept = None if rules is None else tuple(rule for rule in rules if rule_matches(rule, matched))
     into, out_of = (kept, None) if is_into else (None, kept)
     return replace(policy, ingress=into, egress=out_of)
@@ -123,14 +125,14 @@ def _with_rules_for(policy: Policy, matched: Collection[int], *, is_into: bool, 
 
 def _for_unknown(rule: Rule, matched: Collection[int], *, is_into: bool) -> Rule:
     """Widen a rule for an unknown peer: it matches if it could, and its named ports become all ports."""
-    may_mean = rule_matches(rule, matched) or any(isinstance(one, Workloads) for one in rule.peers or ())
+    may_match = rule_matches(rule, matched) or any(isinstance(one, Workloads) for one in rule.peers or ())
     ports = rule.ports
     if not is_into and any(one.name for one in ports):
         plain = (one for one in ports if not one.name)
         kinds = (one.protocol for one in ports if one.name)
         named = (Ports(kind) for one in kinds for kind in (PROTOCOLS.values() if one == ANY_PROTOCOL else (one,)))
         ports = tuple(dict.fromkeys((*plain, *named)))
-    return replace(rule, peers=None if may_mean else rule.peers, ports=ports)
+    return replace(rule, peers=None if may_match else rule.peers, ports=ports)
 
 
 def has_port(rule: Rule, protocol: int, port: int, named: tuple[NamedPort, ...]) -> bool:

@@ -60,7 +60,7 @@ class Workloads(Component):
 
     def why_refused(self, command: SetWorkload) -> str:
         """Return why a workload cannot be published, or an empty string."""
-        return problem_of(command) or self._impostor_problem(command) or self._room_problem(command)
+        return problem_of(command) or self._duplicate_uid_problem(command) or self._room_problem(command)
 
     def write(self, command: SetWorkload) -> None:
         """Write a workload's facts, unless they are unchanged."""
@@ -116,7 +116,7 @@ class Workloads(Component):
         for key, _ in self._context.facts.of(self._context.me, WorkloadRecord):
             self._context.write(gone(key, WorkloadRecord))
 
-    def _impostor_problem(self, command: SetWorkload) -> str:
+    def _duplicate_uid_problem(self, command: SetWorkload) -> str:
         """Return an error if a pod claims another pod's UID, or an empty string.
 
         Anyone who can create pods can copy the kubelet's annotations, and with them another pod's UID. The first pod to
@@ -125,9 +125,9 @@ class Workloads(Component):
         if command.uid in ("", command.container):
             # This is not a pod, and Docker containers can be renamed.
             return ""
-        whose = (command.namespace, command.name)
+        pod = (command.namespace, command.name)
         ours = self._context.facts.of(self._context.me, WorkloadRecord)
-        first = next((one for _, one in ours if one.uid == command.uid and (one.namespace, one.name) != whose), None)
+        first = next((one for _, one in ours if one.uid == command.uid and (one.namespace, one.name) != pod), None)
         if first is None:
             return ""
         return f"{command.namespace}/{command.name} has the same UID as {title_of(first)}, {command.uid}; it is ignored"
@@ -191,10 +191,10 @@ def workloads_of(facts: FactIndex, peer: PeerName) -> Iterator[WorkloadRecord]:
 
 def problem_of(command: SetWorkload) -> str:
     """Return a validation error for a workload, or an empty string."""
-    whose = f"{command.namespace}/{command.name}"[:TEXT_SIZE_MAX]
+    pod = f"{command.namespace}/{command.name}"[:TEXT_SIZE_MAX]
     texts = (command.container, command.namespace, command.name, command.uid, *command.labels, *command.ports)
     if not all(text.isprintable() for text in texts):
-        return f"{whose!r} has non-printable characters in its name, labels or ports"
+        return f"{pod!r} has non-printable characters in its name, labels or ports"
     if len(command.container.encode()) > CONTAINER_SIZE_MAX or "/" in command.container:
         return (
             f"a container name must be at most {CONTAINER_SIZE_MAX} bytes long and must not contain '/': "
@@ -204,10 +204,10 @@ def problem_of(command: SetWorkload) -> str:
         return f"the workload in {command.container or 'a container'} has no name or UID"
     longest = max(texts, key=lambda text: len(text.encode()))
     if len(longest.encode()) > TEXT_SIZE_MAX:
-        return f"{whose} has a name, label or port of more than {TEXT_SIZE_MAX} bytes; shorten it: {longest[:64]!r}…"
-    wrong = [text for text in command.labels if not LABEL.fullmatch(text)]
-    wrong += [text for text in command.ports if not _is_port(text)]
-    return f"{whose}: {wrong[0]!r} is neither a label (key=value) nor a named port (name=8080/tcp)" if wrong else ""
+        return f"{pod} has a name, label or port of more than {TEXT_SIZE_MAX} bytes; shorten it: {longest[:64]!r}…"
+    invalid = [text for text in command.labels if not LABEL.fullmatch(text)]
+    invalid += [text for text in command.ports if not _is_port(text)]
+    return f"{pod}: {invalid[0]!r} is neither a label (key=value) nor a named port (name=8080/tcp)" if invalid else ""
 
 
 def workload_names(facts: FactIndex) -> dict[str, str]:
@@ -215,8 +215,8 @@ def workload_names(facts: FactIndex) -> dict[str, str]:
 
     Names from other hosts are untrusted, so only those that consist of visible characters are returned.
     """
-    found = ((read_workload_key(key), record) for _, key, record in facts.all(WorkloadRecord))
-    titles = ((container, title_of(record)) for container, record in found if record.uid != container)
+    records = ((read_workload_key(key), record) for _, key, record in facts.all(WorkloadRecord))
+    titles = ((container, title_of(record)) for container, record in records if record.uid != container)
     return {container: title for container, title in titles if VISIBLE.fullmatch(title) and title.isprintable()}
 
 
@@ -256,8 +256,8 @@ def _text_size(text: str) -> int:
 
 
 def _is_port(text: str) -> bool:
-    found = PORT.fullmatch(text)
-    return found is not None and int(found[1]) <= 65_535
+    matched = PORT.fullmatch(text)
+    return matched is not None and int(matched[1]) <= 65_535
 
 
 def _ascending(texts: Iterable[str]) -> tuple[str, ...]:

@@ -353,23 +353,23 @@ def _read_buckets(fields: _Fields) -> Buckets:
 
 def _pack_routed(message: Routed) -> list[object]:
     body = message.body
-    asked = (body.lo.to_bytes(ADDRESS_SIZE, "big"), body.hi.to_bytes(ADDRESS_SIZE, "big"))
-    said = [0, *asked, body.exact, body.ring] if isinstance(body, SpaceAsk) else [1, *asked, body.why]
-    return [message.source, message.destination, message.ttl, said]
+    bounds = (body.lo.to_bytes(ADDRESS_SIZE, "big"), body.hi.to_bytes(ADDRESS_SIZE, "big"))
+    values = [0, *bounds, body.exact, body.ring] if isinstance(body, SpaceAsk) else [1, *bounds, body.why]
+    return [message.source, message.destination, message.ttl, values]
 
 
 def _read_routed(fields: _Fields) -> Routed:
     source, destination = (PeerName(fields.word(PEER_NAME_SIZE_MAX)) for _ in range(2))
     ttl = fields.integer(0, TTL_MAX)
-    said = _Fields(fields.take(), "routed body")
-    is_refusal = said.integer(0, 1) == 1
-    lo, hi = said.address(), said.address()
+    body_fields = _Fields(fields.take(), "routed body")
+    is_refusal = body_fields.integer(0, 1) == 1
+    lo, hi = body_fields.address(), body_fields.address()
     body: SpaceAsk | SpaceRefused
     if is_refusal:
-        body = SpaceRefused(lo, hi, said.text(REASON_SIZE_MAX))
+        body = SpaceRefused(lo, hi, body_fields.text(REASON_SIZE_MAX))
     else:
-        body = SpaceAsk(lo, hi, said.boolean(), said.text(RING_ID_SIZE_MAX))
-    said.end()
+        body = SpaceAsk(lo, hi, body_fields.boolean(), body_fields.text(RING_ID_SIZE_MAX))
+    body_fields.end()
     return Routed(source, destination, ttl, body)
 
 

@@ -131,10 +131,10 @@ class Commands:
         self.write(self._next(record, former=()))
 
     def _known(self, name: str) -> ServiceRecord:
-        found = self._registry.get(name.lower())
-        if found is None:
+        record = self._registry.get(name.lower())
+        if record is None:
             raise Problem(f"there is no service {name[:64]!r}; see 'weave service ls'")
-        return found
+        return record
 
     def _next(self, before: ServiceRecord, **changes: Any) -> ServiceRecord:
         # Any: fields of the record.
@@ -144,17 +144,17 @@ class Commands:
         """Return the peers that have these names; an empty tuple stands for all hosts."""
         if ALL in texts:
             return ()
-        facts, found = self._context.facts, dict[str, None]()
+        facts, peers = self._context.facts, dict[str, None]()
         names = {peer: facts.get(peer, peer_key(), PeerRecord) for peer in facts.peers()}
         for text in texts or (self._context.me,):
-            meant = [peer for peer, record in names.items() if text in (peer, record.nickname if record else "")]
-            if len(meant) != 1:
-                what = "several hosts are" if meant else "no host is"
+            matches = [peer for peer, record in names.items() if text in (peer, record.nickname if record else "")]
+            if len(matches) != 1:
+                what = "several hosts are" if matches else "no host is"
                 raise Problem(f"{what} named {text[:64]!r}; see 'weave status peers', and use the peer name")
-            found[meant[0]] = None
-        if len(found) > HOSTS_MAX:
-            raise Problem(f"too many hosts: {len(found)} (limit {HOSTS_MAX}); use 'all'")
-        return tuple(sorted(found))
+            peers[matches[0]] = None
+        if len(peers) > HOSTS_MAX:
+            raise Problem(f"too many hosts: {len(peers)} (limit {HOSTS_MAX}); use 'all'")
+        return tuple(sorted(peers))
 
     def _refuse_taken(self, record: ServiceRecord) -> None:
         """Raise a Problem if an import's name already resolves to something else."""
@@ -183,8 +183,8 @@ class Commands:
         led_by, waiting = {record.name: ""}, [record.name]
         while waiting:
             name = waiting.pop()
-            found = graph.of(services[name])
-            if record.name in found:
+            successors = graph.of(services[name])
+            if record.name in successors:
                 path = [record.name]
                 while name:
                     path.append(name)
@@ -192,17 +192,17 @@ class Commands:
                 raise Problem(
                     f"{record.name} would forward to itself ({' -> '.join(reversed(path))}); nothing was changed"
                 )
-            for other in reversed(found):
+            for other in reversed(successors):
                 if other not in led_by:
                     led_by[other] = name
                     waiting.append(other)
 
     def _peers_by_address(self) -> dict[str, PeerName]:
         """Return the peers by their addresses in the underlay, as links report them."""
-        found: dict[str, PeerName] = {}
+        peers: dict[str, PeerName] = {}
         for _, key, link in self._context.facts.all(LinkRecord):
-            found[link.address.rpartition(":")[0].strip("[]")] = read_link_key(key)
-        return found
+            peers[link.address.rpartition(":")[0].strip("[]")] = read_link_key(key)
+        return peers
 
 
 class _ServiceGraph:
@@ -218,27 +218,27 @@ class _ServiceGraph:
 
     def of(self, service: ServiceRecord) -> list[str]:
         """Return the sorted names of the services that a service forwards to."""
-        found: dict[str, None] = {}
+        successors: dict[str, None] = {}
         for target in map(target_of, service.targets):
             if service.kind == EXPORT:
                 other = self._services.get(target.host.partition(".")[0].lower())
                 if other is not None and other.kind == IMPORT and other.port == target.port:
-                    found[other.name] = None
+                    successors[other.name] = None
                 continue
             peer = self._peers_by_address.get(target.host)
             if peer is not None:
-                there = self._exports.get((service.protocol, target.port), ())
-                found.update((other.name, None) for other in there if not other.hosts or peer in other.hosts)
-        return sorted(found)
+                exports = self._exports.get((service.protocol, target.port), ())
+                successors.update((other.name, None) for other in exports if not other.hosts or peer in other.hosts)
+        return sorted(successors)
 
 
 def _targets(texts: tuple[str, ...], port: int) -> tuple[Target, ...]:
     """Parse targets and drop repeated ones. Raises: ValueError."""
     if not 0 < len(texts) <= TARGETS_MAX:
         raise Problem(f"a service needs 1 to {TARGETS_MAX} targets, not {len(texts)}")
-    found = tuple(dict.fromkeys(target_of(text, port) for text in texts))
+    targets = tuple(dict.fromkeys(target_of(text, port) for text in texts))
     assert TARGETS_MAX * 2 * (HOST_SIZE_MAX + 8) + HOSTS_MAX * 20 < FACT_BODY_SIZE_MAX, "they fit into one fact"
-    return found
+    return targets
 
 
 def _is_port(text: str) -> bool:

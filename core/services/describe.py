@@ -25,17 +25,19 @@ def describe(
 
     `troubles` explains why this host does not serve a service. `conflicts` gives what its name resolves to instead.
     """
-    found = []
+    statuses = []
     for record in registry.all():
         own = silent.get(record.name, {})
-        said = {(Address(item.address), item.port): peer for peer, item in registry.endpoints(record.name)}
-        places = sorted({**dict.fromkeys(own, me), **said}.items())
-        trouble = troubles.get(record.name, "" if said else _silence(record))
+        healthy = {(Address(item.address), item.port): peer for peer, item in registry.endpoints(record.name)}
+        places = sorted({**dict.fromkeys(own, me), **healthy}.items())
+        trouble = troubles.get(record.name, "" if healthy else _no_endpoint_message(record))
         if record.name in conflicts:
             what = f"{record.name} resolves to {conflicts[record.name]}, not to this service"
             trouble = f"{trouble}; {what}" if trouble else what
-        endpoints = tuple(EndpointStatus(*place, peer, "" if place in said else own[place]) for place, peer in places)
-        found.append(
+        endpoints = tuple(
+            EndpointStatus(*place, peer, "" if place in healthy else own[place]) for place, peer in places
+        )
+        statuses.append(
             ServiceStatus(
                 name=record.name,
                 kind=record.kind,
@@ -49,10 +51,10 @@ def describe(
                 at_ms=record.at_ms,
             )
         )
-    return tuple(found)
+    return tuple(statuses)
 
 
-def _silence(record: ServiceRecord) -> str:
+def _no_endpoint_message(record: ServiceRecord) -> str:
     """Return the message for a service without healthy endpoints."""
     places = ", ".join(record.targets)
     if record.kind == IMPORT:

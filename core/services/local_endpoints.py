@@ -86,9 +86,9 @@ class LocalEndpoints:
     def refresh(self) -> None:
         """Find all candidates, and publish the healthy ones. O(services and attachments of this host)."""
         local_addresses = _LocalAddresses(self._context)
-        found = [item for service in self._registry.all() for item in self._of(service, local_addresses)]
-        self._candidates = tuple(found[:ENDPOINTS_MAX])
-        self.left_out = tuple(dict.fromkeys(item.service.name for item in found[ENDPOINTS_MAX:]))
+        candidates = [item for service in self._registry.all() for item in self._of(service, local_addresses)]
+        self._candidates = tuple(candidates[:ENDPOINTS_MAX])
+        self.left_out = tuple(dict.fromkeys(item.service.name for item in candidates[ENDPOINTS_MAX:]))
         self._by_service = {}
         for candidate in self._candidates:
             self._by_service.setdefault(candidate.service.name, []).append(candidate)
@@ -138,14 +138,14 @@ class LocalEndpoints:
     def _write_changes(self, wanted: EndpointFacts) -> None:
         """Make this host's facts about endpoints and names of services equal to `wanted`."""
         facts, me = self._context.facts, self._context.me
-        said: EndpointFacts = dict(facts.of(me, EndpointRecord))
+        published: EndpointFacts = dict(facts.of(me, EndpointRecord))
         names: tuple[tuple[str, NameRecord | PortRecord], ...] = (*facts.of(me, NameRecord), *facts.of(me, PortRecord))
-        said.update((key, body) for key, body in names if body.container in (EXPORTED, IMPORTED))
-        for key, body in said.items():
+        published.update((key, body) for key, body in names if body.container in (EXPORTED, IMPORTED))
+        for key, body in published.items():
             if key not in wanted:
                 self._context.write(gone(key, type(body)))
         for key, body in wanted.items():
-            before = said.get(key)
+            before = published.get(key)
             if self._context.room <= RESERVED_STREAM_SIZE:
                 break
             if before is None or replace(before, at_ms=body.at_ms) != body:
@@ -170,9 +170,9 @@ class _LocalAddresses:
             # If several local containers want an address, only one holds it.
             holder, _ = read_attachment_key(holder_of(context, cidr.address, keys))
             for container in (read_attachment_key(key)[0] for key in keys):
-                found = self._containers.setdefault(container, {})
+                addresses = self._containers.setdefault(container, {})
                 if container == holder:
-                    found[cidr] = None
+                    addresses[cidr] = None
                 else:
                     lost[container, cidr.address] = None
         for _, name in facts.of(context.me, NameRecord):
@@ -189,8 +189,8 @@ class _LocalAddresses:
             return (self._cidrs[address],) if address in self._cidrs else ()
         if target.host in self._containers:
             return tuple(self._containers[target.host])
-        found = self._names.get(_key(target.host, self._domain), {})
-        return tuple(self._cidrs[address] for address in found if address in self._cidrs)
+        addresses = self._names.get(_key(target.host, self._domain), {})
+        return tuple(self._cidrs[address] for address in addresses if address in self._cidrs)
 
 
 @lru_cache(TARGETS_READ_MAX)
@@ -203,7 +203,7 @@ def _key(host: str, domain: str) -> str:
 
 
 def _first_of_each_family(cidrs: Mapping[Cidr, None]) -> tuple[Cidr, ...]:
-    found: dict[bool, Cidr] = {}
+    by_family: dict[bool, Cidr] = {}
     for cidr in cidrs:
-        found.setdefault(is_v4(cidr.address), cidr)
-    return tuple(found.values())
+        by_family.setdefault(is_v4(cidr.address), cidr)
+    return tuple(by_family.values())

@@ -28,16 +28,16 @@ def conflicting_names(context: Context, services: Iterable[ServiceRecord]) -> di
     """
     domain = context.config.domain
     by_name = {key_of(f"{service.name}.{domain}"): service for service in services}
-    found: dict[str, str] = {}
+    conflicts: dict[str, str] = {}
     is_served: dict[str, None] = {}
     for peer, _, name in context.facts.all(NameRecord) if by_name else ():
         service = by_name.get(key_of(name.name))
         if service is None or name.container in (EXPORTED, IMPORTED):
             continue
-        if _leads_to(service, name):
+        if _forwards_to(service, name):
             is_served[service.name] = None
-        found.setdefault(service.name, f"{_shown(name)} on {_host(context.facts, peer)}")
-    return {service: what for service, what in found.items() if service not in is_served}
+        conflicts.setdefault(service.name, f"{_shown(name)} on {_host(context.facts, peer)}")
+    return {service: what for service, what in conflicts.items() if service not in is_served}
 
 
 class NameConflicts:
@@ -52,23 +52,23 @@ class NameConflicts:
         if domain != key_of(self._context.config.domain):
             return ""
         key, facts = service_key(label), self._context.facts
-        said = [
+        revisions = [
             (record.revision, peer, record) for peer in facts.peers() if (record := facts.get(peer, key, ServiceRecord))
         ]
-        newest = max(said)[2] if said else None
-        if newest is None or newest.kind == REMOVED or not is_sound(newest) or _leads_to(newest, name):
+        newest = max(revisions)[2] if revisions else None
+        if newest is None or newest.kind == REMOVED or not is_sound(newest) or _forwards_to(newest, name):
             return ""
         what = f"{name.name} now resolves to {_shown(name)} instead of the service {label}"
         return f"{what}: rename one of them"
 
 
-def _leads_to(service: ServiceRecord, name: NameRecord) -> bool:
+def _forwards_to(service: ServiceRecord, name: NameRecord) -> bool:
     """Return whether an export targets the address, container or name of a DNS record."""
     if service.kind != EXPORT:
         return False
-    meant = (name.container, key_of(name.name), key_of(name.name).partition(".")[0])
+    aliases = (name.container, key_of(name.name), key_of(name.name).partition(".")[0])
     return any(
-        target.address == name.address or target.host in meant or f"{target.host.lower()}." in meant
+        target.address == name.address or target.host in aliases or f"{target.host.lower()}." in aliases
         for target in targets_of(service.targets)
     )
 

@@ -35,7 +35,7 @@ class ServiceRegistry:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._news = context.facts.watch_keys((ServiceRecord, EndpointRecord))
+        self._changed_keys = context.facts.watch_keys((ServiceRecord, EndpointRecord))
         self._records: dict[str, dict[PeerName, ServiceRecord]] = {}
         self._keys: dict[tuple[PeerName, str], str] = {}
         self._endpoints: dict[str, dict[tuple[PeerName, str], EndpointRecord]] = {}
@@ -47,7 +47,7 @@ class ServiceRegistry:
     def refresh(self) -> None:
         """Process changed facts. Cheap if there are none."""
         facts = self._context.facts
-        for peer, keys in self._news.items():
+        for peer, keys in self._changed_keys.items():
             for key in keys:
                 self._drop(peer, key)
                 service = facts.get(peer, key, ServiceRecord)
@@ -56,12 +56,12 @@ class ServiceRegistry:
                     self._keys[peer, key] = service.name
                     self._endpoints_by_name.pop(service.name, None)
                 endpoint = facts.get(peer, key, EndpointRecord)
-                if endpoint is not None and _is_sound_endpoint(endpoint):
+                if endpoint is not None and _is_valid_endpoint(endpoint):
                     self._endpoints.setdefault(endpoint.service, {})[peer, key] = endpoint
                     self._keys[peer, key] = endpoint.service
                     self._endpoints_by_name.pop(endpoint.service, None)
-        if self._news:
-            self._news.clear()
+        if self._changed_keys:
+            self._changed_keys.clear()
             self._all = None
             self.revision += 1
 
@@ -72,8 +72,8 @@ class ServiceRegistry:
 
     def newest(self, name: str) -> ServiceRecord | None:
         """Return the highest revision of a service, which may be its removal."""
-        said = self._records.get(name)
-        return None if said is None else max(said.items(), key=lambda item: (item[1].revision, item[0]))[1]
+        by_peer = self._records.get(name)
+        return None if by_peer is None else max(by_peer.items(), key=lambda item: (item[1].revision, item[0]))[1]
 
     def all(self) -> tuple[ServiceRecord, ...]:
         """Return all services, by name."""
@@ -87,7 +87,7 @@ class ServiceRegistry:
 
     def removed(self) -> tuple[ServiceRecord, ...]:
         """Return the removals that this host has written, oldest first."""
-        own = (said.get(self._context.me) for said in self._records.values())
+        own = (by_peer.get(self._context.me) for by_peer in self._records.values())
         return tuple(sorted((one for one in own if one and one.kind == REMOVED), key=lambda one: (one.at_ms, one.name)))
 
     def is_mine(self, record: ServiceRecord) -> bool:
@@ -98,7 +98,9 @@ class ServiceRegistry:
         """Return this host's revisions that other hosts have replaced, by name."""
         me = self._context.me
         return tuple(
-            said[me] for name, said in sorted(self._records.items()) if me in said and said[me] != self.newest(name)
+            by_peer[me]
+            for name, by_peer in sorted(self._records.items())
+            if me in by_peer and by_peer[me] != self.newest(name)
         )
 
     def endpoints(self, name: str) -> Endpoints:
@@ -106,18 +108,18 @@ class ServiceRegistry:
 
         The same object is returned until the endpoints change.
         """
-        found = self._endpoints_by_name.get(name)
-        if found is None:
-            found = self._endpoints_by_name[name] = self._find(name)
-        return found
+        endpoints = self._endpoints_by_name.get(name)
+        if endpoints is None:
+            endpoints = self._endpoints_by_name[name] = self._find(name)
+        return endpoints
 
     def _find(self, name: str) -> Endpoints:
-        record, said = self.get(name), self._endpoints.get(name, {})
+        record, published = self.get(name), self._endpoints.get(name, {})
         if record is None:
             return ()
-        found = [(peer, said[peer, key]) for peer, key in sorted(said)]
-        now = tuple((peer, endpoint) for peer, endpoint in found if endpoint.target in record.targets)
-        return now or tuple((peer, endpoint) for peer, endpoint in found if endpoint.target in record.former)
+        entries = [(peer, published[peer, key]) for peer, key in sorted(published)]
+        now = tuple((peer, endpoint) for peer, endpoint in entries if endpoint.target in record.targets)
+        return now or tuple((peer, endpoint) for peer, endpoint in entries if endpoint.target in record.former)
 
     def _drop(self, peer: PeerName, key: str) -> None:
         name = self._keys.pop((peer, key), None)
@@ -154,7 +156,7 @@ def is_sound(record: ServiceRecord) -> bool:
     return is_known and 0 < record.port <= PORT_MAX and len(targets) <= 2 * TARGETS_MAX
 
 
-def _is_sound_endpoint(endpoint: EndpointRecord) -> bool:
+def _is_valid_endpoint(endpoint: EndpointRecord) -> bool:
     """Validate an endpoint, which any host may have written."""
     address = Address(endpoint.address)
     if not V4_MAPPED < address < ADDRESS_END or not 0 < endpoint.port <= PORT_MAX:

@@ -81,8 +81,10 @@ class Services(Component):
         if self._has_seen_kernel or not (event.of or EVERYTHING).is_everything:
             return
         self._has_seen_kernel = True
-        found = [listener for item in event.objects if isinstance(item, KernelServices) for listener in item.listeners]
-        self._listeners = Listeners({listener.place: listener for listener in found})
+        observed = [
+            listener for item in event.objects if isinstance(item, KernelServices) for listener in item.listeners
+        ]
+        self._listeners = Listeners({listener.place: listener for listener in observed})
         self._revision += 1
 
     def timer(self, _name: str) -> None:
@@ -200,12 +202,12 @@ class Services(Component):
         )
         covered = {str(cidr_of(text).subnet): None for text in cidrs}
         universe = context.config.universe
-        lacking = [
+        missing = [
             subnet
             for subnet in subnets
             if subnet not in covered and universe is not None and subnet_of(subnet).lo in universe
         ]
-        if lacking:
-            wanted = tuple(f"net:{subnet}" for subnet in lacking)
+        if missing:
+            wanted = tuple(f"net:{subnet}" for subnet in missing)
             self._attachments.attach(AttachRequested(NOBODY, *EXPOSED, HOST_NETNS, wanted, False, is_closed=True))
             context.timer(TIMER, AGAIN_MS)

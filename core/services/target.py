@@ -33,8 +33,8 @@ class Target:
 @lru_cache(TARGETS_READ_MAX)
 def target_of(text: str, port: int = 0) -> Target:
     """Parse a target. `port` is the default port, or 0 for none. Raises: ValueError, with a message for the user."""
-    found = _TARGET.fullmatch(text) if len(text) <= HOST_SIZE_MAX + 8 else None
-    six, host, number = found.groups() if found else (None, "", "")
+    matched = _TARGET.fullmatch(text) if len(text) <= HOST_SIZE_MAX + 8 else None
+    six, host, number = matched.groups() if matched else (None, "", "")
     target = _with_address(six or host or "", int(number or port))
     is_host = target.address is not None if six is not None else bool(_HOST.fullmatch(target.host))
     if not is_host or not 0 < target.port <= PORT_MAX:

@@ -21,7 +21,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
     removed = {read_retired_key(key) for _, key, _ in facts.all(RetiredRecord)}
     nicknames = {peer.peer: peer.nickname or peer.peer for peer in status.mesh.peers}
     direct = {line.peer: line for line in status.mesh.connections if line.state == "established"}
-    found: list[Item] = []
+    items: list[Item] = []
     for peer in status.mesh.peers:
         name, line = peer.peer, direct.get(peer.peer)
         via = hops.get(name, name)
@@ -34,7 +34,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
         else:
             continue
         attributes = {} if line is None else dict(line.attributes)
-        found.append(
+        items.append(
             {
                 "Name": name,
                 "NickName": nicknames[name],
@@ -47,7 +47,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
                 "Containers": containers.get(name, []),
             }
         )
-    return sorted(found, key=lambda host: (host["Name"] != status.config.peer, host["NickName"]))
+    return sorted(items, key=lambda host: (host["Name"] != status.config.peer, host["NickName"]))
 
 
 def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
@@ -58,9 +58,9 @@ def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
     addresses: dict[tuple[PeerName, str], list[str]] = {}
     for peer, key, record in facts.all(AttachmentRecord):
         addresses.setdefault((peer, read_attachment_key(key)[0]), []).extend(record.addresses)
-    found: dict[PeerName, list[Item]] = {}
+    by_peer: dict[PeerName, list[Item]] = {}
     for (peer, container), cidrs in addresses.items():
         name = status.workloads.get(container) or called.name_of(peer, container)
         names = list(in_dns.get((peer, container), ()))
-        found.setdefault(peer, []).append({"ID": container, "Name": name, "Addresses": cidrs, "DNSNames": names})
-    return found
+        by_peer.setdefault(peer, []).append({"ID": container, "Name": name, "Addresses": cidrs, "DNSNames": names})
+    return by_peer

@@ -53,8 +53,8 @@ class Past:
         for delta in streams:
             result = store.join(delta)
             assert isinstance(result, Joined), f"streams are verified before: {result}"
-        lives = store.incarnations(config.peer)
-        facts = FactIndex(lives[-1] if lives else Origin(config.peer, 1))
+        origins = store.incarnations(config.peer)
+        facts = FactIndex(origins[-1] if origins else Origin(config.peer, 1))
         for origin in store.origins():
             stream = store.stream(origin)
             assert stream is not None, "origins come from the store"

@@ -25,14 +25,14 @@ NOT_LISTED = (Problem.OWN_ADDRESS, Problem.NAME_IN_USE, Problem.NAME_CONFLICT)
 
 def alarms(status: Status) -> tuple[str, ...]:
     """Return the alarms of a status, and those that follow from its links and its DNS server."""
-    problems = (one for one in (*_name_server(status), *_connections(status)) if one.verdict == WRONG)
+    problems = (one for one in (*_dns_server(status), *_connections(status)) if one.verdict == WRONG)
     tables = (f"{item.what}: {item.why}" for item in status.kernel if item.is_alarm)
     return tuple(dict.fromkeys((*status.alarms, *tables, *(one.result for one in problems))))
 
 
 def troubles(status: Status) -> tuple[Trouble, ...]:
     """Return all problems, those with the verdict `wrong` first."""
-    problems = [*_name_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
+    problems = [*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
     known = {one.result: None for one in problems}
     known |= {f"{item.what}: {item.why}": None for item in status.kernel}
     clashes = {clash.alarm: clash for clash in status.mesh.name_clashes}
@@ -56,7 +56,7 @@ def _alarm(status: Status, text: str, clash: NameClash | None) -> Trouble:
     return Trouble(WRONG, PEER_NAME, clash.summary, advice, code=clash.code)
 
 
-def _name_server(status: Status) -> Iterator[Trouble]:
+def _dns_server(status: Status) -> Iterator[Trouble]:
     if status.server is None or not (status.server.has_failed or status.server.trouble):
         return
     text = f"DNS server: {status.server.trouble}"

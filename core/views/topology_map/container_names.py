@@ -38,11 +38,11 @@ class ContainerNames:
         A custom hostname takes precedence over the Docker name, because other containers use it to connect.
         """
         workload = self._workloads.get((peer, container))
-        given = workload.name if workload is not None and _is_name(workload.name) else ""
+        workload_name = workload.name if workload is not None and _is_name(workload.name) else ""
         is_pod = workload is not None and workload.uid != container
         host_names = [name for name in self._host_names.get((peer, container), ()) if _is_name(name)]
-        if given and (is_pod or given in host_names or not host_names):
-            return given
+        if workload_name and (is_pod or workload_name in host_names or not host_names):
+            return workload_name
         if host_names:
             return min(host_names, key=lambda name: (len(name), name))
         # In a lab, a container's network namespace is prefixed with the names of the lab and the host.

@@ -129,23 +129,23 @@ def _links(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
         if other != writer:
             ends.setdefault(link_id(writer, other), {})[writer] = record
     me = status.config.peer
-    for key, said in ends.items():
+    for key, records in ends.items():
         one, two = key.split("\t", 1)
         is_standing = (one, two) in standing or (two, one) in standing
         other = PeerName(two if one == me else one)
         connection = ours.get(other) if me in (one, two) else None
-        transport = next((record.transport for record in said.values() if record.transport), "")
+        transport = next((record.transport for record in records.values() if record.transport), "")
         state = "established" if is_standing else "half" if transport else "pending"
-        yield key, _link(one, two, state, transport, said, connection)
+        yield key, _link(one, two, state, transport, records, connection)
 
 
 def _link(
-    one: str, two: str, state: str, transport: str, said: dict[str, LinkRecord], connection: ConnectionStatus | None
+    one: str, two: str, state: str, transport: str, records: dict[str, LinkRecord], connection: ConnectionStatus | None
 ) -> Item:
     known = {} if connection is None else dict(connection.attributes)
     ends: dict[str, Value] = {
         writer: {"address": record.address, "outbound": record.outbound, "transport": record.transport}
-        for writer, record in said.items()
+        for writer, record in records.items()
     }
     return {
         "one": one,
@@ -291,9 +291,9 @@ def _ranges(ipam: IpamStatus) -> Iterator[tuple[str, Item]]:
 def _alarms(status: Status) -> Iterator[tuple[str, Item]]:
     for text in status.alarms:
         yield text, {"text": text, "hint": ""}
-    for trouble in status.kernel:
-        text = f"{trouble.what}: {trouble.why}"
-        yield text, {"text": text, "hint": trouble.hint}
+    for failure in status.kernel:
+        text = f"{failure.what}: {failure.why}"
+        yield text, {"text": text, "hint": failure.hint}
 
 
 def _number(count: int) -> int | str:

@@ -29,10 +29,10 @@ class News:
 def news(before: Picture, after: Picture) -> tuple[News, ...]:
     """Return what has changed, at most `NEWS_MAX` lines and one that says that there are more. O(items)."""
     lines = islice(_all(before, after), NEWS_MAX + 1)
-    found = tuple(lines)
-    if len(found) > NEWS_MAX:
-        found = (*found[:NEWS_MAX], News("host", "me", "and more at the same time"))
-    return found
+    entries = tuple(lines)
+    if len(entries) > NEWS_MAX:
+        entries = (*entries[:NEWS_MAX], News("host", "me", "and more at the same time"))
+    return entries
 
 
 def _all(before: Picture, after: Picture) -> Iterator[News]:

@@ -37,7 +37,7 @@ Differences = Mapping[str, Difference]
 
 def differences(before: Picture, after: Picture) -> dict[str, Difference]:
     """Return the diff between two snapshots. O(items)."""
-    found: dict[str, Difference] = {}
+    by_section: dict[str, Difference] = {}
     for name in dict.fromkeys((*before, *after)):
         old, new = before.get(name, {}), after.get(name, {})
         if old is new:
@@ -45,5 +45,5 @@ def differences(before: Picture, after: Picture) -> dict[str, Difference]:
         put = {key: item for key, item in new.items() if old.get(key) != item}
         gone = tuple(key for key in old if key not in new)
         if put or gone:
-            found[name] = Difference(put=put, gone=gone)
-    return found
+            by_section[name] = Difference(put=put, gone=gone)
+    return by_section

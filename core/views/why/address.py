@@ -25,8 +25,8 @@ EARLIER_MAX = 20
 def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the steps that explain an address."""
     text = address_text(address)
-    holders = [said for said in evidence.live(AddressRecord) if said.body.address == address]
-    users = [said for said in evidence.live(AttachmentRecord) if _carries(said.body, address)]
+    holders = [fact for fact in evidence.live(AddressRecord) if fact.body.address == address]
+    users = [fact for fact in evidence.live(AttachmentRecord) if _carries(fact.body, address)]
     places = dict.fromkeys([*map(_holder, holders), *map(_user, users)])
     names = [f"{ident} on {evidence.of(peer)}" for peer, ident in places]
     if not names:
@@ -36,8 +36,8 @@ def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step
     else:
         headline = f"{text} is in CONFLICT: it is used by {' and '.join(names)}"
     steps = (
-        *(step for said in holders for step in _given(evidence, said)),
-        *(step for said in users for step in _attached(evidence, said)),
+        *(step for fact in holders for step in _allocated(evidence, fact)),
+        *(step for fact in users for step in _attached(evidence, fact)),
         *_conflicts(evidence, address),
         *_earlier(evidence, address),
         *_range(evidence, address),
@@ -45,12 +45,12 @@ def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step
     return headline, steps
 
 
-def _holder(said: ParsedFact[AddressRecord]) -> tuple[str, str]:
-    return said.peer, read_address_key(said.key)[0]
+def _holder(fact: ParsedFact[AddressRecord]) -> tuple[str, str]:
+    return fact.peer, read_address_key(fact.key)[0]
 
 
-def _user(said: ParsedFact[AttachmentRecord]) -> tuple[str, str]:
-    return said.peer, read_attachment_key(said.key)[0]
+def _user(fact: ParsedFact[AttachmentRecord]) -> tuple[str, str]:
+    return fact.peer, read_attachment_key(fact.key)[0]
 
 
 def _carries(record: AttachmentRecord, address: Address) -> bool:
@@ -65,24 +65,24 @@ def _address_in(cidr: str) -> Address | None:
         return None
 
 
-def _given(evidence: Evidence, said: ParsedFact[AddressRecord]) -> Iterator[Step]:
-    record, host, (_, ident) = said.body, evidence.of(said.peer), _holder(said)
+def _allocated(evidence: Evidence, fact: ParsedFact[AddressRecord]) -> Iterator[Step]:
+    record, host, (_, ident) = fact.body, evidence.of(fact.peer), _holder(fact)
     yield Step(
-        f"{host} allocated it to {ident} ({evidence.plain(str(record.why))}{evidence.heard(said, record.at_ms)})",
+        f"{host} allocated it to {ident} ({evidence.plain(str(record.why))}{evidence.heard(fact, record.at_ms)})",
         record.at_ms,
-        said.cited,
+        fact.cited,
     )
-    if said.peer in evidence.dead:
+    if fact.peer in evidence.dead:
         yield Step(f"{host} was removed and has published nothing since: its addresses are free", depth=1)
 
 
-def _attached(evidence: Evidence, said: ParsedFact[AttachmentRecord]) -> Iterator[Step]:
-    container, ifname = read_attachment_key(said.key)
-    record = said.body
+def _attached(evidence: Evidence, fact: ParsedFact[AttachmentRecord]) -> Iterator[Step]:
+    container, ifname = read_attachment_key(fact.key)
+    record = fact.body
     yield Step(
-        f"{container} has it on {ifname}, MAC {record.mac}, on {evidence.of(said.peer)} ({record.why})",
+        f"{container} has it on {ifname}, MAC {record.mac}, on {evidence.of(fact.peer)} ({record.why})",
         record.at_ms,
-        said.cited,
+        fact.cited,
     )
 
 
@@ -95,16 +95,16 @@ def _conflicts(evidence: Evidence, address: Address) -> Iterator[Step]:
 
 def _earlier(evidence: Evidence, address: Address) -> Iterator[Step]:
     """Yield who had the address before, newest first."""
-    found = []
-    for said in evidence.replaced(AddressRecord):
-        if said.body.address == address:
-            why = evidence.plain(str(said.body.why))
-            text = f"previously, {evidence.of(said.peer)} allocated it to {read_address_key(said.key)[0]} ({why})"
-            found.append(Step(text, said.body.at_ms, said.cited, 1))
+    steps = []
+    for fact in evidence.replaced(AddressRecord):
+        if fact.body.address == address:
+            why = evidence.plain(str(fact.body.why))
+            text = f"previously, {evidence.of(fact.peer)} allocated it to {read_address_key(fact.key)[0]} ({why})"
+            steps.append(Step(text, fact.body.at_ms, fact.cited, 1))
     for one in evidence.deletions(lambda key: read_address_key(key)[1] == address):
         text = f"{evidence.of(one.origin.peer)} released it from {read_address_key(one.fact.key)[0]}"
-        found.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
-    yield from sorted(found, key=lambda step: -step.at_ms)[:EARLIER_MAX]
+        steps.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
+    yield from sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]
     if evidence.history_trouble:
         yield Step(f"previous holders are unknown: {evidence.history_trouble}", depth=1)
 
@@ -128,49 +128,49 @@ def _range(evidence: Evidence, address: Address) -> Iterator[Step]:
         owner = "nobody" if run.owner == NOBODY else evidence.of(run.owner)
         yield Step(f"its range {span_text(whole.lo, whole.hi)} belongs to {owner}")
     yield from _claims(evidence, ring, address)
-    yield from _beginning(evidence, ring, universe, address)
+    yield from _initial_division(evidence, ring, universe, address)
 
 
 def _claims(evidence: Evidence, ring: Ring, address: Address) -> Iterator[Step]:
     """Yield every claim of the address's range, the one that counts first."""
     prefix = ring_prefix(ring.ring_id)
     newest: dict[tuple[str, int, int, str, str], ParsedFact[RingClaim]] = {}
-    for said in (*evidence.standing(RingClaim), *evidence.replaced(RingClaim)):
-        claim = said.body
-        if said.key.startswith(prefix) and claim.lo <= address < claim.hi and is_sound(claim, ring.universe):
+    for fact in (*evidence.standing(RingClaim), *evidence.replaced(RingClaim)):
+        claim = fact.body
+        if fact.key.startswith(prefix) and claim.lo <= address < claim.hi and is_sound(claim, ring.universe):
             # A claim is written again whenever a good part of it is given away; once is enough here.
-            newest.setdefault((said.peer, claim.generation, claim.epoch, claim.owner, claim.why), said)
-    chain = sorted(newest.values(), key=lambda said: (rank_of(said.body), said.peer == said.body.owner), reverse=True)
-    for said in chain:
-        yield Step(_claim_text(evidence, said), said.body.at_ms, said.cited, 1)
-        if said.body.generation:
-            yield from _removals(evidence, said)
+            newest.setdefault((fact.peer, claim.generation, claim.epoch, claim.owner, claim.why), fact)
+    chain = sorted(newest.values(), key=lambda fact: (rank_of(fact.body), fact.peer == fact.body.owner), reverse=True)
+    for fact in chain:
+        yield Step(_claim_text(evidence, fact), fact.body.at_ms, fact.cited, 1)
+        if fact.body.generation:
+            yield from _removals(evidence, fact)
 
 
-def _claim_text(evidence: Evidence, said: ParsedFact[RingClaim]) -> str:
-    claim, writer = said.body, evidence.of(said.peer)
+def _claim_text(evidence: Evidence, fact: ParsedFact[RingClaim]) -> str:
+    claim, writer = fact.body, evidence.of(fact.peer)
     span = span_text(claim.lo, claim.hi)
     why = "its share of the initial division" if claim.why == SEED else evidence.plain(claim.why)
     if claim.owner == NOBODY:
         text = f"{writer} recorded that it no longer owns {span}: {why}"
-    elif claim.owner == said.peer:
+    elif claim.owner == fact.peer:
         text = f"{writer} claimed {span}: {why}"
     else:
         text = f"{writer} granted {span} to {evidence.of(claim.owner)}: {why}"
-    return text + evidence.heard(said, claim.at_ms) + ("" if said.is_live else " (since superseded)")
+    return text + evidence.heard(fact, claim.at_ms) + ("" if fact.is_live else " (since superseded)")
 
 
-def _removals(evidence: Evidence, said: ParsedFact[RingClaim]) -> Iterator[Step]:
+def _removals(evidence: Evidence, fact: ParsedFact[RingClaim]) -> Iterator[Step]:
     for removal in evidence.live(RetiredRecord):
         target = read_retired_key(removal.key)
-        if removal.peer == said.body.owner and target == removed_owner(said.body.why):
+        if removal.peer == fact.body.owner and target == removed_owner(fact.body.why):
             forced = f" with --force, without a response from {', '.join(map(evidence.of, removal.body.missing))}"
             how = forced if removal.body.missing else ""
             text = f"{evidence.of(removal.peer)} removed {evidence.of(target)}{how}"
             yield Step(text, removal.body.at_ms, removal.cited, 2)
 
 
-def _beginning(evidence: Evidence, ring: Ring, universe: Universe, address: Address) -> Iterator[Step]:
+def _initial_division(evidence: Evidence, ring: Ring, universe: Universe, address: Address) -> Iterator[Step]:
     """Yield who owned the address when the range was first divided, and who says so."""
     first = ring.on(FactIndex(Origin(evidence.me, 1))).view()
     owner = first.owner_at(address)
@@ -181,9 +181,9 @@ def _beginning(evidence: Evidence, ring: Ring, universe: Universe, address: Addr
         f"divided among {evidence.listed(names)}",
         depth=1,
     )
-    decisions = (said for said in evidence.live(SeedAccepted) if said.key == decided_key(universe))
-    same = (said for said in decisions if ring_id_of(universe, said.body.value) == ring.ring_id)
-    for said in itertools.islice(same, WITNESSES_MAX):
-        heard = "" if said.peer == evidence.me else " (time of receipt on this host)"
-        text = f"{evidence.of(said.peer)} recorded that decision{heard if said.heard_ms else ''}"
-        yield Step(text, said.heard_ms, said.cited, 2)
+    decisions = (fact for fact in evidence.live(SeedAccepted) if fact.key == decided_key(universe))
+    same = (fact for fact in decisions if ring_id_of(universe, fact.body.value) == ring.ring_id)
+    for fact in itertools.islice(same, WITNESSES_MAX):
+        note = "" if fact.peer == evidence.me else " (time of receipt on this host)"
+        text = f"{evidence.of(fact.peer)} recorded that decision{note if fact.heard_ms else ''}"
+        yield Step(text, fact.heard_ms, fact.cited, 2)

@@ -25,28 +25,28 @@ def absolute(text: str, domain: str) -> str:
 
 def names(evidence: Evidence) -> tuple[str, ...]:
     """Return all registered names, in lower case."""
-    found = dict.fromkeys(said.body.name.lower() for said in evidence.live(NameRecord))
-    found.update(dict.fromkeys(said.body.name.lower() for said in evidence.live(TextRecord)))
-    found.update(dict.fromkeys(_service(said.body) for said in evidence.live(PortRecord)))
-    return tuple(found)
+    registered = dict.fromkeys(fact.body.name.lower() for fact in evidence.live(NameRecord))
+    registered.update(dict.fromkeys(fact.body.name.lower() for fact in evidence.live(TextRecord)))
+    registered.update(dict.fromkeys(_service(fact.body) for fact in evidence.live(PortRecord)))
+    return tuple(registered)
 
 
 def name_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the steps that explain a name."""
-    hosts = [said for said in evidence.live(NameRecord) if said.body.name.lower() == name]
-    ports = [said for said in evidence.live(PortRecord) if name in (said.body.name.lower(), _service(said.body))]
-    texts = [said for said in evidence.live(TextRecord) if said.body.name.lower() == name]
-    shown = [address_text(Address(said.body.address)) for said in hosts if not _withheld(evidence, said.peer)]
+    hosts = [fact for fact in evidence.live(NameRecord) if fact.body.name.lower() == name]
+    ports = [fact for fact in evidence.live(PortRecord) if name in (fact.body.name.lower(), _service(fact.body))]
+    texts = [fact for fact in evidence.live(TextRecord) if fact.body.name.lower() == name]
+    shown = [address_text(Address(fact.body.address)) for fact in hosts if not _withheld(evidence, fact.peer)]
     withheld = len(hosts) - len(shown)
     headline = f"{name} resolves to {', '.join(dict.fromkeys(shown)) or 'no address'}"
     if withheld:
         headline += f"; {withheld} withheld"
     steps: list[Step] = []
-    for said in hosts:
-        target = address_text(Address(said.body.address))
-        why = str(said.body.why) + evidence.heard(said, said.body.at_ms)
-        text = f"{evidence.of(said.peer)} registered {target} for {said.body.container} ({why})"
-        steps += [Step(text, said.body.at_ms, said.cited), *_why_withheld(evidence, said.peer)]
+    for fact in hosts:
+        target = address_text(Address(fact.body.address))
+        why = str(fact.body.why) + evidence.heard(fact, fact.body.at_ms)
+        text = f"{evidence.of(fact.peer)} registered {target} for {fact.body.container} ({why})"
+        steps += [Step(text, fact.body.at_ms, fact.cited), *_why_withheld(evidence, fact.peer)]
     for port in ports:
         record = port.body
         text = (
@@ -80,19 +80,19 @@ def _why_withheld(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
 
 
 def _earlier(evidence: Evidence, name: str) -> Iterator[Step]:
-    found = [
-        Step(_earlier_text(evidence, said), said.body.at_ms, said.cited, 1)
-        for said in evidence.replaced(NameRecord)
-        if said.body.name.lower() == name
+    steps = [
+        Step(_earlier_text(evidence, fact), fact.body.at_ms, fact.cited, 1)
+        for fact in evidence.replaced(NameRecord)
+        if fact.body.name.lower() == name
     ]
     for one in evidence.deletions(lambda key: read_name_key(key)[0] == name):
         text = f"{evidence.of(one.origin.peer)} removed the record of {read_name_key(one.fact.key)[1]}"
-        found.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
-    yield from sorted(found, key=lambda step: -step.at_ms)[:EARLIER_MAX]
+        steps.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
+    yield from sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]
     if evidence.history_trouble:
         yield Step(f"previous records are unknown: {evidence.history_trouble}", depth=1)
 
 
-def _earlier_text(evidence: Evidence, said: ParsedFact[NameRecord]) -> str:
-    target = address_text(Address(said.body.address))
-    return f"previously, {evidence.of(said.peer)} registered {target} for {said.body.container} ({said.body.why})"
+def _earlier_text(evidence: Evidence, fact: ParsedFact[NameRecord]) -> str:
+    target = address_text(Address(fact.body.address))
+    return f"previously, {evidence.of(fact.peer)} registered {target} for {fact.body.container} ({fact.body.why})"

@@ -1,7 +1,7 @@
 """Collects what explanations are made from: the facts of one host at one time, and the earlier ones from its history.
 
 Each module beside this one turns it into steps for one kind of thing. A step cites its fact as `7e:00:00:00:00:02@3
-#41`: peer, incarnation, number. Times are those of the writers' wall clocks; for display. If a fact carries no time,
+#41`: peer, incarnation, number. Times are those of the writers' wall clocks, for display. If a fact carries no time,
 the step shows when this host learnt it.
 """
 
@@ -86,9 +86,9 @@ class Evidence:
 
     def live(self, kind: type[B]) -> Iterator[ParsedFact[B]]:
         """Yield the facts of a kind that count: those of every peer's newest incarnation."""
-        for said in self.standing(kind):
-            if said.origin.incarnation == self.past.context.facts.incarnation(said.peer):
-                yield said
+        for parsed in self.standing(kind):
+            if parsed.origin.incarnation == self.past.context.facts.incarnation(parsed.peer):
+                yield parsed
 
     def standing(self, kind: type[B]) -> Iterator[ParsedFact[B]]:
         """Yield all facts of a kind that nothing has replaced, those of previous incarnations included."""
@@ -96,7 +96,12 @@ class Evidence:
         if name not in self._read:
             self._read[name] = [
                 ParsedFact(
-                    origin, fact.seq, fact.key, body, is_live=True, heard_ms=self._heard.get((origin, fact.seq), 0)
+                    origin,
+                    fact.seq,
+                    fact.key,
+                    body,
+                    is_live=True,
+                    heard_ms=self._received_ms.get((origin, fact.seq), 0),
                 )
                 for origin, fact in self._facts.get(name, ())
                 if (body := _body(fact)) is not None
@@ -108,7 +113,7 @@ class Evidence:
         """Yield facts of a kind that were replaced since, oldest first, as far as the history goes."""
         for one in self._history:
             body = _body(one.fact) if one.fact.kind == _name(kind) else None
-            if isinstance(body, kind) and not self._stands(one.origin, one.fact):
+            if isinstance(body, kind) and not self._is_live(one.origin, one.fact):
                 yield ParsedFact(one.origin, one.fact.seq, one.fact.key, body, False, 0 if one.is_older else one.at_ms)
 
     def deletions(self, is_meant: Callable[[str], bool]) -> Iterator[HistoryFact]:
@@ -130,32 +135,32 @@ class Evidence:
 
     def plain(self, text: str) -> str:
         """Return a text with nicknames in place of peer names."""
-        return PEER_NAME.sub(lambda found: self.of(found[0]), text)
+        return PEER_NAME.sub(lambda matched: self.of(matched[0]), text)
 
-    def heard(self, said: ParsedFact[B], at_ms: int) -> str:
+    def heard(self, parsed: ParsedFact[B], at_ms: int) -> str:
         """Return when this host learnt a fact that another wrote at `at_ms`; empty if that is not known or makes no
         difference."""
-        if said.peer == self.me or not said.heard_ms or abs(said.heard_ms - at_ms) < HEARD_LATE_MS:
+        if parsed.peer == self.me or not parsed.heard_ms or abs(parsed.heard_ms - at_ms) < HEARD_LATE_MS:
             return ""
-        return f"; received here {utc_text(said.heard_ms)}"
+        return f"; received here {utc_text(parsed.heard_ms)}"
 
     @cached_property
-    def _heard(self) -> dict[tuple[Origin, int], int]:
+    def _received_ms(self) -> dict[tuple[Origin, int], int]:
         return {(one.origin, one.fact.seq): 0 if one.is_older else one.at_ms for one in self._history}
 
     @cached_property
     def _facts(self) -> dict[str, list[tuple[Origin, Fact]]]:
         """All facts that stand, by kind. They are parsed later, because most kinds are never asked for."""
         store = self.past.context.store
-        found: dict[str, list[tuple[Origin, Fact]]] = {}
+        by_kind: dict[str, list[tuple[Origin, Fact]]] = {}
         for origin in store.origins():
             stream = store.stream(origin)
             assert stream is not None, "origins come from the store"
             for fact in stream.live():
-                found.setdefault(fact.kind, []).append((origin, fact))
-        return found
+                by_kind.setdefault(fact.kind, []).append((origin, fact))
+        return by_kind
 
-    def _stands(self, origin: Origin, fact: Fact) -> bool:
+    def _is_live(self, origin: Origin, fact: Fact) -> bool:
         stream = self.past.context.store.stream(origin)
         standing = None if stream is None else stream.get(fact.key)
         return standing is not None and standing.seq == fact.seq

@@ -82,19 +82,19 @@ class _Meaning:
 def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     """Return texts to search the history for: facts whose keys contain one of them may matter to the explanation."""
     meaning = _meaning(what, Evidence(past, (), ""))
-    found: dict[str, None] = {}
+    terms: dict[str, None] = {}
     if meaning.address is not None:
-        found.update(dict.fromkeys((f"/{meaning.address:x}", *_OF_ADDRESSES)))
+        terms.update(dict.fromkeys((f"/{meaning.address:x}", *_OF_ADDRESSES)))
     if meaning.peers:
-        found.update(dict.fromkeys(_OF_PEERS))
+        terms.update(dict.fromkeys(_OF_PEERS))
     for container in meaning.containers:
-        found.update(dict.fromkeys((f"/{container}/", *_OF_RANGES)))
+        terms.update(dict.fromkeys((f"/{container}/", *_OF_RANGES)))
     if meaning.service:
-        found[service_key(meaning.service)] = None
+        terms[service_key(meaning.service)] = None
     if not meaning.peers and meaning.address is None:
-        found[f"/{absolute(what, past.context.config.domain)}/"] = None
-        found[f"/{what}/"] = None
-    return tuple(found)
+        terms[f"/{absolute(what, past.context.config.domain)}/"] = None
+        terms[f"/{what}/"] = None
+    return tuple(terms)
 
 
 def explain(what: str, past: Past, history: tuple[HistoryFact, ...], history_trouble: str = "") -> Explanation:
@@ -129,7 +129,7 @@ def _meaning(what: str, evidence: Evidence) -> _Meaning:
     facts = evidence.past.context.facts
     named = [peer for peer in facts.peers() if peer == what]
     if not named:
-        named = [said.peer for said in evidence.live(PeerRecord) if said.body.nickname == what]
+        named = [fact.peer for fact in evidence.live(PeerRecord) if fact.body.nickname == what]
     name = absolute(what, evidence.past.context.config.domain)
     return _Meaning(
         address=_address(what),
@@ -154,21 +154,21 @@ def _address_of_cidr(what: str) -> Address:
 
 
 def _idents(evidence: Evidence) -> tuple[str, ...]:
-    found = dict.fromkeys(read_attachment_key(said.key)[0] for said in evidence.live(AttachmentRecord))
-    found.update(dict.fromkeys(read_address_key(said.key)[0] for said in evidence.live(AddressRecord)))
-    return tuple(found)
+    idents = dict.fromkeys(read_attachment_key(fact.key)[0] for fact in evidence.live(AttachmentRecord))
+    idents.update(dict.fromkeys(read_address_key(fact.key)[0] for fact in evidence.live(AddressRecord)))
+    return tuple(idents)
 
 
 def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
     every = _idents(evidence)
     if what in every:
         return (what,)
-    pods = tuple(read_workload_key(said.key) for said in evidence.live(WorkloadRecord) if title_of(said.body) == what)
+    pods = tuple(read_workload_key(fact.key) for fact in evidence.live(WorkloadRecord) if title_of(fact.body) == what)
     if pods:
         return pods
-    begun = [ident for ident in every if ident.startswith(what)] if len(what) >= PREFIX_MIN else []
-    if begun:
-        return tuple(begun) if len(begun) == 1 else ()
+    by_prefix = [ident for ident in every if ident.startswith(what)] if len(what) >= PREFIX_MIN else []
+    if by_prefix:
+        return tuple(by_prefix) if len(by_prefix) == 1 else ()
     # It may be the identity of an earlier container; then the history knows it.
     return (what,) if any(_ident_in(one.fact.key) == what for one in evidence.history()) else ()
 
@@ -176,27 +176,27 @@ def _containers(what: str, evidence: Evidence) -> tuple[str, ...]:
 def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, ...]]:
     steps: list[Step] = []
     hosts: dict[str, None] = {}
-    found: dict[Address, None] = {}
-    for said in evidence.live(AttachmentRecord):
-        container, ifname = read_attachment_key(said.key)
+    addresses: dict[Address, None] = {}
+    for fact in evidence.live(AttachmentRecord):
+        container, ifname = read_attachment_key(fact.key)
         if container == ident:
-            hosts[evidence.of(said.peer)] = None
-            shown = " ".join(said.body.addresses)
-            text = f"{evidence.of(said.peer)} attached it with {ifname} {shown} ({said.body.why})"
-            steps.append(Step(text, said.body.at_ms, said.cited))
-            found.update(dict.fromkeys(filter(None, map(_address, said.body.addresses))))
+            hosts[evidence.of(fact.peer)] = None
+            shown = " ".join(fact.body.addresses)
+            text = f"{evidence.of(fact.peer)} attached it with {ifname} {shown} ({fact.body.why})"
+            steps.append(Step(text, fact.body.at_ms, fact.cited))
+            addresses.update(dict.fromkeys(filter(None, map(_address, fact.body.addresses))))
     for pod in evidence.live(WorkloadRecord):
         if read_workload_key(pod.key) == ident:
             labels = f", with {', '.join(pod.body.labels)}" if pod.body.labels else ""
             steps.append(Step(f"{title_of(pod.body)} runs in it{labels}", pod.body.at_ms, pod.cited))
-    for given in evidence.live(AddressRecord):
-        if read_address_key(given.key)[0] == ident:
-            hosts[evidence.of(given.peer)] = None
-            found[Address(given.body.address)] = None
+    for lease in evidence.live(AddressRecord):
+        if read_address_key(lease.key)[0] == ident:
+            hosts[evidence.of(lease.peer)] = None
+            addresses[Address(lease.body.address)] = None
     is_here = bool(hosts)
     for one in () if is_here else evidence.deletions(lambda key: _ident_in(key) == ident):
         steps.append(Step(f"{evidence.of(one.origin.peer)} removed {_shown(one.fact.key)}", one.at_ms))
-    for address in tuple(found)[:ADDRESSES_MAX]:
+    for address in tuple(addresses)[:ADDRESSES_MAX]:
         headline, chain = address_steps(evidence, address)
         steps += [Step(headline), *(step.one_level_deeper() for step in chain)]
     place = f"is on {', '.join(hosts)}" if is_here else "is no longer on the network"
@@ -220,7 +220,7 @@ def _ident_in(key: str) -> str:
 
 def _unknown(what: str, evidence: Evidence) -> Explanation:
     shown = what[:QUESTION_SIZE_MAX]
-    peers = {said.body.nickname or said.peer: None for said in evidence.live(PeerRecord)}
+    peers = {fact.body.nickname or fact.peer: None for fact in evidence.live(PeerRecord)}
     searched: tuple[tuple[str, Callable[[], tuple[str, ...]]], ...] = (
         ("peer", lambda: tuple(peers)),
         ("container", lambda: _idents(evidence)),

@@ -28,7 +28,7 @@ def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...
         *_route(evidence, peer),
         *_removed(evidence, peer),
         *_fenced(evidence, peer),
-        *_lives(evidence, peer),
+        *_incarnations(evidence, peer),
         *_links(evidence, peer),
         *_owned(evidence, peer),
     )
@@ -45,11 +45,11 @@ def _route(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
 
 
 def _removed(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
-    for said in evidence.live(RetiredRecord):
-        if said.key == retired_key(peer):
-            missing = ", ".join(map(evidence.of, said.body.missing))
+    for fact in evidence.live(RetiredRecord):
+        if fact.key == retired_key(peer):
+            missing = ", ".join(map(evidence.of, fact.body.missing))
             how = f" with --force, without a response from {missing}" if missing else ""
-            yield Step(f"{evidence.of(said.peer)} removed it (rmpeer){how}", said.body.at_ms, said.cited)
+            yield Step(f"{evidence.of(fact.peer)} removed it (rmpeer){how}", fact.body.at_ms, fact.cited)
             if peer in evidence.dead:
                 yield Step("it has published nothing since, so it is considered dead", depth=1)
             else:
@@ -57,9 +57,9 @@ def _removed(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
 
 
 def _fenced(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
-    for said in evidence.live(TakeoverRecord):
-        if peer in said.body.targets:
-            yield Step(f"{evidence.of(said.peer)} is removing it", said.body.since_ms, said.cited)
+    for fact in evidence.live(TakeoverRecord):
+        if peer in fact.body.targets:
+            yield Step(f"{evidence.of(fact.peer)} is removing it", fact.body.since_ms, fact.cited)
     for fence in evidence.live(FenceRecord):
         if fence.key == fence_key(peer):
             taker = evidence.of(fence.body.taker)
@@ -67,39 +67,39 @@ def _fenced(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
             yield Step(text, fence.heard_ms, fence.cited)
 
 
-def _lives(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
+def _incarnations(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     first: dict[Origin, Step] = {}
     for one in evidence.history():
         if one.origin.peer == peer and one.fact.key == peer_key() and one.origin not in first:
             when = "already known when this host's history began" if one.is_older else "first seen by this host"
             text = f"incarnation {one.origin.incarnation} was {when}"
             first[one.origin] = Step(text, one.at_ms, cited(one.origin, one.fact.seq))
-    for said in evidence.standing(PeerRecord):
-        if said.peer == peer and said.origin not in first:
-            first[said.origin] = Step(f"incarnation {said.origin.incarnation} is known", 0, said.cited)
+    for fact in evidence.standing(PeerRecord):
+        if fact.peer == peer and fact.origin not in first:
+            first[fact.origin] = Step(f"incarnation {fact.origin.incarnation} is known", 0, fact.cited)
     for origin in sorted(first, reverse=True):
         yield first[origin]
-    for said in evidence.live(PeerRecord):
-        if said.peer == peer:
-            yield Step(f"it runs version {said.body.version} and listens on port {said.body.port}", depth=1)
-            if said.body.adopts:
-                yield Step(f"it has adopted the facts of its incarnations up to {said.body.adopts}", 0, said.cited, 1)
+    for fact in evidence.live(PeerRecord):
+        if fact.peer == peer:
+            yield Step(f"it runs version {fact.body.version} and listens on port {fact.body.port}", depth=1)
+            if fact.body.adopts:
+                yield Step(f"it has adopted the facts of its incarnations up to {fact.body.adopts}", 0, fact.cited, 1)
 
 
 def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     graph = evidence.past.topology.graph
     near = dict.fromkeys(graph.neighbours(peer)) if peer in graph.indices else {}
-    found = []
-    for said in evidence.live(LinkRecord):
-        other = read_link_key(said.key)
-        if peer not in (said.peer, other):
+    steps = []
+    for fact in evidence.live(LinkRecord):
+        other = read_link_key(fact.key)
+        if peer not in (fact.peer, other):
             continue
-        far = other if said.peer == peer else said.peer
+        far = other if fact.peer == peer else fact.peer
         state = "is established at both ends" if far in near else "is not established at both ends"
-        where = f"{said.body.address} over {said.body.transport}" if said.body.transport else said.body.address
-        text = f"{evidence.of(said.peer)} has a connection to {evidence.of(other)} at {where}, which {state}"
-        found.append(Step(text, said.heard_ms, said.cited))
-    yield from found[:LINKS_MAX]
+        where = f"{fact.body.address} over {fact.body.transport}" if fact.body.transport else fact.body.address
+        text = f"{evidence.of(fact.peer)} has a connection to {evidence.of(other)} at {where}, which {state}"
+        steps.append(Step(text, fact.heard_ms, fact.cited))
+    yield from steps[:LINKS_MAX]
     for one in evidence.deletions(lambda key: key == link_key(peer)):
         text = f"{evidence.of(one.origin.peer)} lost its connection to it"
         yield Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1)

@@ -16,58 +16,62 @@ EARLIER_MAX = 20
 
 def services(evidence: Evidence) -> tuple[str, ...]:
     """Return the names of all present and removed services."""
-    return tuple(dict.fromkeys(said.body.name for said in evidence.live(ServiceRecord) if _is_real(said)))
+    return tuple(dict.fromkeys(fact.body.name for fact in evidence.live(ServiceRecord) if _is_valid(fact)))
 
 
 def service_steps(evidence: Evidence, name: str) -> tuple[str, tuple[Step, ...]]:
     """Return a headline and the steps that explain a service, even if it was removed."""
-    said = [one for one in evidence.live(ServiceRecord) if _is_real(one) and one.body.name == name]
-    said.sort(key=lambda one: (one.body.revision, one.peer))
-    newest = said[-1]
+    revisions = [one for one in evidence.live(ServiceRecord) if _is_valid(one) and one.body.name == name]
+    revisions.sort(key=lambda one: (one.body.revision, one.peer))
+    newest = revisions[-1]
     record = newest.body
-    heard = evidence.heard(newest, record.at_ms)
+    received = evidence.heard(newest, record.at_ms)
     if record.kind == REMOVED:
-        made = Step(f"{evidence.of(newest.peer)} removed it{heard}", record.at_ms, newest.cited)
-        return f"service {name} was removed", (made, *_earlier(evidence, newest, said))
+        last_change = Step(f"{evidence.of(newest.peer)} removed it{received}", record.at_ms, newest.cited)
+        return f"service {name} was removed", (last_change, *_earlier(evidence, newest, revisions))
     endpoints = tuple(_endpoints(evidence, record))
     hosts = evidence.listed(record.hosts) or "all hosts"
     answering = f"healthy endpoints: {len(endpoints)}"
-    headline = f"service {name}: port {record.port}/{record.protocol} on {hosts} {_leads(record)}; {answering}"
-    made = Step(f"{evidence.of(newest.peer)} defined it (service {record.kind}){heard}", record.at_ms, newest.cited)
-    return headline, (made, *endpoints, *_earlier(evidence, newest, said))
+    headline = (
+        f"service {name}: port {record.port}/{record.protocol} on {hosts} {_forwarding_text(record)}; {answering}"
+    )
+    last_change = Step(
+        f"{evidence.of(newest.peer)} defined it (service {record.kind}){received}", record.at_ms, newest.cited
+    )
+    return headline, (last_change, *endpoints, *_earlier(evidence, newest, revisions))
 
 
-def _is_real(said: ParsedFact[ServiceRecord]) -> bool:
-    return is_sound(said.body) and said.key == service_key(said.body.name)
+def _is_valid(fact: ParsedFact[ServiceRecord]) -> bool:
+    return is_sound(fact.body) and fact.key == service_key(fact.body.name)
 
 
-def _leads(record: ServiceRecord) -> str:
+def _forwarding_text(record: ServiceRecord) -> str:
     former = f" (to {', '.join(record.former)} until one of those is healthy)" if record.former else ""
     return f"forwards to {', '.join(record.targets)}{former}"
 
 
 def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
-    for said in evidence.live(EndpointRecord):
-        body = said.body
+    for fact in evidence.live(EndpointRecord):
+        body = fact.body
         if body.service == record.name and body.target in (*record.targets, *record.former):
             place = f"{address_text(Address(body.address))} port {body.port}"
-            text = f"{evidence.of(said.peer)} reports {place} as a healthy endpoint for {body.target}"
-            yield Step(text, body.at_ms, said.cited, 1)
+            text = f"{evidence.of(fact.peer)} reports {place} as a healthy endpoint for {body.target}"
+            yield Step(text, body.at_ms, fact.cited, 1)
 
 
 def _earlier(
-    evidence: Evidence, newest: ParsedFact[ServiceRecord], said: list[ParsedFact[ServiceRecord]]
+    evidence: Evidence, newest: ParsedFact[ServiceRecord], revisions: list[ParsedFact[ServiceRecord]]
 ) -> Iterator[Step]:
     """Yield earlier forms of the service, newest first. Some may still stand in the stream of a host that has not heard
     of the newest."""
     name = newest.body.name
-    replaced = [one for one in evidence.replaced(ServiceRecord) if one.body.name == name and _is_real(one)]
-    before = {(one.origin, one.seq): one for one in (*replaced, *said) if one is not newest}
+    replaced = [one for one in evidence.replaced(ServiceRecord) if one.body.name == name and _is_valid(one)]
+    before = {(one.origin, one.seq): one for one in (*replaced, *revisions) if one is not newest}
     order = sorted(before.values(), key=lambda one: (one.body.revision, one.peer), reverse=True)
     for one in order[:EARLIER_MAX]:
         record = one.body
         how = "removed it" if record.kind == REMOVED else f"had its port {record.port}/{record.protocol}"
-        where = "" if record.kind == REMOVED else f" {_leads(record).replace('forwards', 'forward', 1)}"
+        where = "" if record.kind == REMOVED else f" {_forwarding_text(record).replace('forwards', 'forward', 1)}"
         yield Step(f"previously, {evidence.of(one.peer)} {how}{where}", record.at_ms, cited(one.origin, one.seq), 1)
     if evidence.history_trouble:
         yield Step(f"previous definitions are unknown: {evidence.history_trouble}", depth=1)
