@@ -1,11 +1,11 @@
-// Containers seen from afar: a bar each, in the colour of its namespace. The bars of a host are kept as one image, because
-// thousands of them in every frame would be slow.
+// Draws containers at low zoom levels, as one bar each in the colour of its namespace. A host's bars are cached as one
+// image, because drawing thousands of them in every frame would be slow.
 
 import { cornerOf } from "./card.mjs";
 
 const SPACES = 7; // colours of namespaces
-const CELL = { width: 40, height: 6 }; // of a container in an image: between what is seen from afar and from near
-const kept = new WeakMap(); // card → image, and what it was made for
+const CELL = { width: 40, height: 6 }; // size of a container in the image, between its sizes at low and high zoom
+const kept = new WeakMap(); // card → cached image and its inputs
 
 export function colourOf(colours, item, namespaces) {
   if (item.is_up === false) return colours.lost;
@@ -29,7 +29,7 @@ export function paintBars(context, { model, colours }, card, face) {
   context.drawImage(image, ...cornerOf(face, card, 0), face.cell.width * card.columns, face.cell.height * card.rows);
 }
 
-// One image serves at every scale: to make it anew while somebody zooms would cost more than it saves.
+// One image is used at every zoom level, because redrawing it while zooming would cost more than it saves.
 function imageOf(card, model, colours) {
   const canvas = new OffscreenCanvas(CELL.width * card.columns, CELL.height * card.rows);
   const context = canvas.getContext("2d");

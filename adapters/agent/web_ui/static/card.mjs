@@ -1,5 +1,5 @@
-// What a host's card looks like at the present scale: the sizes of its title and cells, and what a cell tells. From afar a
-// container is a bar; closer it has a name, then also its address, ports and names.
+// The geometry of a host's card at the current zoom level: the sizes of its title and cells, and what a cell shows.
+// Zoomed out, a container is a bar; zoomed in, it shows its name, then also its address, ports and DNS names.
 
 import { HEAD, PAD } from "./layout.mjs";
 import { called, plain } from "./words.mjs";
@@ -13,7 +13,7 @@ const NAMED_MIN = { width: 44, height: 10 }; // of a cell with text
 export const LINE = 14; // height of a line of text
 export const SIGN = 7; // size of the square before a name
 
-// The places of a card on the screen.
+// The screen geometry of a card.
 export function faceOf(card, view) {
   const [left, top] = view.out(card.x, card.y);
   const width = card.width * view.scale;
@@ -25,7 +25,7 @@ export function faceOf(card, view) {
   const isNamed = cell.width >= NAMED_MIN.width && cell.height >= NAMED_MIN.height;
   const size = cell.height < 11 ? 10 : Math.round(Math.max(11, Math.min(13, 11 * view.scale)));
   const room = cell.width - SIGN - 7;
-  // All names of a card are whole, or none is.
+  // Either all names on a card are abbreviated, or none is.
   return { left, top, width, height, title, pad, cell, isNamed, size, room, isBrief: () => (card.longest() * size) / 11 > room };
 }
 
@@ -35,7 +35,7 @@ export function cornerOf(face, card, index) {
   return [face.left + face.pad + column * face.cell.width, face.top + face.title + row * face.cell.height];
 }
 
-// The number of the cell at a place; -1 if there is none.
+// The index of the cell at a position; -1 if there is none.
 export function cellAt(face, card, x, y) {
   const column = Math.floor((x - face.left - face.pad) / face.cell.width);
   const row = Math.floor((y - face.top - face.title) / face.cell.height);
@@ -55,7 +55,7 @@ export function endsOf({ one, two }, view) {
   });
 }
 
-// What a container tells below its name when there is room, most useful first.
+// The lines below a container's name, if there is room, most useful first.
 export function linesOf(model, key, item) {
   const ports = model.portsOf(key, item);
   const names = model.namesOfContainer(item).map(({ name }) => name.replace(/\.$/, ""));

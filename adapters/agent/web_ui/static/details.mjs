@@ -1,4 +1,4 @@
-// Everything about what is selected; without a selection, about the network.
+// The details panel: shows the selected item, or a summary of the network if nothing is selected.
 
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, bytesPerSecond, called, count, percent, since, transportOf } from "./words.mjs";
@@ -85,7 +85,7 @@ export class Details {
     ];
   }
 
-  // Many hosts are counted by state and version, and their links by transport. Each number leads to a list of these.
+  // Large networks are summarised by host state, version and link transport. Each count links to a filtered list.
   groups() {
     const { model } = this;
     if (model.section("peers").size <= SOME_MAX) return [];
@@ -257,7 +257,7 @@ export class Details {
     ];
   }
 
-  // Containers of a list, each to be selected; of many, the first.
+  // Selectable links to containers; only the first few if there are many.
   some(keys) {
     const first = keys.slice(0, SOME_MAX).map((id) => this.to("containers", id, called(this.model.section("containers").get(id))));
     return lines([...first, keys.length > SOME_MAX ? `and ${keys.length - SOME_MAX} more` : null].filter(Boolean));

@@ -1,4 +1,4 @@
-// Makes elements. Text is always text: what peers say about themselves is never read as HTML.
+// DOM helpers. Strings always become text nodes, so data from peers is never parsed as HTML.
 
 export function element(tag, properties, ...children) {
   const made = document.createElement(tag);
@@ -16,7 +16,7 @@ export function byId(id) {
   return document.getElementById(id);
 }
 
-// Replace what an element holds; whoever had the keyboard's attention in it has it afterwards, if it is still there.
+// Replace an element's children, and restore the keyboard focus if the focused element still exists.
 export function refill(parent, ...children) {
   const focused = parent.contains(document.activeElement) ? document.activeElement.dataset.key : undefined;
   const top = parent.scrollTop;
@@ -31,7 +31,7 @@ export function refill(parent, ...children) {
   }
 }
 
-// Call back once per frame at most, however often it is asked for.
+// Throttle a callback to once per animation frame.
 export function onFrame(work) {
   let asked = false;
   return () => {

@@ -1,8 +1,8 @@
-// What the agent tells: as things are and change, and as they were.
+// The client of the agent's API: the live event stream, and past topology maps.
 
 const AGAIN_MS = 3000;
 
-// Calls back with what comes: `whole`, `change`, `rates`, `state`.
+// Dispatches server-sent events to the callbacks `whole`, `change`, `rates` and `state`.
 export class Feed {
   constructor(callbacks) {
     this.callbacks = callbacks;
@@ -22,7 +22,7 @@ export class Feed {
     });
     source.addEventListener("change", (event) => {
       const told = JSON.parse(event.data);
-      // One that is missing means that we know nothing: begin anew.
+      // After a missed event the state is unknown, so reconnect for a full snapshot.
       if (told.seq !== this.seq + 1) return this.again(0);
       this.seq = told.seq;
       this.callbacks.change(told);
@@ -31,7 +31,7 @@ export class Feed {
     source.addEventListener("rates", (event) => this.callbacks.rates(JSON.parse(event.data)));
     source.addEventListener("error", () => {
       this.callbacks.state("lost", "the agent is not responding");
-      // The browser tries again by itself, unless the agent has said no.
+      // The browser reconnects by itself, unless the agent has rejected the request.
       if (source.readyState === EventSource.CLOSED) this.again(AGAIN_MS);
     });
   }
@@ -42,7 +42,7 @@ export class Feed {
   }
 }
 
-// Asks for pictures of the past, one at a time: while one is awaited, of further wishes only the last counts.
+// Fetches past topology maps, one at a time. While a request is pending, only the latest further one is kept.
 export class Archive {
   constructor(told, failed) {
     this.told = told;
@@ -51,7 +51,7 @@ export class Archive {
     this.isBusy = false;
   }
 
-  // A picture of a time, and what has happened since an earlier one.
+  // Fetch the map at a time, with the changes since an earlier one.
   async ask(atMs, sinceMs) {
     this.wanted = { at_ms: Math.floor(atMs), since_ms: Math.floor(sinceMs) };
     if (this.isBusy) return;

@@ -1,5 +1,4 @@
-// The canvas with the picture: keeps it up to date, and finds what is under the mouse or a finger. It draws only when
-// something has changed.
+// The topology map's canvas: redraws it when something has changed, and hit-tests mouse and touch input.
 
 import { cellAt, endsOf, faceOf } from "./card.mjs";
 import { byId, onFrame } from "./dom.mjs";
@@ -14,7 +13,7 @@ import { TRANSPORTS, bytesPerSecond, called, count, transportOf } from "./words.
 
 const COLOURS = ["ink", "muted", "ground", "surface", "halo", "edge", "me", "container", "lost", "accent", "found"];
 const SPACES = ["space0", "space1", "space2", "space3", "space4", "space5", "space6"];
-const NEAR = 8; // pixels by which a mouse may miss
+const NEAR = 8; // hit tolerance in pixels
 const FAR = 0.1; // scale below which no host has a name; selecting one zooms in
 const REST_MS = 150;
 const CELL_MIN = 6; // height in pixels of a cell that can be hit; below it, the card is
@@ -45,7 +44,7 @@ export class Graph {
     this.readColours();
   }
 
-  // A canvas is sharp if it has exactly the pixels that the screen gives it, which only some browsers tell.
+  // A canvas is sharp only if its size matches the device pixels exactly, which only some browsers report.
   observePixels() {
     const observer = new ResizeObserver(([{ devicePixelContentBoxSize: [size] }]) => {
       this.pixels = size;
@@ -91,7 +90,7 @@ export class Graph {
     this.view.fit(this.layout.bounds());
   }
 
-  // While the picture moves, what is faint is left out, so that it moves smoothly.
+  // While the map is moving, faint elements are omitted to keep the animation smooth.
   move() {
     this.isMoving = true;
     clearTimeout(this.rest);
@@ -117,7 +116,8 @@ export class Graph {
     this.draw();
   }
 
-  // Where a host or container is on the plane; null for the others, which are always in sight or many.
+  // The position of a host or container on the map; null for other items, which are always visible or have no single
+  // one.
   placeOf(thing) {
     const { hosts, containers } = this.layout;
     const host = thing && thing.section === "peers" && hosts.get(thing.key);
@@ -129,7 +129,7 @@ export class Graph {
     return [card.x + ((column + 0.5) * card.width) / card.columns, card.y + ((row + 1.5) * card.height) / (card.room + 1)];
   }
 
-  // What is at a place of the canvas: chips before cards before links.
+  // Hit-test a position on the canvas: chips first, then cards, then links.
   at(x, y, near) {
     for (const { chips } of this.shelf) {
       for (const chip of chips) {
@@ -180,7 +180,7 @@ export class Graph {
 
   scene() {
     const { model, layout, view, shelf, colours, lineColours, selected, found } = this;
-    // What is bright changes with the data and the selection, not with every frame.
+    // The highlighting changes with the data and the selection, not with every frame.
     const now = [model.containersOf, selected, found];
     if (!this.light || now.some((one, index) => one !== this.light.of[index])) {
       const bright = brightOf(model, selected, found);
@@ -199,7 +199,7 @@ export class Graph {
     paint(context, { ...this.scene(), isMoving: this.isMoving });
   }
 
-  // What is seen, as the text of an SVG file.
+  // The visible map as the text of an SVG file.
   svg(title) {
     const { width, height } = this.view;
     return svgOf({ width, height, title, ground: this.colours.ground }, (context) => paint(context, this.scene()));

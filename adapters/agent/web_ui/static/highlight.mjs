@@ -1,4 +1,4 @@
-// What belongs to the selection, and so stays bright while the rest of the picture fades.
+// Computes which items are related to the selection, and so stay highlighted while the rest of the map fades.
 
 // Ids as `section key`; null if everything is bright. `found` are the results of a search, which come first.
 export function brightOf(model, thing, found) {
@@ -54,7 +54,7 @@ function withHosts(model, found) {
   return keys;
 }
 
-// Links that packets from here take to what is selected.
+// The links on the route from this host to the selected item.
 export function wayOf(model, thing) {
   if (!thing || !["peers", "containers"].includes(thing.section)) return [];
   const item = model.section(thing.section).get(thing.key);

@@ -1,4 +1,4 @@
-// The picture by keyboard: from host to host, into a host's containers, and out again.
+// Keyboard navigation of the map: between hosts, into a host's containers, and back out.
 
 const DIRECTIONS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
@@ -41,7 +41,7 @@ function sibling(graph, selected, [dx, dy]) {
   return { section: "containers", key: card.keys[isInside ? next : dx ? index : (next + card.keys.length) % card.keys.length] };
 }
 
-// The host or chip that is nearest in a direction: what is aside counts twice.
+// The nearest host or chip in a direction; the perpendicular distance counts double.
 function nearest(graph, model, selected, [dx, dy]) {
   const places = placesOf(graph);
   const from = selected && places.find(({ thing }) => thing.section === selected.section && thing.key === selected.key);
@@ -58,7 +58,7 @@ function nearest(graph, model, selected, [dx, dy]) {
   return best;
 }
 
-// The middle of all hosts and chips on the screen. A chip that opens a list is none to stay at.
+// The screen centres of all hosts and chips, except chips that open a list.
 function placesOf(graph) {
   const hosts = [...graph.layout.hosts.values()].map((card) => {
     const [x, y] = graph.view.out(card.x + card.width / 2, card.y + card.height / 2);

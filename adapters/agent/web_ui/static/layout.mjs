@@ -1,6 +1,6 @@
-// Where each host is: a card with its containers in rows. Few hosts stand on a ring, so that every link is seen; more
-// stand in rows, in the order of their names. Only the list of hosts, the number of their containers and the shape of the
-// window decide, so that nothing moves when a link comes or goes.
+// Lays out the hosts, each as a card with its containers in rows. A few hosts are placed on a ring, so that every link
+// is visible; more are placed in rows, sorted by name. The layout depends only on the hosts, their container counts and
+// the window's shape, so that nothing moves when a link goes up or down.
 
 import { measure } from "./texts.mjs";
 import { called, inOrder, plain } from "./words.mjs";
@@ -18,7 +18,7 @@ const RING_GAP = 74;
 const RING_LOSS = 0.62; // how much smaller than in rows a ring may be drawn
 const FLATNESSES = [0.4, 0.5, 0.65, 0.8, 1, 1.3, 1.7];
 const MOVE_MS = 350;
-const SHAPE_CHANGE = 1.2; // of a window, that is worth moving everything
+const SHAPE_CHANGE = 1.2; // the change in a window's aspect ratio that triggers a new layout
 
 export class Layout {
   constructor(moved) {
@@ -31,7 +31,7 @@ export class Layout {
     this.isCalm = matchMedia("(prefers-reduced-motion: reduce)");
   }
 
-  // Take in what has changed. `width` and `height` are those of the window.
+  // Update the layout. `width` and `height` are those of the window.
   update(model, width, height) {
     const cards = cardsOf(model);
     const shape = cards.map((card) => `${card.key} ${card.columns} ${card.rows}`).join("\n");
@@ -50,7 +50,7 @@ export class Layout {
     this.go(cards, placesOf(cards, aspect), !before.size || this.isCalm.matches);
   }
 
-  // Move the cards to their places, at once or so that the eye can follow.
+  // Move the cards to their positions, immediately or with an animation.
   go(cards, places, isAtOnce) {
     const begin = performance.now();
     this.begin = begin;
@@ -80,8 +80,8 @@ export class Layout {
   }
 }
 
-// One card for each host, in the order of their names. Cards have the same width; where many more containers are than
-// elsewhere, that of two or more.
+// One card per host, sorted by name. Cards have the same width, except that a host with far more containers than the
+// others spans two or more columns.
 function cardsOf(model) {
   const peers = [...model.section("peers")].sort(([one], [other]) => inOrder(model.label(one), model.label(other)) || inOrder(one, other));
   const numbers = peers.map(([key]) => (model.containersOf.get(key) || []).length).sort((one, other) => one - other);
@@ -124,7 +124,7 @@ function widthOf(card, gap) {
   return card.columns * CELL.width + 2 * PAD * card.span + (card.span - 1) * gap;
 }
 
-// The places of all cards with which the picture can be drawn largest in a window of some shape.
+// The card positions that allow the largest scale in a window of the given aspect ratio.
 function placesOf(cards, aspect) {
   if (!cards.length) return [];
   const rows = inRows(cards, aspect);

@@ -1,4 +1,5 @@
-// The same as text: tables that can be sorted and filtered, for the eye, a screen reader and the keyboard.
+// The list view: sortable, filterable tables with the same data as the map, accessible to screen readers and the
+// keyboard.
 
 import { element, refill } from "./dom.mjs";
 import { TRANSPORTS, bytesPerSecond, called, clock, inOrder, percent, transportOf } from "./words.mjs";
@@ -8,7 +9,7 @@ const NAMES_MAX = 12; // in a cell
 const LONG = 20; // characters, from which a word of a cell may be broken
 const yesNo = (value) => (value === null || value === undefined ? "" : value ? "yes" : "no");
 
-// The containers of a list of `peer\tcontainer`, or how many they are; without a list, the policy keeps nobody away.
+// The containers in a list of `peer\tcontainer`, or their number. Without a list, the policy restricts nothing.
 const among = (list, model) => {
   if (list === null) return "any";
   const names = model.containersIn(list).map((key) => called(model.section("containers").get(key)));
@@ -148,14 +149,14 @@ export class Lists {
     if (column >= 0) this.sorted = { column, isDown };
   }
 
-  // What is shown, for the address of the page.
+  // The current view, for the URL.
   words() {
     const [section, , columns] = LISTS[this.shown];
     const { column, isDown } = this.sorted;
     return [["list", section], ...(column === null ? [] : [["sort", `${isDown ? "-" : ""}${columns[column][0].toLowerCase()}`]])];
   }
 
-  // Words that a row must have, all of them; `host:ann` looks only into the column whose title begins with `host`.
+  // Filter rows by words, all of which must match. `host:ann` searches only the column whose title begins with `host`.
   find(text) {
     this.wanted = text.toLowerCase().split(/\s+/).filter(Boolean);
     this.update();
@@ -165,7 +166,7 @@ export class Lists {
     return this.wanted.every((word) => {
       const [title, rest] = word.split(/:(.*)/s);
       const column = rest ? columns.findIndex(([name]) => name.toLowerCase().startsWith(title)) : -1;
-      // Of a long identity only the key has all.
+      // Only the key contains the full form of a long ID.
       return column < 0 ? [key, ...cells].some((cell) => cell.toLowerCase().includes(word)) : cells[column].toLowerCase().includes(rest);
     });
   }
@@ -199,7 +200,7 @@ export class Lists {
 
   sort(rows, section, columns) {
     const { column, isDown } = this.sorted;
-    // The agent sends ranges in their order, which that of their texts is not.
+    // The agent sends ranges in numeric order, which differs from their order as text.
     if (column === null && section === "ranges") return;
     const at = column || 0;
     const rank = columns[at][2];
@@ -209,7 +210,7 @@ export class Lists {
     rows.sort((one, other) => !one[1][at] - !other[1][at] || (isDown ? order(other, one) : order(one, other)));
   }
 
-  // The title of a column; its button sorts by it, and at the second time the other way round.
+  // A column header. Its button sorts by the column, and reverses the order on a second click.
   head(name, index) {
     const isSorted = this.sorted.column === index;
     const sort = () => {

@@ -1,4 +1,4 @@
-// Puts the parts together: what is told goes into the model, and from there to whoever shows it.
+// The web UI's entry point: feeds the agent's events into the model, and connects the model to the views.
 
 import { Details, swatch } from "./details.mjs";
 import { byId, element, onFrame, refill } from "./dom.mjs";
@@ -16,7 +16,7 @@ import { TRANSPORTS, clock, count, timeOfDay, transportOf } from "./words.mjs";
 const EVENTS_MAX = 300;
 const THEMES = ["system", "light", "dark"];
 
-const live = new Model(); // as told last; shown unless the slider stands elsewhere
+const live = new Model(); // the latest state; shown unless the time slider is in the past
 const model = new Model(); // what is shown
 const state = { selected: null, isPast: false, then: null, matches: [], events: [] };
 
@@ -37,7 +37,7 @@ const time = new Time((ms, sinceMs) => {
   showAddress();
 });
 
-// Everything that is not the picture itself: at most once a frame.
+// Update everything except the map itself, at most once per frame.
 const showRest = onFrame(() => {
   showHead();
   details.show(state.selected);
@@ -66,7 +66,7 @@ function said(thing, item) {
   return `${model.label(thing.key)}, host, ${reached}, ${count(containers, "container", "containers")}`;
 }
 
-// The address of the page: it leads back here, and shows others the same.
+// Keep the URL in sync, so that it can be bookmarked and shared.
 
 const wanted = { words: place.read(), isSelected: false, isPast: false };
 
@@ -79,7 +79,7 @@ function showAddress() {
   place.write(pairs);
 }
 
-// Once a picture is there: show what the address names.
+// Once the first map has arrived, select the item that the URL refers to.
 function follow() {
   const { words } = wanted;
   wanted.isSelected = true;
@@ -94,7 +94,7 @@ async function travel() {
   wanted.words = place.read();
   wanted.isSelected = false;
   const atMs = Date.parse(wanted.words.get("at") || "");
-  // What the address names may exist only at its time, so it is looked for in the picture of that time.
+  // The item may have existed only at the URL's time, so it is looked up in the map of that time.
   wanted.isPast = Number.isFinite(atMs);
   if (wanted.isPast) wanted.isPast = await time.travel(atMs);
   else if (time.atMs !== null) time.live();
@@ -103,7 +103,7 @@ async function travel() {
 
 addEventListener("hashchange", travel);
 
-// What is told.
+// Events from the agent.
 
 new Feed({
   state: (name, text) => {
@@ -158,7 +158,7 @@ function showPast(found) {
   time.say(notes.join(" "));
 }
 
-// What is shown besides.
+// Secondary views.
 
 function showHead() {
   const { host } = model;
@@ -207,7 +207,7 @@ const showEvents = onFrame(() => {
   );
 });
 
-// What people do.
+// User input.
 
 function showView(name) {
   for (const view of ["graph", "lists"]) {
@@ -260,7 +260,7 @@ byId("fit").addEventListener("click", () => graph.fit());
 byId("save").addEventListener("click", save);
 listen(graph, model, state, choose);
 
-// What is seen becomes a file of the browser's downloads; nothing is sent anywhere.
+// Download the visible map as a file. Nothing is sent to a server.
 function save() {
   const host = model.label(model.host.peer) || "weave";
   const title = `Network topology as seen from ${host} at ${clock(model.atMs)} UTC`;
@@ -273,7 +273,7 @@ function kept(name) {
   try {
     return localStorage.getItem(name);
   } catch {
-    return null; // a browser that keeps nothing: the choice lasts as long as the page
+    return null; // storage is unavailable, so the choice lasts only until the page is closed
   }
 }
 

@@ -1,4 +1,5 @@
-// The picture as the agent sent it last, and what follows from it. Fields of items: see core/views/topology_map/draw.py.
+// The latest topology map from the agent, and indexes derived from it. For the items' fields, see
+// core/views/topology_map/draw.py.
 
 import { called, inOrder } from "./words.mjs";
 
@@ -40,7 +41,7 @@ export class Model {
     return this.section("host").get("me") || {};
   }
 
-  // What belongs to whom, made anew with every change: some milliseconds for a thousand containers.
+  // Rebuild the indexes after every change; this takes a few milliseconds for a thousand containers.
   index() {
     const containers = this.section("containers");
     const exposed = this.section("exposed");
@@ -68,7 +69,7 @@ export class Model {
     }
   }
 
-  // The ports of a container that a service leads to, then others that have a name.
+  // A container's ports: those that a service forwards to, then other named ones.
   portsOf(key, item) {
     const served = this.served.get(key) || [];
     const numberOf = (text) => text.split(" ")[0];
@@ -96,7 +97,7 @@ export class Model {
     return (list || []).flatMap((id) => (this.byId.get(id) || []).slice(0, 1));
   }
 
-  // The hosts that a packet from here to a peer passes, both ends included; null if there is no way.
+  // The hosts on the route from this host to a peer, including both ends; null if there is no route.
   wayTo(peer) {
     const me = this.host.peer;
     const target = this.section("peers").get(peer);
@@ -108,7 +109,7 @@ export class Model {
       for (const key of this.linksOf.get(queue[at]) || []) {
         const link = this.section("links").get(key);
         const next = link.one === queue[at] ? link.two : link.one;
-        // We know our own next hop; beyond it, any shortest way is as good a guess.
+        // Only our own next hop is known; beyond it, any shortest path is an equally good guess.
         if (link.state !== "established" || before.has(next) || (at === 0 && first && next !== first)) continue;
         before.set(next, queue[at]);
         queue.push(next);
@@ -120,7 +121,7 @@ export class Model {
     return way;
   }
 
-  // Ids of hosts, containers and services that have to do with all words of a text.
+  // The IDs of the hosts, containers and services that match all words of a search.
   find(text) {
     const wanted = text.toLowerCase().split(/\s+/).filter(Boolean);
     const found = new Set();
@@ -143,7 +144,7 @@ function idOf(item) {
   return `${item.peer}\t${item.container}`;
 }
 
-// Namespaces by name, if there is more than that of everybody.
+// The namespaces by name, if there are any besides the default one.
 function namespacesOf(containers) {
   const members = group(containers, (item) => item.namespace || "");
   members.delete("");

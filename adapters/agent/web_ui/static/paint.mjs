@@ -1,6 +1,6 @@
-// Draws the picture: on the page's canvas, or as SVG (`svg.mjs`). All places are pixels of the window.
+// Draws the topology map on the canvas, or as SVG (`svg.mjs`). All coordinates are window pixels.
 //
-// Links are drawn first, and cards cover them, so no link crosses a name. What fades is drawn below what stays bright.
+// Links are drawn first and cards on top, so no link crosses a name. Faded items are drawn below highlighted ones.
 
 import { colourOf, paintBar, paintBars, spaceColour } from "./bars.mjs";
 import { LINE, SIGN, cornerOf, endsOf, faceOf, linesOf } from "./card.mjs";
@@ -54,7 +54,7 @@ function isCrowdedWith(layout) {
   return layout.links.length > CROWDED * layout.hosts.size;
 }
 
-// All links of one look are one path: a stroke for each would cost a frame.
+// All links of one style form one path, because a stroke for each would be too slow.
 function paintLinks({ context, model, layout, view, lineColours, selected, bright, isMoving }, links, opacity) {
   const isCrowded = (!bright || opacity < 1) && isCrowdedWith(layout);
   const looks = new Map();
@@ -133,7 +133,7 @@ function paintCards(part, cards, opacity) {
     const { left, top, width, height, title } = faces.get(card);
     const { is_me: isMe, is_reachable: isReachable } = card.item;
     const isFound = found.has(`peers ${card.key}`);
-    // From afar nobody sees round corners, which are slow to draw.
+    // Rounded corners are slow to draw, and invisible at low zoom levels.
     const corner = width < ROUND_MIN ? 0 : Math.min(7, height / 4);
     const isWhole = !card.rows || height <= title + 1;
     context.globalAlpha = 1;
@@ -256,7 +256,7 @@ function paintNamed({ context, model, colours, guarded }, { cell, size, room, is
   });
 }
 
-// On the visible middle of a link: a padlock if it is encrypted, and how much goes over it. Never on a card.
+// Draw a padlock, if the link is encrypted, and its throughput at its visible midpoint, never on top of a card.
 function paintBadges({ context, model, layout, view, faces, colours, bright, isBright }) {
   const hasLocks = bright || !isCrowdedWith(layout);
   const told = layout.links.filter(({ key, link }) => (model.rates[key] || (hasLocks && link.encrypted)) && isBright("links", key));

@@ -1,11 +1,11 @@
-// The address of the page names what is selected and when, so that a link shows the same to others:
-// `#container=web&host=ann&at=2026-12-23T18:30:00Z`. The part after `#` never leaves the browser.
+// Encodes the selection and the time in the URL fragment, so that a link reproduces the view:
+// `#container=web&host=ann&at=2026-12-23T18:30:00Z`. The fragment is never sent to the server.
 
 import { called } from "./words.mjs";
 
 const SECTIONS = { peers: "host", containers: "container", links: "link", services: "service", policies: "policy", namespaces: "namespace", ranges: "range" };
 
-// What is selected, as pairs of name and text. People read names; ids are used only where a name is not enough.
+// The selection as key-value pairs. Names are preferred; IDs are used only where a name is ambiguous.
 export function wordsOf(model, thing) {
   const item = thing && model.section(thing.section).get(thing.key);
   if (!item || !(thing.section in SECTIONS)) return [];
@@ -17,7 +17,7 @@ export function wordsOf(model, thing) {
   return [[word, isAlone ? called(item) : item.container], ["host", hostWord(model, item.peer)]];
 }
 
-// The thing that an address names; null if there is none.
+// The item that a URL refers to; null if there is none.
 export function thingOf(model, words) {
   const host = words.get("host") ? hostOf(model, words.get("host")) : null;
   if (words.has("container")) {
@@ -50,7 +50,7 @@ export function read() {
   return new URLSearchParams(location.hash.slice(1));
 }
 
-// Put it into the address, in place of what was there: a step back leads to the page before, not through every click.
+// Replace the current history entry, so that Back leads to the previous page rather than through every click.
 export function write(pairs) {
   const text = new URLSearchParams(pairs).toString();
   if (text !== location.hash.slice(1)) history.replaceState(null, "", text ? `#${text}` : location.pathname);

@@ -1,4 +1,4 @@
-// Who owns which addresses, as a strip for each address family.
+// Shows the ownership of the IP range, as one bar for each address family.
 
 import { element, refill } from "./dom.mjs";
 

@@ -1,5 +1,6 @@
-// Loads the page again if a part of it did not arrive: a browser drops its requests when the network of its machine changes,
-// as it does whenever a container starts there. An ordinary script, so that it listens before the modules are asked for.
+// Reloads the page if a module failed to load. A browser aborts its requests when its machine's network changes, which
+// happens whenever a container starts there. This is a classic script, so that it listens before the modules are
+// requested.
 
 const WAIT_MS = 1000;
 

@@ -1,5 +1,5 @@
-// The rows above the hosts: namespaces, services and policies, each a chip that can be selected. They stay in place and
-// keep their size while the picture below moves. What does not fit is counted in a last chip, which opens the list.
+// The rows of selectable chips above the hosts: namespaces, services and policies. They keep their position and size
+// while the map moves. Chips that do not fit are counted in a last chip, which opens the list.
 
 import { inOrder } from "./words.mjs";
 

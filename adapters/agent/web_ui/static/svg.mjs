@@ -1,4 +1,4 @@
-// Writes a drawing as SVG: it has those methods of a canvas that `paint.mjs` uses. Names become text nodes, never markup.
+// An SVG backend that implements the canvas methods that `paint.mjs` uses. Names become text nodes, never markup.
 
 const NAMESPACE = "http://www.w3.org/2000/svg";
 

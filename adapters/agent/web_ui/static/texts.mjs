@@ -1,7 +1,7 @@
-// How wide texts are, and what of them fits. Widths are kept: to measure is slow, and a frame may have a thousand texts.
+// Measures and truncates text. Widths are cached, because measuring is slow and a frame may have a thousand labels.
 
 const KEPT_MAX = 20000;
-const SIGNS_MIN = 3; // of a text that is cut; fewer would tell nothing
+const SIGNS_MIN = 3; // the fewest characters worth showing of a truncated text
 const context = document.createElement("canvas").getContext("2d");
 const widths = new Map(); // font → text → pixels
 let kept = 0;

@@ -1,4 +1,4 @@
-// The slider over the history: where it stands, what changed when, and the way back to now.
+// The history slider: its position, the histogram of changes, and the return to the live view.
 
 import { byId } from "./dom.mjs";
 import { json } from "./feed.mjs";
@@ -23,7 +23,7 @@ export class Time {
       if (this.past && ms >= Number(this.slider.max)) this.live();
       else this.go(ms);
     });
-    // Who takes hold of it wants to go to what was just seen, too.
+    // Refresh the history when the slider is grabbed, so that it includes the latest changes.
     for (const name of ["pointerdown", "focus"]) this.slider.addEventListener(name, () => this.atMs === null && this.renew());
     byId("time").addEventListener("submit", (event) => event.preventDefault());
     byId("live").addEventListener("click", () => this.live());
@@ -63,7 +63,7 @@ export class Time {
     this.moved(ms, begin + Math.floor(Math.max(0, ms - begin - 1) / width) * width);
   }
 
-  // Go to a time that an address names, or the nearest that the history has; return whether there is a history.
+  // Go to the time in a URL, or the nearest one in the history; return whether there is a history.
   async travel(ms) {
     await this.renew();
     if (this.past) this.go(Math.min(this.past.end_ms, Math.max(this.past.begin_ms, ms)));
@@ -81,7 +81,7 @@ export class Time {
     this.returned();
   }
 
-  // To the end of the nearest part of the time in which something changed.
+  // Jump to the end of the nearest interval in which something changed.
   async step(direction) {
     if (direction < 0 && this.atMs === null) await this.renew();
     if (!this.past) return;
@@ -98,7 +98,7 @@ export class Time {
     byId("when").textContent = text;
   }
 
-  // Heights by the logarithm: one change among thousands is seen, too.
+  // A logarithmic scale keeps a single change visible next to thousands.
   paint() {
     const { canvas } = this;
     const ratio = window.devicePixelRatio || 1;

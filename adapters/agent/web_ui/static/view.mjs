@@ -1,4 +1,4 @@
-// What part of the plane is seen, moved by mouse, fingers and keys.
+// The viewport: pans and zooms the map with the mouse, touch and keys.
 
 const SCALE_MIN = 0.01;
 const SCALE_MAX = 5;
@@ -17,7 +17,7 @@ export class View {
     this.width = 1;
     this.height = 1;
     this.top = 0; // height of what covers the upper edge
-    this.isFitted = true; // follows the layout until somebody moves it
+    this.isFitted = true; // follows the layout until the user pans or zooms
     const fingers = new Map();
     let moved = 0;
     const place = (event) => [event.offsetX, event.offsetY];

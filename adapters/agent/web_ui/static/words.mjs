@@ -1,4 +1,4 @@
-// How things are called and written. Nothing here knows the document.
+// Display names and formatting. Nothing here uses the DOM.
 
 // By transport: what it is called, and how it is drawn. Told apart by dashes as well as by colour.
 // Colours are variables of style.css, after Okabe and Ito: distinct to people who are colour-blind.
@@ -22,7 +22,7 @@ export function duration(ms) {
   return `${Math.floor(seconds / 86400)} days`;
 }
 
-// Times are UTC, as everything is that weave prints.
+// Times are in UTC, like all times that weave prints.
 export function clock(ms) {
   const moment = new Date(Number(ms));
   return Number.isFinite(moment.getTime()) ? moment.toISOString().slice(0, 19).replace("T", " ") : String(ms);
@@ -56,17 +56,18 @@ export function percent(fraction) {
   return `${value < 10 ? value.toFixed(1) : Math.round(value)}%`;
 }
 
-// What people call a container; one without a name goes by its address. Never a hash: nobody knows a container by that.
+// A container's display name, or its address if it has none. A hash is never used, because users would not recognise
+// it.
 export function called(item) {
   return item.name || (item.addresses[0] || "").split("/")[0] || "container";
 }
 
-// The same without the signs that Kubernetes and Swarm add to tell copies apart.
+// The display name without the suffix that Kubernetes and Swarm add to replicas.
 export function plain(item) {
   return called(item).replace(MADE_UP, "$1");
 }
 
-// The same where there is little room: also without the Compose project, which is the namespace that the colour tells.
+// The short display name, also without the Compose project, which the namespace's colour already shows.
 export function brief(item) {
   const name = plain(item);
   const project = item.namespace || "";
@@ -77,5 +78,5 @@ export function brief(item) {
 // `web-5d78c9869d-x2x9k`, `web-x2x9k` and `web.1.` with 25 signs. Kubernetes uses no vowels.
 const MADE_UP = /^(.{3,}?)(?:(?:-[bcdfghjklmnpqrstvwxz2456789]{6,10})?-[bcdfghjklmnpqrstvwxz2456789]{5}|\.[0-9a-z]{25})$/;
 
-// Names with numbers in them in the order that people expect.
+// Natural sort order, for names that contain numbers.
 export const inOrder = new Intl.Collator("en", { numeric: true }).compare;
