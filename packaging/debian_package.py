@@ -1,8 +1,8 @@
-"""`make deb`: a Debian package of this project with all Python packages that it needs, for the distribution's Python.
+"""`make deb`: builds a Debian package with all Python dependencies, for the distribution's Python.
 
-It is a virtual environment in /usr/lib/weavenet whose interpreter is /usr/bin/python3. One folder of packages serves
-every version of Python in `PYTHONS`: a compiled module has the version in its file's name, and all else is the same.
-The versions of the packages are those of this environment, so the package has what the tests have run with.
+The package is a virtual environment in /usr/lib/weavenet whose interpreter is /usr/bin/python3. One site-packages
+directory serves every version in `PYTHONS`, because extension modules have the version in their file names, and all
+other files are identical. Dependencies are pinned to the versions in this environment, with which the tests ran.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ import image
 import rootfs
 
 PYTHONS = ("3.11", "3.12", "3.13", "3.14")
-"""Of Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 25.04, and Ubuntu 26.04."""
+"""The versions in Debian 12, Ubuntu 24.04, Debian 13 and Ubuntu 25.04, and Ubuntu 26.04."""
 LIBC = ("manylinux_2_28", "manylinux_2_17", "manylinux2014", "manylinux_2_5", "manylinux1")
-"""The newest C library that a compiled module may ask for is 2.28; Debian 12 has 2.36."""
+"""Extension modules may require at most glibc 2.28; Debian 12 has 2.36."""
 HOME = "usr/lib/weavenet"
 SITE = f"{HOME}/lib/python3/site-packages"
 SCRIPTS = ("postinst", "prerm", "postrm")
@@ -34,7 +34,7 @@ COMPLETION = {
 }
 WEAVE = f"#!/{HOME}/bin/python3 -P\nimport sys\nfrom adapters.command.cli import main\nsys.exit(main())\n"
 UNWANTED = re.compile(r"__pycache__|\.(pyi|pyx|pxd|c|h)$|\.dist-info/(RECORD|WHEEL)$")
-"""In wheels: what only compilers and installers read."""
+"""Files in wheels that only compilers and installers read."""
 CONTROL = """\
 Package: weavenet
 Version: {version}
@@ -53,28 +53,28 @@ Description: containers on many hosts, joined into one virtual Ethernet switch
 
 
 def main() -> int:
-    """Make the package; print where it is."""
+    """Build the package, and print its path."""
     file = build(image.BUILD)
     print(f"deb: {file.relative_to(rootfs.ROOT)}, {file.stat().st_size >> 20} MiB")
     print(f"deb: install it with 'apt install ./{file.relative_to(rootfs.ROOT)}'")
     return 0
 
 
-def build(folder: Path) -> Path:
-    """Make the package in a folder, and return it. Raises: CalledProcessError, OSError."""
+def build(directory: Path) -> Path:
+    """Build the package in a directory, and return its path. Raises: CalledProcessError, OSError."""
     if sys.version_info[:2] != rootfs.PYTHON:
         sys.exit(f"deb: requires Debian 12's Python 3.11, but this is {sys.version.split()[0]}")
     tree = image.BUILD / "deb"
     shutil.rmtree(tree, ignore_errors=True)
     fill(tree, image.BUILD / "wheels")
-    _say("packing")
-    file = pack(tree, image.project_version(), folder)
+    _progress("packing")
+    file = pack(tree, image.project_version(), directory)
     shutil.rmtree(tree)
     return file
 
 
 def fill(tree: Path, wheels: Path) -> None:
-    """Put all files of the package into a folder; `wheels` keeps downloads. Raises: CalledProcessError, OSError."""
+    """Stage the package's files in `tree`; `wheels` caches downloads. Raises: CalledProcessError, OSError."""
     site = tree / SITE
     site.mkdir(parents=True)
     used = set()
@@ -94,11 +94,11 @@ def fill(tree: Path, wheels: Path) -> None:
     (tree / HOME / "bin/python3").symlink_to("/usr/bin/python3")
     (tree / "usr/bin").mkdir()
     (tree / "usr/bin/weave").symlink_to(f"/{HOME}/bin/weave")
-    _add_surroundings(tree)
+    _add_system_files(tree)
 
 
-def pack(tree: Path, version: str, folder: Path, *, level: int = 10) -> Path:
-    """Write the package of a folder's files, compressed at a level of zstd; return it. Raises: CalledProcessError."""
+def pack(tree: Path, version: str, directory: Path, *, level: int = 10) -> Path:
+    """Pack a staged tree at a zstd compression level; return the package's path. Raises: CalledProcessError."""
     architecture = image.ARCHITECTURES[platform.machine()]
     size = sum(path.lstat().st_size for path in tree.rglob("*") if path.is_file()) >> 10
     newest = int(PYTHONS[-1].partition(".")[2])
@@ -107,41 +107,41 @@ def pack(tree: Path, version: str, folder: Path, *, level: int = 10) -> Path:
     _write(tree / "DEBIAN/conffiles", "/etc/default/weave\n")
     for name in SCRIPTS:
         copy(Path(__file__).parent / "debian" / name, tree / "DEBIAN" / name, mode=0o755)
-    file = folder / f"weavenet_{version}_{architecture}.deb"
+    file = directory / f"weavenet_{version}_{architecture}.deb"
     # With xz it would be a sixth smaller, and take ten times as long.
     command = ("dpkg-deb", "--root-owner-group", "-Zzstd", f"-z{level}", "--build", tree, file)
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return file
 
 
-def _wheels(python: str, folder: Path) -> list[Path]:
-    """Return the wheels for a version of Python; what the folder lacks is downloaded into it."""
+def _wheels(python: str, directory: Path) -> list[Path]:
+    """Return the wheels for a Python version, downloading those that are not cached."""
     wanted = rootfs.python_versions()
-    found = {name: _wheel(folder, name, version, python) for name, version in wanted.items()}
-    missing = [f"{name}=={wanted[name]}" for name, wheel in found.items() if wheel is None]
+    wheels = {name: _wheel(directory, name, version, python) for name, version in wanted.items()}
+    missing = [f"{name}=={wanted[name]}" for name, wheel in wheels.items() if wheel is None]
     if missing:
-        _say(f"downloading {len(missing)} packages for Python {python}")
+        _progress(f"downloading {len(missing)} packages for Python {python}")
         platforms = [f"--platform={libc}_{platform.machine()}" for libc in LIBC]
         options = ("--quiet", "--no-deps", "--only-binary=:all:", "--implementation=cp", f"--python-version={python}")
         pip = (sys.executable, "-m", "pip", "download", "--disable-pip-version-check")
-        subprocess.run((*pip, *options, *platforms, f"--dest={folder}", *missing), check=True)
-        found = {name: _wheel(folder, name, version, python) for name, version in wanted.items()}
-    assert None not in found.values(), f"pip has downloaded all that it was asked for: {found}"
-    return [wheel for wheel in found.values() if wheel is not None]
+        subprocess.run((*pip, *options, *platforms, f"--dest={directory}", *missing), check=True)
+        wheels = {name: _wheel(directory, name, version, python) for name, version in wanted.items()}
+    assert None not in wheels.values(), f"pip has downloaded all that it was asked for: {wheels}"
+    return [wheel for wheel in wheels.values() if wheel is not None]
 
 
-def _wheel(folder: Path, name: str, version: str, python: str) -> Path | None:
-    """Return a package's wheel that a version of Python takes, if the folder has it."""
+def _wheel(directory: Path, name: str, version: str, python: str) -> Path | None:
+    """Return a package's cached wheel for a Python version, if there is one."""
     start = re.sub("[-_.]+", "_", name).lower()
     own = f"cp{python.replace('.', '')}"
     for kind in ("none-any", "abi3-*", f"{own}-*"):
-        for wheel in folder.glob(f"{start}-{version}-*-{kind}.whl"):
+        for wheel in directory.glob(f"{start}-{version}-*-{kind}.whl"):
             return wheel
     return None
 
 
 def _unpack(wheel: Path, site: Path) -> None:
-    """Add a wheel's files; those that another version of Python has brought must be the same."""
+    """Unpack a wheel. Files that the wheel for another Python version has added must be identical."""
     with zipfile.ZipFile(wheel) as files:
         for member in files.infolist():
             if member.is_dir() or UNWANTED.search(member.filename):
@@ -153,7 +153,7 @@ def _unpack(wheel: Path, site: Path) -> None:
 
 
 def _check_versions(site: Path) -> None:
-    """See that each compiled module is there for every version of Python."""
+    """Check that each extension module exists for every Python version."""
     tags = [f".cpython-{version.replace('.', '')}-" for version in PYTHONS]
     for path in site.rglob(f"*{tags[0]}*.so"):
         for tag in tags:
@@ -161,16 +161,16 @@ def _check_versions(site: Path) -> None:
             assert other.exists(), f"{other.relative_to(site)} is missing"
 
 
-def _add_surroundings(tree: Path) -> None:
-    """Add what other programs read: systemd, shells, `man`, and who asks for the licence."""
+def _add_system_files(tree: Path) -> None:
+    """Add the systemd unit, shell completions, manual page and licence."""
     from adapters.command import completion
 
     here = Path(__file__).parent
     copy(here / "weave.service", tree / "usr/lib/systemd/system/weave.service")
     copy(here / "50-weave.preset", tree / "usr/lib/systemd/system-preset/50-weave.preset")
     copy(here / "debian/weave.default", tree / "etc/default/weave", mode=0o600)
-    for shell, place in COMPLETION.items():
-        _write(tree / place, completion.run([shell]))
+    for shell, path in COMPLETION.items():
+        _write(tree / path, completion.run([shell]))
     page = tree / "usr/share/man/man1/weave.1.gz"
     page.parent.mkdir(parents=True)
     page.write_bytes(gzip.compress((rootfs.ROOT / "docs/reference/weave.1").read_bytes(), mtime=0))
@@ -190,7 +190,7 @@ def _write(target: Path, text: str, mode: int = 0o644) -> None:
     target.chmod(mode)
 
 
-def _say(text: str) -> None:
+def _progress(text: str) -> None:
     print(f"deb: {text} ...", flush=True)
 
 

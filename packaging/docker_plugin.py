@@ -1,8 +1,8 @@
-"""`make docker-plugin`: what `docker plugin create weavenet/net-plugin build/docker-plugin` takes.
+"""`make docker-plugin`: builds the directory for `docker plugin create weavenet/net-plugin build/docker-plugin`.
 
-The files are those of the agent's image; config.json says what Docker gives the plugin. Names of settings are Weave
-Net's. Directories of the host are mounted alone, without what is mounted below them: the plugin would keep that mounted
-after its end on the host.
+The root file system is that of the agent's image, and config.json declares the plugin's privileges and settings, which
+have the same names as in Weave Net. Host directories are mounted non-recursively, because the plugin would otherwise
+keep submounts alive after the host has unmounted them.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ SETTINGS = {
     "CHECKPOINT_DISABLE": "ignored; weavenet sends no telemetry",
 }
 MOUNTS = ("/run", "/var/lib", "/etc")
-"""Sockets of Docker and of the agent; the journal; who this host is."""
+"""For the sockets of Docker and the agent, the journal, and the host's identity."""
 FOR_5_10 = "CAP_SYS_RESOURCE"
 """Linux 5.10 counts eBPF maps as locked memory, and a plugin must raise that limit itself."""
 CAPABILITIES = ("CAP_NET_ADMIN", "CAP_NET_RAW", "CAP_SYS_ADMIN", "CAP_SYS_PTRACE", FOR_5_10)
-"""Beside those of every container."""
+"""In addition to Docker's default capabilities."""
 PR_CAPBSET_READ, CAP_SYS_RESOURCE = 23, 24
 
 
@@ -73,7 +73,7 @@ def config() -> dict[str, Any]:
 
 
 def build(configuration: dict[str, Any]) -> None:
-    """Make the folder, anew if there is one."""
+    """Create the directory, replacing any existing one."""
     image.layers()
     shutil.rmtree(FOLDER, ignore_errors=True)
     tree = FOLDER / "rootfs"
@@ -83,14 +83,14 @@ def build(configuration: dict[str, Any]) -> None:
 
 
 def main() -> int:
-    """Make a plugin that this machine's Docker can start; print what to do with it."""
+    """Build a plugin that this machine's Docker can start, and print how to install it."""
     configuration = config()
     if not ctypes.CDLL(None).prctl(PR_CAPBSET_READ, CAP_SYS_RESOURCE, 0, 0, 0):
         configuration["linux"]["capabilities"].remove(FOR_5_10)
         print(f"docker-plugin: without {FOR_5_10}, which is not available here; for Linux 5.10 use 'make release'")
     build(configuration)
-    folder = FOLDER.relative_to(image.BUILD.parent)
-    print(f"docker-plugin: {folder}; install it with 'docker plugin create weavenet/net-plugin {folder}'")
+    directory = FOLDER.relative_to(image.BUILD.parent)
+    print(f"docker-plugin: {directory}; install it with 'docker plugin create weavenet/net-plugin {directory}'")
     return 0
 
 

@@ -1,8 +1,7 @@
-"""`make image`: the agent's image as a tar that `docker load` takes, made without Docker and without root.
+"""`make image`: builds the agent's image as a tar for `docker load`, without Docker and without root.
 
-Two layers: what changes with Debian and PyPI, and this project. Both, and so the image, are a function of their
-contents: made again from the same, they are the same. What is there already is not made again. A second build waits for
-the first. Beside the image is the script `weave`, which installs it on a host.
+The image has two reproducible layers, which are cached by their inputs: the Debian and PyPI packages, and this project.
+Concurrent builds are serialised. The script `weave`, which installs the image on a host, is written next to it.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ CREATED = "1970-01-01T00:00:00Z"
 
 
 def main() -> int:
-    """Make the image; print where it is."""
+    """Build the image, and print its path."""
     BUILD.mkdir(exist_ok=True)
     lock = os.open(BUILD, os.O_RDONLY | os.O_CLOEXEC)
     fcntl.flock(lock, fcntl.LOCK_EX)
@@ -40,9 +39,9 @@ def main() -> int:
     config = _config([_digest(base), _digest(application)], version)
     name = hashlib.sha256(config).hexdigest()
     if _name_of(image) != name:
-        with tempfile.TemporaryDirectory(dir=BUILD) as folder:
-            unpack(Path(folder))
-            rootfs.try_out(Path(folder))
+        with tempfile.TemporaryDirectory(dir=BUILD) as directory:
+            unpack(Path(directory))
+            rootfs.try_out(Path(directory))
         _write_image(image, name, config, (base, application), f"weavenet/weave:{version}")
     (BUILD / "weave").write_text(Path(__file__).with_name("weave.sh").read_text().replace("@VERSION@", version))
     (BUILD / "weave").chmod(0o755)
@@ -60,7 +59,7 @@ def project_version() -> str:
 
 
 def layers() -> tuple[Path, Path]:
-    """Return the tars of both layers, made unless they are there."""
+    """Return the tars of both layers, building them unless they are cached."""
     tools = Path(rootfs.__file__).read_bytes()
     versions = json.dumps([rootfs.debian_versions(), rootfs.python_versions()]).encode()
     base_key = hashlib.sha256(tools + versions)
@@ -87,11 +86,11 @@ def _make(layer: Path, fill: Callable[[Path], None]) -> None:
     LAYERS.mkdir(parents=True, exist_ok=True)
     kind = layer.name.partition("-")[0]
     print(f"image: building layer {kind}", flush=True)
-    with tempfile.TemporaryDirectory(dir=LAYERS) as folder:
-        tree = Path(folder) / "tree"
+    with tempfile.TemporaryDirectory(dir=LAYERS) as directory:
+        tree = Path(directory) / "tree"
         tree.mkdir()
         fill(tree)
-        packed = Path(folder) / "tar"
+        packed = Path(directory) / "tar"
         rootfs.pack(tree, packed)
         for old in LAYERS.glob(f"{kind}-*.tar"):
             old.unlink()
@@ -99,7 +98,7 @@ def _make(layer: Path, fill: Callable[[Path], None]) -> None:
 
 
 def _config(digests: list[str], version: str) -> bytes:
-    described = {
+    config = {
         "architecture": ARCHITECTURES[platform.machine()],
         "os": "linux",
         "created": CREATED,
@@ -112,7 +111,7 @@ def _config(digests: list[str], version: str) -> bytes:
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in digests]},
         "history": [{"created": CREATED, "created_by": "make image"} for _ in digests],
     }
-    return json.dumps(described, sort_keys=True).encode()
+    return json.dumps(config, sort_keys=True).encode()
 
 
 def _write_image(image: Path, name: str, config: bytes, parts: tuple[Path, ...], tag: str) -> None:
@@ -132,7 +131,7 @@ def _write_image(image: Path, name: str, config: bytes, parts: tuple[Path, ...],
 
 
 def _name_of(image: Path) -> str:
-    """Return the name of an image that is there; empty if none is."""
+    """Return the configuration digest of an existing image; empty if there is none."""
     try:
         with tarfile.open(image) as tar:
             first = tar.next()

@@ -54,22 +54,24 @@ def main() -> int:
     # The image and the plugin contain all of these; the Debian package contains only the Python packages.
     debian, python = sbom.debian_packages(rootfs.debian_versions()), rootfs.python_versions()
     (FOLDER / f"weavenet-{version}.cdx.json").write_text(sbom.document(version, platform.machine(), debian, python))
-    sums = "".join(f"{hashlib.sha256(one.read_bytes()).hexdigest()}  {one.name}\n" for one in sorted(FOLDER.iterdir()))
+    sums = "".join(
+        f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in sorted(FOLDER.iterdir())
+    )
     (FOLDER / "SHA256SUMS").write_text(sums)
     print(sums + SIGNING.format(FOLDER.relative_to(rootfs.ROOT)))
     return 0
 
 
 def _make_wheel() -> None:
-    """Build it from a copy, since setuptools would add what earlier builds have left in the checkout."""
+    """Build the wheel from a copy, because setuptools would include leftovers of earlier builds in the checkout."""
     print("release: building the wheel ...", flush=True)
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for file in (*rootfs.project_files(), *(rootfs.ROOT / name for name in FOR_THE_WHEEL)):
-            debian_package.copy(file, folder / file.relative_to(rootfs.ROOT))
+            debian_package.copy(file, directory / file.relative_to(rootfs.ROOT))
         pip = (sys.executable, "-m", "pip", "wheel", "--quiet", "--disable-pip-version-check", "--no-deps")
         # Only these variables pin the isolated build environment: the first in old versions of pip, the second in new.
         pins = dict.fromkeys(("PIP_CONSTRAINT", "PIP_BUILD_CONSTRAINT"), (rootfs.ROOT / "constraints.txt").as_uri())
-        subprocess.run((*pip, f"--wheel-dir={FOLDER}", folder), env=os.environ | pins, check=True)
+        subprocess.run((*pip, f"--wheel-dir={FOLDER}", directory), env=os.environ | pins, check=True)
 
 
 def _time_of_source() -> str:

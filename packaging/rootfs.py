@@ -1,8 +1,8 @@
-"""The files of the agent's image: programs of Debian, Python packages as this environment has them, and this project.
+"""Assembles the root file system of the agent's image: Debian packages, Python packages and this project.
 
-Nothing is installed and nothing is run to get there: Debian's packages are downloaded and unpacked, the way distroless
-images are made; Python packages are copied from the virtual environment, so the image has what the tests have run with.
-No shell, no package manager. Every byte follows from the versions: sorted names, no times, byte code checked by nobody.
+As for distroless images, Debian packages are downloaded and unpacked, without running their scripts. Python packages
+are copied from the virtual environment, so the image has the versions with which the tests ran. There is no shell and
+no package manager. The result is reproducible: sorted names, no timestamps, and unchecked hash-based bytecode.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ UNIT = ROOT / "packaging" / "weave.service"
 """For hosts on which `weave.sh` unpacks the image."""
 SOURCES = ("crdt", "core", "datapath", "adapters")
 SUFFIXES = (".py", ".o", ".c", ".css", ".html", ".mjs", ".svg", "")
-"""Without one: the binaries for containers and for CNI. The simulator stays at home."""
+"""Files without a suffix are the shim and CNI binaries. The simulator is not included."""
 PYTHON = (3, 11)
-"""Debian 12's: extension modules of the environment have to fit it, and so does byte code."""
+"""Debian 12's version, which the environment's extension modules and the bytecode must match."""
 PACKAGES = ("python3.11-minimal", "libpython3.11-stdlib", "nftables", "iptables")
 UNWANTED_PACKAGES = re.compile(
     r"dpkg|tar|libacl1|libselinux1|libpcre2.*|libzstd1|gcc-\d+-base|media-types|readline-common|libreadline8"
     r"|libdb5\.3|libgssapi.*|libk5crypto3|libkrb5.*|libkeyutils1|libcom-err2|libnsl2|libtirpc.*|libncursesw6"
 )
-"""For maintainer scripts, and for modules of Python that nothing here imports (below)."""
+"""These are needed only by maintainer scripts, and by Python modules that are removed below."""
 UNWANTED_FILES = (
     *("usr/share/[!d]*", "usr/share/d[!o]*", "usr/share/doc/*/[!c]*", "usr/share/doc/*/changelog*"),
     *("etc/*", "lib/*/libnss_hesiod*", "usr/lib/*/gconv", "usr/lib/binfmt.d", "usr/lib/mime", "usr/lib/systemd"),
@@ -41,7 +41,7 @@ UNWANTED_FILES = (
     *(f"usr/lib/python3.11/lib-dynload/{name}.*" for name in ("_curses*", "_dbm", "_gdbm", "_tkinter", "nis")),
     *("usr/lib/python3.11/lib-dynload/readline.*", "usr/lib/python3.11/sitecustomize.py"),
 )
-"""Everything in /etc is written below; of the documentation, copyright files stay."""
+"""The files in /etc are replaced by `FILES`. Of the documentation, only copyright files are kept."""
 FILES = {
     "etc/passwd": "root:x:0:0:root:/root:/bin/false\n",
     "etc/group": "root:x:0:\n",
@@ -59,33 +59,33 @@ MODULES = (
     "datapath.sleeve.worker",
     "sqlite3",
 )
-"""What the agent and its processes import, tried once in the finished tree."""
+"""The modules of the agent and its helper processes, which are test-imported in the finished tree."""
 
 
 def debian_versions() -> list[str]:
-    """Return `NAME=VERSION` of all Debian packages there have to be. Raises: CalledProcessError."""
+    """Return `NAME=VERSION` of all required Debian packages. Raises: CalledProcessError."""
     try:
-        shown = _apt("--simulate")
+        output = _apt("--simulate")
     except subprocess.CalledProcessError:
         # A fresh machine has no lists yet.
         subprocess.run(("apt-get", "update", "-qq"), check=True)
-        shown = _apt("--simulate")
-    found = re.findall(r"^Inst (\S+) \((\S+) ", shown, re.M)
-    return sorted(f"{name}={version}" for name, version in found if not UNWANTED_PACKAGES.fullmatch(name))
+        output = _apt("--simulate")
+    packages = re.findall(r"^Inst (\S+) \((\S+) ", output, re.M)
+    return sorted(f"{name}={version}" for name, version in packages if not UNWANTED_PACKAGES.fullmatch(name))
 
 
 def python_versions() -> dict[str, str]:
     """Return the version of every Python package that the project needs, by name."""
     needed = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-    found: dict[str, str] = {}
+    versions: dict[str, str] = {}
     while needed:
         requirement = Requirement(needed.pop())
-        if requirement.name in found or (requirement.marker and not requirement.marker.evaluate({"extra": ""})):
+        if requirement.name in versions or (requirement.marker and not requirement.marker.evaluate({"extra": ""})):
             continue
-        there = distribution(requirement.name)
-        found[requirement.name] = there.version
-        needed += there.requires or []
-    return dict(sorted(found.items()))
+        installed = distribution(requirement.name)
+        versions[requirement.name] = installed.version
+        needed += installed.requires or []
+    return dict(sorted(versions.items()))
 
 
 def make_base(tree: Path) -> None:
@@ -95,7 +95,7 @@ def make_base(tree: Path) -> None:
     try:
         _apt("--download-only")
     except subprocess.CalledProcessError:
-        # The lists are so old that the packages are gone.
+        # The package lists are stale, and the mirror no longer has these versions.
         subprocess.run(("apt-get", "update", "-qq"), check=True)
         _apt("--download-only")
     for name, _, version in (spec.partition("=") for spec in debian_versions()):
@@ -119,7 +119,7 @@ def make_base(tree: Path) -> None:
 
 
 def make_application(tree: Path) -> None:
-    """Fill a directory with what is this project's own."""
+    """Fill a directory with this project's files."""
     for file in sources():
         target = tree / SITE / file.relative_to(ROOT)
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -131,31 +131,31 @@ def make_application(tree: Path) -> None:
 
 def sources() -> list[Path]:
     """Return this project's files that an agent needs."""
-    found = (path for name in SOURCES for path in (ROOT / name).rglob("*"))
+    paths = (path for name in SOURCES for path in (ROOT / name).rglob("*"))
     return sorted(
-        path for path in found if path.is_file() and path.suffix in SUFFIXES and "__pycache__" not in str(path)
+        path for path in paths if path.is_file() and path.suffix in SUFFIXES and "__pycache__" not in str(path)
     )
 
 
 def project_files() -> list[Path]:
     """Return all files that `pip install` would install: modules, and data as `pyproject.toml` names it."""
     options = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]
-    folders = [pattern.rstrip("*") for pattern in options["packages"]["find"]["include"]]
-    found = {path for folder in folders for path in (ROOT / folder).rglob("*.py")}
-    for folder, patterns in options["package-data"].items():
-        found.update(path for pattern in patterns for path in (ROOT / folder).glob(pattern) if path.is_file())
-    return sorted(found)
+    directories = [pattern.rstrip("*") for pattern in options["packages"]["find"]["include"]]
+    paths = {path for directory in directories for path in (ROOT / directory).rglob("*.py")}
+    for directory, patterns in options["package-data"].items():
+        paths.update(path for pattern in patterns for path in (ROOT / directory).glob(pattern) if path.is_file())
+    return sorted(paths)
 
 
 def pack(tree: Path, file: Path) -> None:
-    """Write a tar of a tree, the same for the same files."""
+    """Write a reproducible tar of a tree."""
     with tarfile.open(file, "w", format=tarfile.PAX_FORMAT) as tar:
         for path in sorted(tree.rglob("*")):
-            tar.add(path, str(path.relative_to(tree)), recursive=False, filter=_anonymous)
+            tar.add(path, str(path.relative_to(tree)), recursive=False, filter=_normalised)
 
 
 def try_out(tree: Path) -> None:
-    """See that everything is there that the agent imports and runs. Raises: CalledProcessError."""
+    """Check that the agent's modules and nft can run in the tree. Raises: CalledProcessError."""
     enter = ("unshare", "--map-root-user", "--root", str(tree))
     code = "import " + ", ".join(MODULES)
     environment = {"PATH": "/usr/sbin:/usr/bin", "PYTHONDONTWRITEBYTECODE": "1"}
@@ -163,8 +163,8 @@ def try_out(tree: Path) -> None:
     subprocess.run((*enter, "/usr/sbin/nft", "--version"), check=True, env=environment, stdout=subprocess.DEVNULL)
 
 
-def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
-    """Take from a file what depends on when and by whom it was made."""
+def _normalised(member: tarfile.TarInfo) -> tarfile.TarInfo:
+    """Remove a member's owner and timestamp, and normalise its mode."""
     member.uid = member.gid = 0
     member.uname = member.gname = ""
     member.mtime = 0
@@ -172,8 +172,8 @@ def _anonymous(member: tarfile.TarInfo) -> tarfile.TarInfo:
     return member
 
 
-def _apt(*words: str) -> str:
-    """Do something with the packages as if none were installed; return what apt says."""
+def _apt(*args: str) -> str:
+    """Run apt-get for the packages as if none were installed; return its output."""
     (ARCHIVES / "partial").mkdir(parents=True, exist_ok=True)
     (ARCHIVES / "status").touch()
     options = {
@@ -183,26 +183,26 @@ def _apt(*words: str) -> str:
         "APT::Sandbox::User": "root",
         "Debug::NoLocking": "true",
     }
-    told = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
-    command = ("apt-get", "-qq", "-y", *told, *words, "install", *PACKAGES)
+    flags = [word for name, value in options.items() for word in ("-o", f"{name}={value}")]
+    command = ("apt-get", "-qq", "-y", *flags, *args, "install", *PACKAGES)
     return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
 def _copy_distribution(name: str, site: Path) -> None:
-    there = distribution(name)
-    for file in there.files or ():
+    installed = distribution(name)
+    for file in installed.files or ():
         is_noise = file.parts[0] == ".." or "__pycache__" in file.parts or file.suffix in (".pyi", ".pyx", ".c", ".h")
         is_record = file.parts[0].endswith(".dist-info") and not file.name.startswith(("METADATA", "LICENSE"))
         if is_noise or is_record:
             continue
         target = site / file
         target.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(there.locate_file(file), target)
+        shutil.copy(installed.locate_file(file), target)
 
 
 def _compile(directory: Path, tree: Path) -> None:
-    """Put byte code beside sources: an agent that compiled for itself would start two seconds later."""
-    # In a process of its own, because the bytes depend on which strings the compiler's process has seen before.
+    """Precompile the sources, which shortens the agent's startup by two seconds."""
+    # Use a fresh process, because the bytecode depends on which strings the compiler has interned before.
     options = ("-q", "--invalidation-mode=unchecked-hash", "-s", tree, "-p", "/")
     subprocess.run((sys.executable, "-I", "-S", "-m", "compileall", *options, directory), check=True)
 

@@ -1,7 +1,7 @@
 #!/bin/sh
-# weavenet on systems that the Debian package does not fit: `sh weave install`, with the image in the same folder.
+# Installs weavenet where the Debian package cannot be used: run `sh weave install`, with the image next to this file.
 #
-# The image is unpacked, and its Python runs with the image's own C library, but not in a container. So commands see
+# The image is unpacked, and its Python runs with the image's own C library, outside a container. Commands see
 # the host's files, systemd starts the agent, and Docker is not needed.
 set -eu
 version=@VERSION@
@@ -52,4 +52,4 @@ install -D -m 644 "$root/usr/lib/systemd/system/weave.service" /usr/local/lib/sy
 mkdir -p /usr/local/lib/systemd/system-preset
 echo "disable weave.service" > /usr/local/lib/systemd/system-preset/50-weave.preset
 [ ! -d /run/systemd/system ] || systemctl daemon-reload
-echo "weave $version is installed. Next: 'weave launch', or 'weave upgrade' if an agent runs."
+echo "weave $version is installed. Next: 'weave launch', or 'weave upgrade' if an agent is running."

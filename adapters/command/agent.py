@@ -1,6 +1,6 @@
-"""The commands `weave launch`, `agent`, `stop`, `reset` and `upgrade`: start, replace and end this host's agent.
+"""The agent lifecycle commands: `weave launch`, `agent`, `stop`, `reset`, `upgrade`, `set-password` and `token`.
 
-Each function takes the words after the command, prints what there is to say, and returns the exit status.
+Each function takes the command's arguments, prints its own output, and returns the exit status.
 """
 
 from __future__ import annotations
@@ -50,36 +50,36 @@ while Weave is not running"""
 """Source: Weave Net."""
 
 
-def launch(words: list[str]) -> int:
+def launch(args: list[str]) -> int:
     """Start an agent that keeps running after this command has exited. Raises: Failure."""
-    if words[:1] in (["--help"], ["-h"]):
+    if args[:1] in (["--help"], ["-h"]):
         return _show_options("launch")
     from adapters.command.launch import start
     from adapters.shared.options.kubernetes import with_environment
 
-    password, words = _password("launch", with_environment(words, os.environ))
+    password, args = _password("launch", with_environment(args, os.environ))
     with _as_failure():
-        return start.launch(words, password)
+        return start.launch(args, password)
 
 
-def agent(words: list[str]) -> int:
-    """Become the agent. Raises: Failure."""
-    if words[:1] in (["--help"], ["-h"]):
+def agent(args: list[str]) -> int:
+    """Run the agent in the foreground, replacing this process. Raises: Failure."""
+    if args[:1] in (["--help"], ["-h"]):
         return _show_options("agent")
     from adapters.shared import password
     from adapters.shared.options.kubernetes import with_environment
 
-    if not {password.FD_OPTION, password.KEY_FILE_OPTION} & set(words):
+    if not {password.FD_OPTION, password.KEY_FILE_OPTION} & set(args):
         # If there is a password, the agent gets it in a pipe.
-        words = _without_password(AGENT, "agent", with_environment(words, os.environ))
-    return exec_program(AGENT, ("agent", *words))
+        args = _without_password(AGENT, "agent", with_environment(args, os.environ))
+    return exec_program(AGENT, ("agent", *args))
 
 
-def stop(words: list[str]) -> int:
-    """End the agent, and all that would wait for another one."""
+def stop(args: list[str]) -> int:
+    """Stop the agent and its helper processes."""
     from adapters.command.launch import container, systemd
 
-    expect_no_args(words)
+    expect_no_args(args)
     runtime = runtime_directory()
     _warn_of_attached(agent_process.last_options(runtime))
     _remind_of_shells()
@@ -100,11 +100,11 @@ def stop(words: list[str]) -> int:
     return exec_program(AGENT, ("stop",))
 
 
-def reset(words: list[str]) -> int:
-    """End the agent, and remove all that there is of weave on this host. Raises: Failure."""
+def reset(args: list[str]) -> int:
+    """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
     from adapters.command.launch import container, running, systemd
 
-    if words not in ([], ["--force"]):
+    if args not in ([], ["--force"]):
         raise UsageError
     runtime = runtime_directory()
     pid = agent_process.running_pid(runtime)
@@ -113,10 +113,10 @@ def reset(words: list[str]) -> int:
         text = "Weave Net is running on this host, and a reset would disconnect its containers"
         raise Failure(f"{text}; migrate it with 'weave import'")
     has_journal = any(settings.data.glob("journal.db"))
-    if pid is None and has_journal and not words:
+    if pid is None and has_journal and not args:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
-    if pid is not None and not words:
+    if pid is not None and not args:
         request_or_fail("DELETE", "/peer")
     _remind_of_shells()
     if not container.end(runtime) and pid is not None:
@@ -126,36 +126,36 @@ def reset(words: list[str]) -> int:
     return exec_program(AGENT, ("reset",))
 
 
-def upgrade(words: list[str]) -> int:
+def upgrade(args: list[str]) -> int:
     """Replace the agent with the installed version. Raises: Failure."""
     from adapters.command.launch import upgrade
 
-    password, words = _password("upgrade", words)
-    if words not in ([], ["--force"]):
+    password, args = _password("upgrade", args)
+    if args not in ([], ["--force"]):
         raise UsageError
     with _as_failure():
-        return upgrade.upgrade(runtime_directory(), password, force=bool(words))
+        return upgrade.upgrade(runtime_directory(), password, force=bool(args))
 
 
-def set_password(words: list[str]) -> int:
+def set_password(args: list[str]) -> int:
     """Replace the agent with one that has other passwords. Raises: Failure."""
     from adapters.command.launch.set_password import set_password
     from adapters.command.launch.token import JOINED
 
-    password, words = _password("set-password", words)
-    expect_no_args([word for word in words if word != JOINED])
+    password, args = _password("set-password", args)
+    expect_no_args([arg for arg in args if arg != JOINED])
     with _as_failure():
-        return set_password(runtime_directory(), password, is_token=JOINED in words)
+        return set_password(runtime_directory(), password, is_token=JOINED in args)
 
 
-def token(words: list[str]) -> int:
+def token(args: list[str]) -> int:
     """Print the command with which another host joins this one, optionally at a given address. Raises: Failure."""
     from adapters.command.launch.start import saved_join_line
 
-    if words[1:] or any(word.startswith("-") for word in words):
+    if args[1:] or any(arg.startswith("-") for arg in args):
         raise UsageError
     with _as_failure():
-        print(saved_join_line("".join(words)))
+        print(saved_join_line("".join(args)))
     return 0
 
 
@@ -178,7 +178,7 @@ def _save_configuration(runtime: Path) -> bool:
     from adapters.shared.saved_config import SavedConfig
 
     if systemd_unit.is_inside():
-        # The unit's launch file outlasts 'systemctl stop'.
+        # The unit's launch file survives 'systemctl stop'.
         return True
     try:
         data = data_directory(os.environ)
@@ -190,13 +190,13 @@ def _save_configuration(runtime: Path) -> bool:
 
 
 def _remind_of_shells() -> None:
-    """Tell a person that Docker's clients lose the proxy. Behind sudo it is unknown whether this shell uses it."""
+    """Warn at a terminal that the proxy stops. Under sudo, there is no way to know whether this shell uses it."""
     if is_terminal() and ((runtime_directory() / "weave.sock").exists() or "ORIG_DOCKER_HOST" in os.environ):
         tell(PROXY_ENDS)
 
 
 def _warn_of_attached(options: list[str]) -> None:
-    """Name the containers on the default network, which Docker cannot change without our plugin."""
+    """Warn about containers on the default network, which Docker cannot manage without our plugin."""
     from adapters.command.docker_queries import containers_on
     from adapters.shared.container_ids import SHORT_ID_SIZE
     from adapters.shared.options.docker_plugin import PluginOptions
@@ -205,40 +205,42 @@ def _warn_of_attached(options: list[str]) -> None:
         plugin = settings_of(options).of(PluginOptions)
     except Failure:
         return
-    found = containers_on(plugin.docker, "weave") if plugin is not None and plugin.network and plugin.docker else ()
-    if found:
-        print(STILL_ATTACHED.format(" ".join(one[:SHORT_ID_SIZE] for one in found)), file=sys.stderr)
+    attached = containers_on(plugin.docker, "weave") if plugin is not None and plugin.network and plugin.docker else ()
+    if attached:
+        print(
+            STILL_ATTACHED.format(" ".join(container_id[:SHORT_ID_SIZE] for container_id in attached)), file=sys.stderr
+        )
 
 
-def _password(verb: str, words: list[str]) -> tuple[str, list[str]]:
-    """Return the password, empty for none, and the words without it; restarts the command if `ps` could show it."""
+def _password(verb: str, args: list[str]) -> tuple[str, list[str]]:
+    """Return the password, empty for none, and the other arguments. Re-executes if `ps` could show the password."""
     from adapters.shared import password
 
-    if words[:1] != [password.FD_OPTION]:
-        return "", _without_password(COMMAND, verb, words)
+    if args[:1] != [password.FD_OPTION]:
+        return "", _without_password(COMMAND, verb, args)
     try:
         password.protect_process()
-        return password.from_pipe(int(words[1])), words[2:]
+        return password.from_pipe(int(args[1])), args[2:]
     except OSError as error:
         raise Failure(f"weave {verb}: {error}") from error
 
 
-def _without_password(module: str, verb: str, words: list[str]) -> list[str]:
-    """Return the words if they and the environment have no password; else go on as a program that gets it in a pipe."""
+def _without_password(module: str, verb: str, args: list[str]) -> list[str]:
+    """Return the arguments if there is no password; otherwise execute `module` with the password in a pipe."""
     from adapters.command.launch import token
     from adapters.shared import password
 
     # The unit's agent must still start with a defaults file that an earlier version accepted. It raises an alarm.
     is_strict = verb != "agent" or not systemd_unit.is_inside()
     with_peer, mark = verb in ("launch", "agent"), verb in ("launch", "set-password")
-    words = token.expanded(words, os.environ, with_peer=with_peer, is_strict=is_strict, mark=mark)
+    args = token.expanded(args, os.environ, with_peer=with_peer, is_strict=is_strict, mark=mark)
     try:
-        found, words = password.split(words, os.environ)
-        if found:
-            password.begin_anew(module, verb, words, found)
+        secret, args = password.split(args, os.environ)
+        if secret:
+            password.begin_anew(module, verb, args, secret)
     except (password.PasswordError, OSError) as error:
         raise Failure(f"weave {verb}: {error}") from error
-    return words
+    return args
 
 
 def _show_options(verb: str) -> int:

@@ -1,6 +1,6 @@
-"""The command `weave`: reads the words, runs the command, prints the result. Imports only what that command needs.
+"""The entry point of the `weave` CLI: dispatches to a command, and imports only what that command needs.
 
-Results go to standard output, messages to standard error.
+Results go to standard output, and messages to standard error.
 """
 
 from __future__ import annotations
@@ -28,29 +28,29 @@ ROOT_COMMANDS = (
     "hide",
     "attach-bridge",
 )
-"""Verbs that are of no use to others, and would say so less clearly. An agent looks at its options first."""
+"""Commands that require root, checked here for a clear error. `launch` and `agent` validate their options first."""
 WITH_PASSWORD = ("launch", "agent", "upgrade", "set-password")
-"""Verbs whose words may hold a password, which may be any bytes."""
+"""Commands whose arguments may contain a password, which need not be UTF-8."""
 OWN_HELP = ("launch", "agent", "lab", "sim")
-"""Verbs that print a help text of their own, with all options."""
+"""Commands that print their own help, with all options."""
 WITH_REMARKS = ("dns-lookup", "forget", "hide", "ps")
-"""Verbs that succeed without a word when there is nothing to do, for scripts; people are told on standard error."""
-WITH_VERBS = ("service", "policy", "ipam")
-"""Verbs with verbs of their own."""
+"""Commands that succeed even if there is nothing to do, as scripts expect, and add a hint on standard error."""
+WITH_SUBCOMMANDS = ("service", "policy", "ipam")
+"""Commands with subcommands."""
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Run `weave` with these words; return the exit status."""
+    """Run `weave` with these arguments; return the exit status."""
     return run_program(lambda: _run(list(sys.argv[1:] if argv is None else argv)))
 
 
-def _run(words: list[str]) -> int:
-    if words[:1] == ["--local"]:
-        # Every command runs in place.
-        del words[0]
-    if not words:
+def _run(args: list[str]) -> int:
+    if args[:1] == ["--local"]:
+        # Accepted for compatibility with Weave Net; every command runs locally.
+        del args[0]
+    if not args:
         return _usage("", 1)
-    verb, rest = ("version" if words[0] == "--version" else words[0]), words[1:]
+    verb, rest = ("version" if args[0] == "--version" else args[0]), args[1:]
     if verb in ("help", "--help", "-h"):
         return _help(rest)
     if verb in REMOVED:
@@ -60,7 +60,7 @@ def _run(words: list[str]) -> int:
     action = _VERBS.get(verb)
     if action is None:
         return _unknown(verb)
-    if verb not in OWN_HELP and ("--help" in rest[: 2 if verb in WITH_VERBS else 1] or rest == ["-h"]):
+    if verb not in OWN_HELP and ("--help" in rest[: 2 if verb in WITH_SUBCOMMANDS else 1] or rest == ["-h"]):
         return _help([verb])
     try:
         if verb in ROOT_COMMANDS:
@@ -75,28 +75,28 @@ def _run(words: list[str]) -> int:
         return 1
 
 
-# Verbs of other modules, and Docker.
+# Command handlers.
 
 
-def _verb_of_agent(verb: str, *options: str) -> Callable[[list[str]], int]:
-    """Return a function that goes on as the agent's program, with none or one of these options."""
+def _run_in_agent(verb: str, *options: str) -> Callable[[list[str]], int]:
+    """Return a handler that executes the agent's program, with at most one of these options."""
 
-    def run(words: list[str]) -> int:
-        if words not in ([], *([option] for option in options)):
+    def run(args: list[str]) -> int:
+        if args not in ([], *([option] for option in options)):
             raise UsageError
-        return exec_program(AGENT, (verb, *words))
+        return exec_program(AGENT, (verb, *args))
 
     return run
 
 
-def _verb_of(module: str, verb: str) -> Callable[[list[str]], int]:
+def _lazy_command(module: str, verb: str) -> Callable[[list[str]], int]:
     """Return a function that imports another module and runs one of its commands."""
 
-    def run(words: list[str]) -> int:
+    def run(args: list[str]) -> int:
         has_remark = verb in WITH_REMARKS or (verb == "status" and is_terminal())
-        remark = _remark_on(verb, words) if has_remark else None
-        # `importlib` does the same and takes time to load.
-        text = __import__(f"adapters.command.{module}", fromlist=["VERBS"]).VERBS[verb](words)
+        remark = _remark_on(verb, args) if has_remark else None
+        # `importlib` would do the same, but is slow to import.
+        text = __import__(f"adapters.command.{module}", fromlist=["VERBS"]).VERBS[verb](args)
         show(text)
         if remark is not None:
             tell(remark(text))
@@ -105,89 +105,89 @@ def _verb_of(module: str, verb: str) -> Callable[[list[str]], int]:
     return run
 
 
-def _agent_verb(verb: str) -> Callable[[list[str]], int]:
+def _lifecycle_command(verb: str) -> Callable[[list[str]], int]:
     """Return a function that runs a command of `agent.py`, which prints its own messages."""
 
-    def run(words: list[str]) -> int:
+    def run(args: list[str]) -> int:
         from adapters.command import agent
 
-        return agent.VERBS[verb](words)
+        return agent.VERBS[verb](args)
 
     return run
 
 
-def _connect(words: list[str]) -> int:
+def _connect(args: list[str]) -> int:
     from adapters.shared.join_token import resembles_token
 
-    if any(map(resembles_token, words)):
+    if any(map(resembles_token, args)):
         # Every local user can read the targets.
         raise Failure("a token is not a peer: pass only the address after its '@', or launch with --join")
-    return _verb_of("peers", "connect")(words)
+    return _lazy_command("peers", "connect")(args)
 
 
-def _ipam(words: list[str]) -> int:
+def _ipam(args: list[str]) -> int:
     from adapters.command import ipam
 
-    if words[:1] != ["gc"]:
+    if args[:1] != ["gc"]:
         raise UsageError
-    show(ipam.gc(words[1:]))
+    show(ipam.gc(args[1:]))
     return 0
 
 
-def _import(words: list[str]) -> int:
+def _import(args: list[str]) -> int:
     from adapters.command.migration import command
 
-    return command.run(words)
+    return command.run(args)
 
 
-def _env(words: list[str]) -> int:
+def _env(args: list[str]) -> int:
     from adapters.command import docker_env
 
-    if words not in ([], ["--restore"]):
+    if args not in ([], ["--restore"]):
         raise UsageError
-    return docker_env.env(control_socket(), is_undoing=bool(words))
+    return docker_env.env(control_socket(), is_undoing=bool(args))
 
 
-def _config(words: list[str]) -> int:
+def _config(args: list[str]) -> int:
     from adapters.command import docker_env
 
-    expect_no_args(words)
+    expect_no_args(args)
     return docker_env.config(control_socket())
 
 
-def _lab(words: list[str]) -> int:
+def _lab(args: list[str]) -> int:
     from adapters.command.lab import command as lab_command
 
-    return lab_command.main(words)
+    return lab_command.main(args)
 
 
-def _sim(words: list[str]) -> int:
+def _sim(args: list[str]) -> int:
     from sim import cli
 
-    return cli.main(words)
+    return cli.main(args)
 
 
-def _completion(words: list[str]) -> int:
+def _completion(args: list[str]) -> int:
     from adapters.command import completion
 
-    show(completion.run(words))
+    show(completion.run(args))
     return 0
 
 
 # Helpers.
 
 
-def _remark_on(verb: str, words: list[str]) -> Callable[[str], str]:
+def _remark_on(verb: str, args: list[str]) -> Callable[[str], str]:
     from adapters.command import remarks
 
-    return remarks.remark_on(verb, words)
+    return remarks.remark_on(verb, args)
 
 
-def _help(words: list[str]) -> int:
-    """Print what a verb does, its usage and an example; without a verb, the usage of all."""
+def _help(args: list[str]) -> int:
+    """Print a command's summary, usage and example, or the usage of all commands."""
     from adapters.command import help
 
-    verb = words[0] if words else ""
+    verb = args[0] if args else ""
     if verb in OWN_HELP:
         return int(_VERBS[verb](["--help"]) or 0)
     if verb and verb not in _VERBS:
@@ -200,61 +200,61 @@ def _unknown(verb: str) -> int:
     from adapters.shared.options.go_flags import closest
 
     tell(f"Unknown weave command '{printable(verb)}'")
-    meant = closest(verb, _VERBS)
-    print(f"Did you mean 'weave {meant}'? " if meant else "", "See 'weave help'.", sep="", file=sys.stderr)
+    suggestion = closest(verb, _VERBS)
+    print(f"Did you mean 'weave {suggestion}'? " if suggestion else "", "See 'weave help'.", sep="", file=sys.stderr)
     return 1
 
 
 def _usage(text: str, status: int, verb: str = "") -> int:
-    """Print what is wrong and the usage to standard error."""
+    """Print an error and the usage to standard error."""
     from adapters.command.help import USAGE, usage_of
 
-    shown = usage_of(verb) if verb else USAGE
-    tell((f"{text}\n{shown}" if text else shown).removesuffix("\n"))
+    usage = usage_of(verb) if verb else USAGE
+    tell((f"{text}\n{usage}" if text else usage).removesuffix("\n"))
     return status
 
 
 _VERBS = {
-    "launch": _agent_verb("launch"),
-    "agent": _agent_verb("agent"),
-    "stop": _agent_verb("stop"),
-    "reset": _agent_verb("reset"),
-    "upgrade": _agent_verb("upgrade"),
-    "set-password": _agent_verb("set-password"),
-    "token": _agent_verb("token"),
-    "prime": _verb_of("peers", "prime"),
-    "version": _verb_of("inspect", "version"),
-    "status": _verb_of("inspect", "status"),
-    "report": _verb_of("inspect", "report"),
-    "ls": _verb_of("ls", "ls"),
-    "ps": _verb_of("inspect", "ps"),
-    "at": _verb_of("inspect", "at"),
-    "why": _verb_of("inspect", "why"),
-    "attach": _verb_of("attach", "attach"),
-    "detach": _verb_of("attach", "detach"),
-    "expose": _verb_of("attach", "expose"),
-    "hide": _verb_of("attach", "hide"),
-    "doctor": _verb_of_agent("doctor", "--json"),
-    "dns-add": _verb_of("dns", "dns-add"),
-    "dns-remove": _verb_of("dns", "dns-remove"),
-    "dns-lookup": _verb_of("dns", "dns-lookup"),
-    "dns-args": _verb_of("dns", "dns-args"),
-    "service": _verb_of("services", "service"),
-    "policy": _verb_of("policy", "policy"),
-    "setup": _verb_of_agent("setup"),
-    "setup-cni": _verb_of_agent("setup-cni", "--remove"),
-    "setup-podman": _verb_of_agent("setup-podman", "--remove"),
-    "docker-bridge-ip": _verb_of("host", "docker-bridge-ip"),
-    "bridge-type": _verb_of("host", "bridge-type"),
-    "attach-bridge": _verb_of("host", "attach-bridge"),
+    "launch": _lifecycle_command("launch"),
+    "agent": _lifecycle_command("agent"),
+    "stop": _lifecycle_command("stop"),
+    "reset": _lifecycle_command("reset"),
+    "upgrade": _lifecycle_command("upgrade"),
+    "set-password": _lifecycle_command("set-password"),
+    "token": _lifecycle_command("token"),
+    "prime": _lazy_command("peers", "prime"),
+    "version": _lazy_command("inspect", "version"),
+    "status": _lazy_command("inspect", "status"),
+    "report": _lazy_command("inspect", "report"),
+    "ls": _lazy_command("ls", "ls"),
+    "ps": _lazy_command("inspect", "ps"),
+    "at": _lazy_command("inspect", "at"),
+    "why": _lazy_command("inspect", "why"),
+    "attach": _lazy_command("attach", "attach"),
+    "detach": _lazy_command("attach", "detach"),
+    "expose": _lazy_command("attach", "expose"),
+    "hide": _lazy_command("attach", "hide"),
+    "doctor": _run_in_agent("doctor", "--json"),
+    "dns-add": _lazy_command("dns", "dns-add"),
+    "dns-remove": _lazy_command("dns", "dns-remove"),
+    "dns-lookup": _lazy_command("dns", "dns-lookup"),
+    "dns-args": _lazy_command("dns", "dns-args"),
+    "service": _lazy_command("services", "service"),
+    "policy": _lazy_command("policy", "policy"),
+    "setup": _run_in_agent("setup"),
+    "setup-cni": _run_in_agent("setup-cni", "--remove"),
+    "setup-podman": _run_in_agent("setup-podman", "--remove"),
+    "docker-bridge-ip": _lazy_command("host", "docker-bridge-ip"),
+    "bridge-type": _lazy_command("host", "bridge-type"),
+    "attach-bridge": _lazy_command("host", "attach-bridge"),
     "ipam": _ipam,
     "import": _import,
     "env": _env,
     "config": _config,
     "completion": _completion,
     "connect": _connect,
-    "forget": _verb_of("peers", "forget"),
-    "rmpeer": _verb_of("peers", "rmpeer"),
+    "forget": _lazy_command("peers", "forget"),
+    "rmpeer": _lazy_command("peers", "rmpeer"),
     "lab": _lab,
     "sim": _sim,
 }

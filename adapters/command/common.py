@@ -1,6 +1,6 @@
-"""What several commands use: requests to the agent, lookup of containers, and texts for terminals.
+"""Helpers shared by the commands: requests to the agent, container lookup and argument checks.
 
-Commands must answer within 60 ms. So this module imports what takes longer to load only where it is needed.
+A command must finish within 60 ms, so slow modules are imported only where they are needed.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 ADDRESS = r"(ip:|net:)?(\d{1,3}(\.\d{1,3}){3}/\d{1,2}|[0-9a-fA-F:]*:[0-9a-fA-F:.]*/\d{1,3})"
-"""Pattern of an address or a network with the length of its prefix."""
+"""Matches an address or a subnet in CIDR notation."""
 PID_MAX = 1 << 22
-"""The kernel's limit; greater numbers are identities of containers that happen to have no letters."""
+"""The kernel's limit. Larger numbers are container IDs that happen to contain only digits."""
 
 
 class UsageError(Exception):
-    """The words make no sense; the usage is printed."""
+    """The arguments are invalid; the usage is printed."""
 
 
 class Container:
@@ -31,21 +31,21 @@ class Container:
 
     def __init__(self, name: str, netns: str = "") -> None:
         self.name = name
-        """Its id; for a Docker container that uses the network of another one, the id of the other."""
+        """Its ID. For a Docker container that shares another's network namespace, the ID of that one."""
         self.netns = netns
-        """Path of its network namespace; empty when it does not run."""
+        """The path of its network namespace; empty if it is not running."""
         self.fqdn = ""
         """Its host name with domain; empty when it has no domain."""
         self.hosts_path = ""
-        """Where Docker keeps its hosts file; empty when it is none of Docker's."""
+        """The path of its hosts file on the host; empty unless it is a Docker container."""
         self.hostname = ""
-        """Its host name, with domain if it has one; empty when it is none of Docker's."""
+        """Its host name, with its domain if it has one; empty unless it is a Docker container."""
         self.workload: tuple[tuple[str, str], ...] = ()
-        """What policies have to know of it, as fields for `/attach`; empty when it is none of Docker's."""
+        """Its network policy identity, as form fields for `/attach`; empty unless it is a Docker container."""
 
 
 def request_or_fail(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
-    """Return the agent's answer. Raises: Failure with its words, or when there is no agent."""
+    """Return the agent's response. Raises: Failure with the agent's message, or if no agent is running."""
     try:
         return ask_raw(method, path, form)
     except AgentError as error:
@@ -53,7 +53,7 @@ def request_or_fail(method: str, path: str, form: list[tuple[str, str]] | None =
 
 
 def ask_raw(method: str, path: str, form: list[tuple[str, str]] | None = None) -> str:
-    """Return the agent's answer. Raises: AgentError."""
+    """Return the agent's response. Raises: AgentError."""
     return ask(_control_socket(), method, path, form or ())
 
 
@@ -66,14 +66,14 @@ def request_best_effort(method: str, path: str) -> None:
 
 
 def runtime_directory() -> Path:
-    """Return where the agent's socket is."""
+    """Return the agent's runtime directory."""
     from pathlib import Path
 
     return Path(_runtime_directory())
 
 
 def control_socket() -> Path:
-    """Return where the agent is asked: its own socket, or the second one that WEAVE_HTTP_ADDR may name."""
+    """Return the agent's control socket, or the second one if WEAVE_HTTP_ADDR is a path."""
     from pathlib import Path
 
     return Path(_control_socket())
@@ -86,39 +86,39 @@ def _runtime_directory() -> str:
 
 
 def _control_socket() -> str:
-    second = os.environ.get("WEAVE_HTTP_ADDR", "")
-    return second if second.startswith("/") else os.path.join(_runtime_directory(), "control.sock")
+    http_address = os.environ.get("WEAVE_HTTP_ADDR", "")
+    return http_address if http_address.startswith("/") else os.path.join(_runtime_directory(), "control.sock")
 
 
-def is_address(word: str) -> bool:
-    """Say whether a word is an address or a network, as commands take them."""
-    if "/" not in word or word.startswith("/"):
-        return word == "net:default"
-    return re.fullmatch(ADDRESS, word) is not None
+def is_address(arg: str) -> bool:
+    """Return whether an argument is an address or a subnet request."""
+    if "/" not in arg or arg.startswith("/"):
+        return arg == "net:default"
+    return re.fullmatch(ADDRESS, arg) is not None
 
 
-def leading_addresses(words: list[str]) -> tuple[list[str], list[str]]:
-    """Split words into leading addresses and the rest."""
+def leading_addresses(args: list[str]) -> tuple[list[str], list[str]]:
+    """Split the arguments into the leading addresses and the rest."""
     count = 0
-    while count < len(words) and is_address(words[count]):
+    while count < len(args) and is_address(args[count]):
         count += 1
-    return words[:count], words[count:]
+    return args[:count], args[count:]
 
 
-def container_of(word: str, *, must_exist: bool = True) -> Container:
-    """Return which container is meant. Raises: Failure when there is none."""
-    if not word:
+def container_of(arg: str, *, must_exist: bool = True) -> Container:
+    """Resolve a container name, PID or network namespace. Raises: Failure if it does not exist."""
+    if not arg:
         raise Failure("the container name is empty; 'weave ps' lists the attached containers")
-    if "/" in word:
-        pid = word.removeprefix("/proc/").removesuffix("/ns/net")
-        is_process = pid.isdecimal() and word == f"/proc/{pid}/ns/net"
-        name, path = (f"pid-{pid}" if is_process else word.rstrip("/").rpartition("/")[2]), os.path.abspath(word)
-    elif os.path.exists(f"/run/netns/{word}"):
-        name, path = word, f"/run/netns/{word}"
-    elif word.isascii() and word.isdigit() and int(word) <= PID_MAX:
-        name, path = f"pid-{word}", f"/proc/{word}/ns/net"
+    if "/" in arg:
+        pid = arg.removeprefix("/proc/").removesuffix("/ns/net")
+        is_process = pid.isdecimal() and arg == f"/proc/{pid}/ns/net"
+        name, path = (f"pid-{pid}" if is_process else arg.rstrip("/").rpartition("/")[2]), os.path.abspath(arg)
+    elif os.path.exists(f"/run/netns/{arg}"):
+        name, path = arg, f"/run/netns/{arg}"
+    elif arg.isascii() and arg.isdigit() and int(arg) <= PID_MAX:
+        name, path = f"pid-{arg}", f"/proc/{arg}/ns/net"
     else:
-        return _docker_container(word, must_exist=must_exist)
+        return _docker_container(arg, must_exist=must_exist)
     if must_exist and not os.path.exists(path):
         raise Failure(f"there is no network namespace {path}: start the container first")
     if must_exist and os.path.samefile(path, "/proc/self/ns/net"):
@@ -129,49 +129,49 @@ def container_of(word: str, *, must_exist: bool = True) -> Container:
     return Container(name, path)
 
 
-def _docker_container(word: str, *, must_exist: bool) -> Container:
+def _docker_container(arg: str, *, must_exist: bool) -> Container:
     from adapters.command.docker_queries import inspect, network_owner, shares_network
     from adapters.shared.docker.client import DockerError, Missing
     from adapters.shared.docker.sandbox import namespace_of
     from adapters.shared.docker.workload import workload_form
 
     try:
-        found = inspect(word)
+        inspected = inspect(arg)
     except DockerError as error:
         if not must_exist:
-            return Container(word)
+            return Container(arg)
         why = "Docker has no such container" if isinstance(error, Missing) else str(error)
-        text = f"Error: No such container: {word}: it is not a namespace in /run/netns or a process ID, and {why}"
+        text = f"Error: No such container: {arg}: it is not a namespace in /run/netns or a process ID, and {why}"
         raise Failure(text) from error
-    pid = found["State"]["Pid"]
+    pid = inspected["State"]["Pid"]
     if not pid and must_exist:
-        raise Failure(f"Container {word} is not running; start it first")
+        raise Failure(f"Container {arg} is not running; start it first")
     if pid and os.path.samefile(f"/proc/{pid}/ns/net", "/proc/self/ns/net"):
         return container_of(f"/proc/{pid}/ns/net")
-    host, domain = (str(found["Config"].get(name) or "") for name in ("Hostname", "Domainname"))
+    host, domain = (str(inspected["Config"].get(name) or "") for name in ("Hostname", "Domainname"))
     fqdn = f"{host}.{domain}" if domain else host
-    hosts_path, netns = str(found.get("HostsPath") or ""), namespace_of(found) if pid else ""
-    identity = network_owner(word) if shares_network(found) else ""
-    container = Container(identity or str(found["Id"]), netns)
+    hosts_path, netns = str(inspected.get("HostsPath") or ""), namespace_of(inspected) if pid else ""
+    identity = network_owner(arg) if shares_network(inspected) else ""
+    container = Container(identity or str(inspected["Id"]), netns)
     container.fqdn, container.hosts_path, container.hostname = fqdn if "." in fqdn else "", hosts_path, fqdn
-    # The labels of a container that uses the network of another one do not count there.
-    container.workload = () if identity else tuple(workload_form(found))
+    # A container that shares another's network namespace does not contribute its labels.
+    container.workload = () if identity else tuple(workload_form(inspected))
     return container
 
 
-def docker_id(word: str) -> str:
-    """Return the id of a Docker container by its name; empty if there is none or Docker does not answer."""
+def docker_id(arg: str) -> str:
+    """Return the ID of a Docker container; empty if there is none, or Docker does not respond."""
     from adapters.command.docker_queries import inspect
     from adapters.shared.docker.client import DockerError
 
     try:
-        return str(inspect(word)["Id"])
+        return str(inspect(arg)["Id"])
     except DockerError:
         return ""
 
 
 def docker_endpoints() -> Mapping[str, str]:
-    """Return the ids of Docker's containers by the ids of their endpoints; none if Docker does not answer."""
+    """Map endpoint IDs to Docker container IDs; empty if Docker does not respond."""
     from adapters.command.docker_queries import by_endpoint
     from adapters.shared.docker.client import DockerError
 
@@ -182,7 +182,7 @@ def docker_endpoints() -> Mapping[str, str]:
 
 
 def docker_state(container: str) -> tuple[str, str]:
-    """Return the state of a Docker container, empty when there is none, and why Docker could not be asked."""
+    """Return a Docker container's state, empty if it does not exist, and the error if the query failed."""
     from adapters.command.docker_queries import inspect
     from adapters.shared.docker.client import DockerError, Missing
 
@@ -199,19 +199,19 @@ def bare(cidrs: str) -> str:
     return " ".join(cidr.partition("/")[0] for cidr in cidrs.split())
 
 
-def check_utf8(words: list[str]) -> None:
-    """Raise Failure when a word is no text: names, addresses and paths travel as UTF-8."""
-    for word in words:
-        if printable(word) != word:
-            raise Failure(f"weave: {printable(word)} is not valid UTF-8")
+def check_utf8(args: list[str]) -> None:
+    """Raise Failure if an argument is not valid UTF-8, in which names, addresses and paths are sent."""
+    for arg in args:
+        if printable(arg) != arg:
+            raise Failure(f"weave: {printable(arg)} is not valid UTF-8")
 
 
-def printable(word: str) -> str:
-    """Return a word as it may be shown: bytes that are no UTF-8 as `\\xff`."""
-    return os.fsencode(word).decode("utf-8", "backslashreplace")
+def printable(arg: str) -> str:
+    """Return an argument with invalid UTF-8 bytes escaped, as in `\\xff`."""
+    return os.fsencode(arg).decode("utf-8", "backslashreplace")
 
 
-def expect_no_args(words: list[str]) -> None:
-    """Raise Misuse when there are any."""
-    if words:
+def expect_no_args(args: list[str]) -> None:
+    """Raise UsageError if there are any arguments."""
+    if args:
         raise UsageError

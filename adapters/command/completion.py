@@ -18,7 +18,7 @@ from adapters.command.help import VERBS, usage_of
 from adapters.shared.agent_client import AgentError, ask
 
 NAMES_TIMEOUT_S = 1.0
-"""For the agent's answer."""
+"""The timeout for requests to the agent."""
 NAMESPACES = Path("/run/netns")
 ASK = "--words"
 BASH = """\
@@ -66,61 +66,61 @@ complete -c weave -n '__fish_seen_subcommand_from import lab sim' -F
 """
 SCRIPTS = {"bash": BASH, "zsh": ZSH, "fish": FISH}
 WITH_SETTINGS = ("launch", "agent")
-"""Verbs whose options are those of the agent."""
+"""Commands that take the agent's options."""
 
 Word = tuple[str, str]
-"""A word that may come next, and what it is, for shells that show that; may be empty."""
+"""A completion candidate and its description, which may be empty."""
 
 
-def run(words: list[str]) -> str:
-    """Return a shell's script, or the words that may stand in place of the last one, one a line. Raises: Misuse."""
-    if words[:1] == [ASK]:
-        return "".join(f"{word}\t{about}\n" for word, about in candidates(words[1:]))
-    if len(words) != 1 or words[0] not in SCRIPTS:
+def run(args: list[str]) -> str:
+    """Return a shell's script, or with `--words` the candidates for the last word, one per line. Raises: UsageError."""
+    if args[:1] == [ASK]:
+        return "".join(f"{arg}\t{description}\n" for arg, description in candidates(args[1:]))
+    if len(args) != 1 or args[0] not in SCRIPTS:
         raise UsageError
-    return SCRIPTS[words[0]]
+    return SCRIPTS[args[0]]
 
 
-def candidates(words: list[str]) -> list[Word]:
-    """Return what may stand in place of the last word, which may be empty, after those before it."""
-    *before, current = words or [""]
-    found = _verbs() if not before else _after(before[0], before[1:], is_option=current.startswith("-"))
-    # Names are whatever somebody has called something: one that is no plain word cannot be completed.
-    return [(word, about) for word, about in found if word.startswith(current) and word.isprintable()]
+def candidates(args: list[str]) -> list[Word]:
+    """Return the completion candidates for the last word, which may be empty."""
+    *before, current = args or [""]
+    matches = _verbs() if not before else _following(before[0], before[1:], is_option=current.startswith("-"))
+    # Names are untrusted, so those with control characters are skipped.
+    return [(arg, description) for arg, description in matches if arg.startswith(current) and arg.isprintable()]
 
 
 def _verbs() -> Iterator[Word]:
     yield "help", "Show what a command does."
-    yield from ((verb, about) for verb, (about, example) in VERBS.items() if example)
+    yield from ((verb, description) for verb, (description, example) in VERBS.items() if example)
 
 
-def _after(verb: str, before: list[str], *, is_option: bool) -> Iterator[Word]:
+def _following(verb: str, before: list[str], *, is_option: bool) -> Iterator[Word]:
     if verb == "help":
         yield from _verbs()
     elif verb == "at" and len(before) > 1:
         # A whole command follows the time.
-        yield from _after(before[1], before[2:], is_option=is_option)
+        yield from _following(before[1], before[2:], is_option=is_option)
     elif verb in VERBS:
-        yield from _of(verb, before, is_option=is_option)
+        yield from _for_command(verb, before, is_option=is_option)
 
 
-def _of(verb: str, before: list[str], *, is_option: bool) -> Iterator[Word]:
-    """Yield the options of a verb, or its own verbs and the names that it takes."""
+def _for_command(verb: str, before: list[str], *, is_option: bool) -> Iterator[Word]:
+    """Yield a command's options, or its subcommands and the names that it accepts."""
     text = usage_of(verb).partition("\nwhere ")[0].removeprefix("Usage:\n\n")
     if verb == "at":
         # What follows the time may be a whole command, whose own words come later.
         text = re.sub(r"\[.*?\]", "", text)
-    # What stands in parentheses is meant for readers.
+    # Text in parentheses is only a comment.
     text = re.sub(r"\(.*?\)", "", text.replace(f"weave {verb}", " "))
     if is_option:
         options = _settings_options() if verb in WITH_SETTINGS else re.findall(r"(?<![\w<-])--?[a-z][a-z-]*", text)
         yield from ((option, "") for option in dict.fromkeys((*options, "--help")) if option not in before)
         return
-    plain = [word.strip("[]") for word in text.split()]
-    own = [word for word in plain if re.fullmatch("[a-z]+", word)]
-    if own and len(before) == (verb == "at"):
-        yield from ((word, "") for word in dict.fromkeys(own))
-    elif not own or verb == "service":
+    plain = [arg.strip("[]") for arg in text.split()]
+    subcommands = [arg for arg in plain if re.fullmatch("[a-z]+", arg)]
+    if subcommands and len(before) == (verb == "at"):
+        yield from ((arg, "") for arg in dict.fromkeys(subcommands))
+    elif not subcommands or verb == "service":
         for kind, names in _NAMES.items():
             if f"<{kind}>" in text:
                 yield from ((name, kind) for name in names())
@@ -156,7 +156,7 @@ def _peers() -> Iterator[str]:
 
 
 def _services() -> Iterator[str]:
-    yield from (str(service["Name"]) for service in _answer("/services?format=json", []))
+    yield from (str(service["Name"]) for service in _fetch_json("/services?format=json", []))
 
 
 _NAMES: dict[str, Callable[[], Iterator[str]]] = {
@@ -165,11 +165,11 @@ _NAMES: dict[str, Callable[[], Iterator[str]]] = {
     "nickname": _peers,
     "service": _services,
 }
-"""What the placeholders in the table stand for."""
+"""The sources of names for each placeholder in the usage text."""
 
 
-def _answer(path: str, otherwise: object) -> Any:  # JSON of any kind
+def _fetch_json(path: str, default: object) -> Any:  # arbitrary JSON
     try:
         return json.loads(ask(control_socket(), "GET", path, timeout_s=NAMES_TIMEOUT_S))
     except (AgentError, ValueError):
-        return otherwise
+        return default

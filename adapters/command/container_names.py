@@ -17,23 +17,23 @@ LONG_ID = r"(?:endpoint-)?([0-9a-f]{64})"
 """Matches the ID of a Docker container, or of its endpoint on a Docker network."""
 LONG_ID_SIZE = 64
 SHORT_SIZE = 12
-"""Digits of an id that Docker shows."""
+"""Digits of an ID that Docker shows."""
 TIMEOUT_S = 2.0
 """The timeout for name lookups at the agent. Short IDs are better than delayed output."""
 
 
 def with_names(text: str) -> str:
     """Return the text with each container ID replaced by a name, or by the short ID if no name is known."""
-    if all(len(word) < LONG_ID_SIZE for word in text.split()):
+    if all(len(arg) < LONG_ID_SIZE for arg in text.split()):
         return text
     if not re.search(LONG_ID, text):
         return text
     names = container_names()
-    return re.sub(LONG_ID, lambda found: names.get(found[1]) or found[1][:SHORT_SIZE], text)
+    return re.sub(LONG_ID, lambda match: names.get(match[1]) or match[1][:SHORT_SIZE], text)
 
 
 def container_names() -> dict[str, str]:
-    """Return the names of containers, by their ids and by the ids of their endpoints."""
+    """Return the names of containers, by their IDs and by the IDs of their endpoints."""
     return {**_names_in_dns(), **_names_in_docker(), **workload_names()}
 
 
@@ -42,10 +42,10 @@ def workload_names() -> dict[str, str]:
     import json
 
     try:
-        found = json.loads(ask(control_socket(), "GET", "/workloads", timeout_s=TIMEOUT_S))
+        workloads = json.loads(ask(control_socket(), "GET", "/workloads", timeout_s=TIMEOUT_S))
     except (AgentError, ValueError):
         return {}
-    return {str(container): str(name) for container, name in found.items()} if isinstance(found, dict) else {}
+    return {str(container): str(name) for container, name in workloads.items()} if isinstance(workloads, dict) else {}
 
 
 def _names_in_docker() -> dict[str, str]:

@@ -24,7 +24,7 @@ OPTIONS = {"-h": "names", "--ttl": "ttls", "--port": "ports", "--txt": "texts"}
 
 
 @dataclass(slots=True)
-class _Words:
+class _RecordArgs:
     """The parsed arguments of `dns-add` or `dns-remove`."""
 
     addresses: list[str] = field(default_factory=list)
@@ -41,37 +41,37 @@ class _Words:
     """The values of `--txt`."""
 
 
-def add(words: list[str]) -> str:
-    """Register a name. Raises: Misuse, Failure."""
-    typed = _read(words)
-    container = container_of(typed.containers[0]) if typed.containers else Container(EXTERN)
-    name = typed.names[0] if typed.names else container.fqdn
+def add(args: list[str]) -> str:
+    """Register a name. Raises: UsageError, Failure."""
+    parsed = _parse_args(args)
+    container = container_of(parsed.containers[0]) if parsed.containers else Container(EXTERN)
+    name = parsed.names[0] if parsed.names else container.fqdn
     if not name:
         what = (
             f"{container.name} has no host name with a domain"
-            if typed.containers
+            if parsed.containers
             else "a name is required for an address"
         )
         raise Failure(f"{what}: set one with -h")
-    addresses = typed.addresses
-    if not addresses and typed.containers:
+    addresses = parsed.addresses
+    if not addresses and parsed.containers:
         addresses = _addresses_of(container.name)
-    if not addresses and not typed.ports and not typed.texts:
+    if not addresses and not parsed.ports and not parsed.texts:
         raise Failure(f"{container.name} has no address on the network; attach it first, or pass an address")
-    form = [("fqdn", name), *(("address", address) for address in addresses), *(("ttl", ttl) for ttl in typed.ttls)]
-    form += [*(("port", port) for port in typed.ports), *(("txt", text) for text in typed.texts)]
+    form = [("fqdn", name), *(("address", address) for address in addresses), *(("ttl", ttl) for ttl in parsed.ttls)]
+    form += [*(("port", port) for port in parsed.ports), *(("txt", text) for text in parsed.texts)]
     print(request_or_fail("POST", f"/name/{quoted(container.name)}", form), end="", file=sys.stderr)
     return ""
 
 
-def remove(words: list[str]) -> str:
-    """Remove DNS records. Raises: Misuse, Failure."""
-    typed = _read(words)
-    if typed.ttls or typed.ports or typed.texts:
+def remove(args: list[str]) -> str:
+    """Remove DNS records. Raises: UsageError, Failure."""
+    parsed = _parse_args(args)
+    if parsed.ttls or parsed.ports or parsed.texts:
         raise UsageError
-    container = container_of(typed.containers[0], must_exist=False).name if typed.containers else EXTERN
-    query = urlencode([*(("fqdn", name) for name in typed.names), ("remark", "true")])
-    parts = [f"/{quoted(address)}" for address in typed.addresses] or [""]
+    container = container_of(parsed.containers[0], must_exist=False).name if parsed.containers else EXTERN
+    query = urlencode([*(("fqdn", name) for name in parsed.names), ("remark", "true")])
+    parts = [f"/{quoted(address)}" for address in parsed.addresses] or [""]
     remarks = [request_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
     if all(remarks):
         # Scripts remove names defensively, so a missing name is not an error.
@@ -79,15 +79,15 @@ def remove(words: list[str]) -> str:
     return ""
 
 
-def lookup(words: list[str]) -> str:
-    """Return the addresses of a name, one per line. Raises: Misuse, Failure."""
-    if len(words) != 1 or not words[0] or words[0].startswith("-"):
+def lookup(args: list[str]) -> str:
+    """Return the addresses of a name, one per line. Raises: UsageError, Failure."""
+    if len(args) != 1 or not args[0] or args[0].startswith("-"):
         raise UsageError
-    found = request_or_fail("GET", f"/lookup/{quoted(words[0])}")
-    return f"{found}\n" if found else ""
+    addresses = request_or_fail("GET", f"/lookup/{quoted(args[0])}")
+    return f"{addresses}\n" if addresses else ""
 
 
-def args(_words: list[str]) -> str:
+def args(_args: list[str]) -> str:
     """Return the `docker run` options for our DNS server, without a trailing newline, or nothing if DNS is disabled.
 
     Arguments are ignored, because scripts pass their `docker run` options. If the server's address is unavailable, the
@@ -113,29 +113,31 @@ VERBS: dict[str, Callable[[list[str]], str]] = {
 }
 
 
-def _read(words: list[str]) -> _Words:
-    typed, rest = _Words(), list(words)
+def _parse_args(args: list[str]) -> _RecordArgs:
+    parsed, rest = _RecordArgs(), list(args)
     while rest:
-        word = rest.pop(0)
-        if word in OPTIONS:
+        arg = rest.pop(0)
+        if arg in OPTIONS:
             if not rest:
                 raise UsageError
-            getattr(typed, OPTIONS[word]).append(rest.pop(0))
-        elif word.startswith("-"):
+            getattr(parsed, OPTIONS[arg]).append(rest.pop(0))
+        elif arg.startswith("-"):
             raise UsageError
-        elif not typed.containers and _is_address(word):
-            typed.addresses.append(word)
+        elif not parsed.containers and _is_address(arg):
+            parsed.addresses.append(arg)
         else:
-            typed.containers.append(word)
-    is_nobody = not typed.containers and not (typed.addresses or (typed.names and (typed.ports or typed.texts)))
-    if len(typed.containers) > 1 or len(typed.names) > 1 or len(typed.ttls) > 1 or is_nobody:
+            parsed.containers.append(arg)
+    has_no_subject = not parsed.containers and not (
+        parsed.addresses or (parsed.names and (parsed.ports or parsed.texts))
+    )
+    if len(parsed.containers) > 1 or len(parsed.names) > 1 or len(parsed.ttls) > 1 or has_no_subject:
         raise UsageError
-    return typed
+    return parsed
 
 
-def _is_address(word: str) -> bool:
+def _is_address(arg: str) -> bool:
     try:
-        ipaddress.ip_address(word)
+        ipaddress.ip_address(arg)
     except ValueError:
         return False
     return True

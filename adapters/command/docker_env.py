@@ -1,4 +1,4 @@
-"""The commands `weave env` and `config`: print what makes a Docker client use the proxy. Standard library only."""
+"""The commands `weave env` and `weave config`, which print the settings that point a Docker client at the proxy."""
 
 from __future__ import annotations
 
@@ -26,28 +26,31 @@ def env(control: Path, *, is_undoing: bool) -> int:
         line = restored(os.environ)
         print(line or NOTHING, file=sys.stdout if line else sys.stderr)
         return 0 if line else 1
-    address = _proxy_or_say(control)
+    address = _proxy_or_warn(control)
     if address:
         print(exports(address, os.environ))
     return 0
 
 
 def config(control: Path) -> int:
-    """Print the option that makes a Docker client come to the proxy; return 1 if there is none."""
-    address = _proxy_or_say(control)
+    """Print the option that points a Docker client at the proxy; return 1 if there is no proxy."""
+    address = _proxy_or_warn(control)
     if address:
         print(f"-H={address}")
     return 0 if address else 1
 
 
 def is_in_use(control: Path, env: Mapping[str, str]) -> bool:
-    """Say whether this shell's Docker client comes to the proxy."""
+    """Return whether this shell's Docker client uses the proxy."""
     address, _ = _proxy(control)
     return bool(address) and address == env.get("DOCKER_HOST")
 
 
-def _proxy_or_say(control: Path) -> str:
-    """Return the proxy's address for this shell's Docker client; without one print the reason, for `eval` does not."""
+def _proxy_or_warn(control: Path) -> str:
+    """Return the proxy's address.
+
+    If there is none, print the reason to standard error, which `eval` does not capture.
+    """
     address, why = _proxy(control)
     if why:
         print(f"this shell's Docker client does not use weave: {why}", file=sys.stderr)
@@ -82,11 +85,11 @@ def _proxy_without_root(runtime: Path) -> tuple[str, str]:
 
 
 def address_for(listening: str, env: Mapping[str, str]) -> str:
-    """Return an address that a client may use for one that the proxy listens on."""
+    """Convert a listen address of the proxy to one that a client can connect to."""
     host = env.get("PROXY_HOST")
     if not host:
-        found = re.fullmatch(r"tcp://(.*):\d+", env.get("DOCKER_CLIENT_HOST") or env.get("DOCKER_HOST", ""))
-        host = found[1] if found else "127.0.0.1"
+        match = re.fullmatch(r"tcp://(.*):\d+", env.get("DOCKER_CLIENT_HOST") or env.get("DOCKER_HOST", ""))
+        host = match[1] if match else "127.0.0.1"
     return listening.replace("0.0.0.0", host)
 
 

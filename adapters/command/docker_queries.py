@@ -38,8 +38,8 @@ SHARERS_MAX = 16
 
 def address(env: Mapping[str, str]) -> str:
     """Return the daemon's address, as `unix://PATH` or as the user has set it."""
-    words = env.get("DOCKER_CLIENT_ARGS", "").replace("=", " ").split()
-    for option, value in pairwise(words):
+    args = env.get("DOCKER_CLIENT_ARGS", "").replace("=", " ").split()
+    for option, value in pairwise(args):
         if option in ("-H", "--host"):
             return value
     return env.get("DOCKER_HOST") or DOCKER_ADDRESS
@@ -50,27 +50,27 @@ def check_client(env: Mapping[str, str]) -> None:
 
     Weave Net started its router through the Docker client, so invalid options made its launch fail too.
     """
-    words = env.get("DOCKER_CLIENT_ARGS", "").split()
-    if not words:
+    args = env.get("DOCKER_CLIENT_ARGS", "").split()
+    if not args:
         return
     from adapters.shared.docker.tls import of_daemon
 
-    where = address(env)
-    if of_daemon(words, "") is None:
+    daemon = address(env)
+    if of_daemon(args, "") is None:
         return
-    if where.startswith("unix://"):
-        text = f"DOCKER_CLIENT_ARGS enables TLS, but Docker at {where} does not use it: remove --tls"
+    if daemon.startswith("unix://"):
+        text = f"DOCKER_CLIENT_ARGS enables TLS, but Docker at {daemon} does not use it: remove --tls"
         raise DockerError(0, f"{text}, or set the daemon's TCP address with -H")
-    _ask(where, "GET", "/_ping", limit_s=TIMEOUT_S)
+    _request(daemon, "GET", "/_ping", limit_s=TIMEOUT_S)
 
 
 def inspect(name: str, limit_s: float = TIMEOUT_S) -> Mapping[str, Any]:
-    """Return the daemon's description of a container, by name or id. Raises: Missing, DockerError."""
-    where = address(os.environ)
-    found = _look(where, f"/containers/{quote(name, safe='')}/json?{UNCHANGED}", limit_s)
-    if not isinstance(found, dict) or not isinstance(found.get("Id"), str):
-        raise _stranger(where)
-    return found
+    """Inspect a container, by name or ID. Raises: Missing, DockerError."""
+    daemon = address(os.environ)
+    inspected = _get(daemon, f"/containers/{quote(name, safe='')}/json?{UNCHANGED}", limit_s)
+    if not isinstance(inspected, dict) or not isinstance(inspected.get("Id"), str):
+        raise _not_docker(daemon)
+    return inspected
 
 
 def network_owner(name: str) -> str:
@@ -82,27 +82,27 @@ def network_owner(name: str) -> str:
     owner, first = "", 0
     for _ in range(SHARERS_MAX):
         try:
-            found = inspect(name)
+            inspected = inspect(name)
         except DockerError:
             return owner
-        pid = int((found.get("State") or {}).get("Pid") or 0)
-        if owner and not (pid and _is_one_network(first, pid)):
+        pid = int((inspected.get("State") or {}).get("Pid") or 0)
+        if owner and not (pid and _share_namespace(first, pid)):
             return owner
-        owner, first = str(found["Id"]), first or pid
-        if not shares_network(found) or not pid:
+        owner, first = str(inspected["Id"]), first or pid
+        if not shares_network(inspected) or not pid:
             return owner
-        name = _network_mode(found).partition(":")[2]
+        name = _network_mode(inspected).partition(":")[2]
     return ""
 
 
-def shares_network(found: Mapping[str, Any]) -> bool:
-    """Return whether a container was started with `--net=container:X`. `found` is its inspect result."""
-    return _network_mode(found).startswith("container:")
+def shares_network(inspected: Mapping[str, Any]) -> bool:
+    """Return whether a container was started with `--net=container:X`. `inspected` is its inspect result."""
+    return _network_mode(inspected).startswith("container:")
 
 
-def is_stopped(where: str) -> bool:
+def is_stopped(daemon: str) -> bool:
     """Return whether a request would socket-activate a stopped daemon, which read-only commands must not do."""
-    return where.startswith("unix://") and SocketHolders(where.removeprefix("unix://")).is_daemon_stopped()
+    return daemon.startswith("unix://") and SocketHolders(daemon.removeprefix("unix://")).is_daemon_stopped()
 
 
 def by_endpoint() -> Mapping[str, str]:
@@ -110,27 +110,27 @@ def by_endpoint() -> Mapping[str, str]:
 
     Raises: DockerError.
     """
-    where = address(os.environ)
-    if is_stopped(where):
+    daemon = address(os.environ)
+    if is_stopped(daemon):
         return {}
-    found = _look(where, "/containers/json")
+    containers = _get(daemon, "/containers/json")
     try:
         return {
             str(settings["EndpointID"]): str(item["Id"])
-            for item in found
+            for item in containers
             for settings in item["NetworkSettings"]["Networks"].values()
         }
     except (KeyError, TypeError, AttributeError) as error:
-        raise _stranger(where) from error
+        raise _not_docker(daemon) from error
 
 
-def containers_on(where: str, network: str) -> tuple[str, ...]:
+def containers_on(daemon: str, network: str) -> tuple[str, ...]:
     """Return the IDs of the running containers on a Docker network, or none if the daemon does not respond."""
     try:
-        found = {} if is_stopped(where) else _look(where, f"/networks/{quote(network, safe='')}", NAMES_TIMEOUT_S)
+        details = {} if is_stopped(daemon) else _get(daemon, f"/networks/{quote(network, safe='')}", NAMES_TIMEOUT_S)
     except DockerError:
         return ()
-    return tuple(found.get("Containers") or ()) if isinstance(found, dict) else ()
+    return tuple(details.get("Containers") or ()) if isinstance(details, dict) else ()
 
 
 def unattached_containers(attached: Collection[str]) -> list[UnattachedContainer]:
@@ -138,11 +138,11 @@ def unattached_containers(attached: Collection[str]) -> list[UnattachedContainer
 
     `attached` contains the first field of each line of the agent's `/ps`. Raises: DockerError.
     """
-    where = address(os.environ)
+    daemon = address(os.environ)
     try:
-        return [] if is_stopped(where) else off_network(lambda path: _look(where, path), attached)
+        return [] if is_stopped(daemon) else off_network(lambda path: _get(daemon, path), attached)
     except (KeyError, TypeError, AttributeError) as error:
-        raise _stranger(where) from error
+        raise _not_docker(daemon) from error
 
 
 def names() -> dict[str, str]:
@@ -150,45 +150,45 @@ def names() -> dict[str, str]:
 
     Raises: DockerError.
     """
-    where, called = address(os.environ), dict[str, str]()
-    if is_stopped(where):
-        return called
-    found = _look(where, "/containers/json?all=1", NAMES_TIMEOUT_S)
+    daemon, by_id = address(os.environ), dict[str, str]()
+    if is_stopped(daemon):
+        return by_id
+    containers = _get(daemon, "/containers/json?all=1", NAMES_TIMEOUT_S)
     try:
-        for item in found:
+        for item in containers:
             # Link aliases contain a second slash.
             name = next((str(name)[1:] for name in item["Names"] if name.count("/") == 1), "")
-            ends = [str(settings["EndpointID"]) for settings in item["NetworkSettings"]["Networks"].values()]
-            called.update(dict.fromkeys((str(item["Id"]), *ends), name))
+            endpoints = [str(settings["EndpointID"]) for settings in item["NetworkSettings"]["Networks"].values()]
+            by_id.update(dict.fromkeys((str(item["Id"]), *endpoints), name))
     except (KeyError, TypeError, AttributeError) as error:
-        raise _stranger(where) from error
-    return called
+        raise _not_docker(daemon) from error
+    return by_id
 
 
-def ask(where: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # JSON of any kind
+def ask(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
     """Return the daemon's parsed response, or None if it is empty. No timeout. Raises: Missing, DockerError."""
-    raw = ask_raw(where, method, path, body)
-    return _parsed(where, raw) if raw else None
+    raw = ask_raw(daemon, method, path, body)
+    return _parsed(daemon, raw) if raw else None
 
 
-def ask_raw(where: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> bytes:
+def ask_raw(daemon: str, method: str, path: str, body: Mapping[str, Any] | None = None) -> bytes:
     """Return the daemon's raw response. No timeout. Raises: Missing, DockerError."""
     data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
-    return _ask(where, method, path, data, kind)
+    return _request(daemon, method, path, data, kind)
 
 
-def load(where: str, image: Path) -> None:
+def load(daemon: str, image: Path) -> None:
     """Load an image, as `docker load` does. Raises: DockerError, or OSError if the file cannot be read."""
     with image.open("rb") as tar:
-        said = _ask(where, "POST", "/images/load?quiet=1", tar, "application/x-tar")
-    for line in said.splitlines():
+        output = _request(daemon, "POST", "/images/load?quiet=1", tar, "application/x-tar")
+    for line in output.splitlines():
         # Docker reports late errors in the body, after a successful status.
-        problem = _parsed(where, line).get("error")
+        problem = _parsed(daemon, line).get("error")
         if problem:
-            raise DockerError(0, f"Docker at {where} cannot load {image}: {problem}")
+            raise DockerError(0, f"Docker at {daemon} cannot load {image}: {problem}")
 
 
-def _is_one_network(one: int, other: int) -> bool:
+def _share_namespace(one: int, other: int) -> bool:
     """Return whether two processes share a network namespace. Assume that they do if this cannot be read."""
     try:
         return os.path.samefile(f"/proc/{one}/ns/net", f"/proc/{other}/ns/net")
@@ -196,16 +196,16 @@ def _is_one_network(one: int, other: int) -> bool:
         return True
 
 
-def _network_mode(found: Mapping[str, Any]) -> str:
-    return str((found.get("HostConfig") or {}).get("NetworkMode") or "")
+def _network_mode(inspected: Mapping[str, Any]) -> str:
+    return str((inspected.get("HostConfig") or {}).get("NetworkMode") or "")
 
 
-def _look(where: str, path: str, limit_s: float = TIMEOUT_S) -> Any:  # JSON of any kind
-    return _parsed(where, _ask(where, "GET", path, limit_s=limit_s))
+def _get(daemon: str, path: str, limit_s: float = TIMEOUT_S) -> Any:  # arbitrary JSON
+    return _parsed(daemon, _request(daemon, "GET", path, limit_s=limit_s))
 
 
-def _ask(
-    where: str,
+def _request(
+    daemon: str,
     method: str,
     path: str,
     body: bytes | IO[bytes] = b"",
@@ -213,46 +213,46 @@ def _ask(
     limit_s: float | None = None,
 ) -> bytes:
     try:
-        answer = exchange(_checked(where), method, path, body, kind, timeout_s=limit_s, context=_tls(where))
+        response = exchange(_checked(daemon), method, path, body, kind, timeout_s=limit_s, context=_tls(daemon))
     except OSError as error:
         why = error.strerror or str(error) or "no response"
-        text = f"cannot connect to Docker at {where}: {why.lower()}; start it, or set DOCKER_HOST to its address"
+        text = f"cannot connect to Docker at {daemon}: {why.lower()}; start it, or set DOCKER_HOST to its address"
         raise DockerError(0, text) from error
     try:
-        return checked(path, answer)
+        return checked(path, response)
     except DockerError as error:
-        raise type(error)(error.status, f"error from Docker at {where}: {str(error)[:MESSAGE_MAX]}") from error
+        raise type(error)(error.status, f"error from Docker at {daemon}: {str(error)[:MESSAGE_MAX]}") from error
 
 
-def _parsed(where: str, raw: bytes) -> Any:  # JSON of any kind
+def _parsed(daemon: str, raw: bytes) -> Any:  # arbitrary JSON
     try:
         return json.loads(raw)
     except ValueError as error:
-        raise _stranger(where) from error
+        raise _not_docker(daemon) from error
 
 
-def _stranger(where: str) -> DockerError:
-    return DockerError(0, f"the server at {where} is not a Docker daemon")
+def _not_docker(daemon: str) -> DockerError:
+    return DockerError(0, f"the server at {daemon} is not a Docker daemon")
 
 
-def _checked(where: str) -> str:
+def _checked(daemon: str) -> str:
     """Return the address of a daemon on this host, with a port. Raises: DockerError."""
-    if where.startswith("unix://"):
-        return where
-    host, colon, port = where.removeprefix("tcp://").rstrip("/").rpartition(":")
+    if daemon.startswith("unix://"):
+        return daemon
+    host, colon, port = daemon.removeprefix("tcp://").rstrip("/").rpartition(":")
     if not colon:
         host, port = port, str(PORT_DEFAULT)
-    if not where.startswith("tcp://") or not port.isdigit() or int(port) > PORT_MAX:
-        raise DockerError(0, f"invalid Docker address {where}: expected unix:///PATH or tcp://HOST:PORT")
-    if not _is_here(host.strip("[]")):
+    if not daemon.startswith("tcp://") or not port.isdigit() or int(port) > PORT_MAX:
+        raise DockerError(0, f"invalid Docker address {daemon}: expected unix:///PATH or tcp://HOST:PORT")
+    if not _is_local(host.strip("[]")):
         hint = f"set DOCKER_HOST={DOCKER_ADDRESS} on the host of the container"
-        raise DockerError(0, f"Docker at {where} is not on this host, and its containers are not either; {hint}")
+        raise DockerError(0, f"Docker at {daemon} is not on this host, and its containers are not either; {hint}")
     return f"tcp://{host}:{port}"
 
 
-def _tls(where: str) -> ssl.SSLContext | None:
+def _tls(daemon: str) -> ssl.SSLContext | None:
     """Return the TLS context for a daemon, or None if it uses no TLS. Raises: DockerError."""
-    if where.startswith("unix://"):
+    if daemon.startswith("unix://"):
         return None
     # Imported here because it takes longer to load than most commands run.
     from adapters.shared.docker.tls import of_client, of_daemon
@@ -266,16 +266,16 @@ def _tls(where: str) -> ssl.SSLContext | None:
         return tls.client_context()
     except OSError as error:
         files = " ".join(filter(None, tls.files))
-        text = f"cannot set up TLS to Docker at {where} with {files}: {error.strerror or error}"
+        text = f"cannot set up TLS to Docker at {daemon} with {files}: {error.strerror or error}"
         raise DockerError(0, f"{text}; set DOCKER_CERT_PATH to their directory") from error
 
 
-def _is_here(host: str) -> bool:
+def _is_local(host: str) -> bool:
     """Return whether an address is local. The process IDs of a remote daemon would be meaningless here."""
     try:
-        family, kind, _, _, found = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
-        with socket.socket(family, kind) as trial:
-            trial.bind(found)
+        family, kind, _, _, sockaddr = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)[0]
+        with socket.socket(family, kind) as probe:
+            probe.bind(sockaddr)
     except (OSError, UnicodeError):
         return False
     return True

@@ -167,7 +167,7 @@ VERBS = {
     "sim": ("Run whole networks in the simulator.", "weave sim explore --seeds 0:100"),
     "bridge-type": ("Print the bridge type, for compatibility with Weave Net scripts.", "weave bridge-type"),
 }
-"""For each verb: what it does, and an example."""
+"""The summary and an example of each command."""
 
 
 def help_of(verb: str) -> str:
@@ -176,20 +176,20 @@ def help_of(verb: str) -> str:
 
 
 def framed(verb: str, usage: str) -> str:
-    """Return a verb's usage between the sentence that says what it does and its example."""
-    about, example = VERBS[verb]
-    return f"{about}\n\n{usage}" + (f"\nExample:\n\n{example}\n" if example else "")
+    """Return a command's usage between its summary and its example."""
+    summary, example = VERBS[verb]
+    return f"{summary}\n\n{usage}" + (f"\nExample:\n\n{example}\n" if example else "")
 
 
 def usage_of(verb: str) -> str:
-    """Return what USAGE says of a verb; its name alone for one that only scripts call."""
+    """Return a command's lines in USAGE; only its name if it is not listed there."""
     calls, where, terms = USAGE.partition("where ")
-    lines, is_about = [], False
+    lines, is_selected = [], False
     for line in calls.splitlines():
         if line[6:7].strip():
-            # Verbs stand in this column; what goes on from the line before stands further to the right.
-            is_about = line[6:].split()[0] == verb
-        if is_about and line:
+            # Command names start in this column; continuation lines are indented further.
+            is_selected = line[6:].split()[0] == verb
+        if is_selected and line:
             lines.append(f"weave {line[6:]}\n" if line[6:7].strip() else f"{line}\n")
     used = [term[6:] for term in f"{where}{terms}".splitlines() if term[6:].split()[0] in "".join(lines)]
     meanings = "\n".join(used).replace("\n", "\n      ")

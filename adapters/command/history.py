@@ -1,7 +1,7 @@
 """The commands `weave at` and `weave why`.
 
-They ask the agent. When no agent runs, its program reads the history file for them. The agent knows nothing of a
-container that Docker runs off the network, nor of published ports, so `weave why` asks Docker, too.
+They query the agent or, if it is not running, run its program to read the history file. The agent does not know about
+unattached Docker containers or published ports, so `weave why` also queries Docker.
 """
 
 from __future__ import annotations
@@ -28,20 +28,20 @@ ID_PREFIX_MIN = 6
 
 
 class BadArguments(Exception):
-    """The words make no sense."""
+    """The arguments are invalid."""
 
 
 class QueryFailed(Exception):
-    """There is none; the text says why."""
+    """The query failed; the message explains why."""
 
 
-def at(words: list[str], ask: Ask) -> str:
-    """Return the answer to `at TIME status|report|ps|why …`. Raises: BadArguments, QueryFailed."""
-    if words[1:2] == ["ago"] or (len(words) > 1 and re.fullmatch(r"\d\d?:\d\d(:\d\d)?", words[1])):
-        words = [f"{words[0]} {words[1]}", *words[2:]]
-    if len(words) < 2:
+def at(args: list[str], ask: Ask) -> str:
+    """Return the output of `at TIME status|report|ps|why …`. Raises: BadArguments, QueryFailed."""
+    if args[1:2] == ["ago"] or (len(args) > 1 and re.fullmatch(r"\d\d?:\d\d(:\d\d)?", args[1])):
+        args = [f"{args[0]} {args[1]}", *args[2:]]
+    if len(args) < 2:
         raise BadArguments
-    when, what, *rest = words
+    when, what, *rest = args
     if what == "ps":
         argument, containers = "", rest
     elif what == "report" and len(rest) == 2 and rest[0] == "-f":
@@ -51,41 +51,41 @@ def at(words: list[str], ask: Ask) -> str:
     else:
         raise BadArguments
     query = {"time": when, "what": what, "argument": argument}
-    answer = _answer(ask, f"/at?{urlencode(query)}", ("at", when, what, argument))
+    answer = _query(ask, f"/at?{urlencode(query)}", ("at", when, what, argument))
     return "".join(f"{line}\n" for line in ps_lines(answer, containers)) if what == "ps" else answer
 
 
-def why(words: list[str], ask: Ask) -> str:
-    """Return the answer to `why [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadArguments, QueryFailed."""
-    is_json = "--json" in words
-    rest = [word for word in words if word != "--json"]
+def why(args: list[str], ask: Ask) -> str:
+    """Return the output of `why [--json] ADDRESS|NAME|PEER|CONTAINER`. Raises: BadArguments, QueryFailed."""
+    is_json = "--json" in args
+    rest = [arg for arg in args if arg != "--json"]
     if len(rest) != 1 or rest[0].startswith("-"):
         raise BadArguments
     what = rest[0]
     line = _why_in_docker(what, ask)
     if not line:
         return _why(what, ask, is_json=is_json)
-    # The word may also be the name of a host, or of a container elsewhere.
-    found = json.loads(_why(what, ask, is_json=True))
-    is_known = found["kind"] != "unknown"
+    # The argument may also name a host, or a container on another host.
+    explanation = json.loads(_why(what, ask, is_json=True))
+    is_known = explanation["kind"] != "unknown"
     if not is_json:
         return f"{_why(what, ask, is_json=False) if is_known else ''}{line}\n"
     if is_known:
-        found["steps"].append({"text": line, "at_ms": None, "depth": 0, "fact": None})
+        explanation["steps"].append({"text": line, "at_ms": None, "depth": 0, "fact": None})
     else:
-        found.update(kind="container", headline=line, steps=[])
-    return json.dumps(found, indent=4) + "\n"
+        explanation.update(kind="container", headline=line, steps=[])
+    return json.dumps(explanation, indent=4) + "\n"
 
 
-def why_unattached(word: str, ask: Ask) -> str:
-    """Return why Docker runs a container off the network, and what to type; empty if there is no such container."""
-    container, attached = _docker_container(word, ask)
+def why_unattached(arg: str, ask: Ask) -> str:
+    """Explain why a Docker container is not attached, and how to attach it; empty if that does not apply."""
+    container, attached = _docker_container(arg, ask)
     return _off_network_text(container, attached) if container else ""
 
 
-def _why_in_docker(word: str, ask: Ask) -> str:
+def _why_in_docker(arg: str, ask: Ask) -> str:
     """Return the problems of a Docker container that the agent cannot see; empty if there are none."""
-    container, attached = _docker_container(word, ask)
+    container, attached = _docker_container(arg, ask)
     if not container:
         return ""
     ports = unreachable_ports(container, attached.get(container["Id"], ()))
@@ -95,25 +95,26 @@ def _why_in_docker(word: str, ask: Ask) -> str:
 
 
 def _off_network_text(container: Mapping[str, Any], attached: Collection[str]) -> str:
-    off = explain_unattached(container, attached)
-    if off is None:
+    unattached = explain_unattached(container, attached)
+    if unattached is None:
         return ""
-    return f"Docker's container {off.name} is not on the network: {off.why}. To change that, {off.remedy}"
+    text = f"Docker's container {unattached.name} is not on the network: {unattached.why}"
+    return f"{text}. To change that, {unattached.remedy}"
 
 
-def _docker_container(word: str, ask: Ask) -> tuple[Mapping[str, Any], dict[str, list[str]]]:
-    """Return Docker's description of a container, and the addresses of all attached ones; both empty if it is none."""
+def _docker_container(arg: str, ask: Ask) -> tuple[Mapping[str, Any], dict[str, list[str]]]:
+    """Return a container's inspect result and the addresses of all attached containers; both empty if it is unknown."""
     if docker_queries.is_stopped(docker_queries.address(os.environ)):
         return {}, {}
     try:
-        container = docker_queries.inspect(word, docker_queries.NAMES_TIMEOUT_S)
+        container = docker_queries.inspect(arg, docker_queries.NAMES_TIMEOUT_S)
         attached = {fields[0]: fields[2:] for fields in map(str.split, ask("GET", "/ps").splitlines()) if fields}
     except RequestError:
-        # Most words name no container, and many hosts have no Docker.
+        # Most arguments are not container names, and many hosts have no Docker.
         return {}, {}
-    # Docker takes even `db` for the beginning of an id.
-    is_meant = f"/{word}" == container.get("Name") or len(word) >= ID_PREFIX_MIN
-    return (container, attached) if is_meant else ({}, {})
+    # Docker would treat even `db` as an ID prefix.
+    is_match = f"/{arg}" == container.get("Name") or len(arg) >= ID_PREFIX_MIN
+    return (container, attached) if is_match else ({}, {})
 
 
 VERBS: dict[str, Callable[[list[str], Ask], str]] = {"at": at, "why": why}
@@ -121,17 +122,20 @@ VERBS: dict[str, Callable[[list[str], Ask], str]] = {"at": at, "why": why}
 
 def _why(what: str, ask: Ask, *, is_json: bool) -> str:
     query = {"what": what, "format": "json" if is_json else ""}
-    return _answer(ask, f"/why?{urlencode(query)}", ("why", what, *(["json"] if is_json else [])))
+    return _query(ask, f"/why?{urlencode(query)}", ("why", what, *(["json"] if is_json else [])))
 
 
-def _answer(ask: Ask, path: str, words: Sequence[str]) -> str:
-    """Return the agent's answer; without an agent, that of its program to these words. Raises: QueryFailed."""
+def _query(ask: Ask, path: str, args: Sequence[str]) -> str:
+    """Return the agent's response or, without an agent, the output of its program for these arguments.
+
+    Raises: QueryFailed.
+    """
     try:
         return ask("GET", path)
     except (Refused, PermissionDenied) as error:
         raise QueryFailed(str(error)) from None
     except NotRunning:
-        done = subprocess.run((sys.executable, "-P", "-m", AGENT, *words), capture_output=True, encoding="utf-8")
-    if done.returncode:
-        raise QueryFailed(done.stderr.removesuffix("\n"))
-    return done.stdout
+        result = subprocess.run((sys.executable, "-P", "-m", AGENT, *args), capture_output=True, encoding="utf-8")
+    if result.returncode:
+        raise QueryFailed(result.stderr.removesuffix("\n"))
+    return result.stdout

@@ -19,21 +19,21 @@ DEVICES = Path("/proc/net/dev")
 NO_BRIDGE = "Weave bridge not found. Please run 'weave launch' and try again"
 
 
-def docker_bridge_ip(words: list[str]) -> str:
-    """Return the IPv4 address of Docker's bridge, without a trailing newline. Raises: Misuse, Failure."""
-    expect_no_args(words)
+def docker_bridge_ip(args: list[str]) -> str:
+    """Return the IPv4 address of Docker's bridge, without a trailing newline. Raises: UsageError, Failure."""
+    expect_no_args(args)
     from adapters.shared.host_network import ipv4_of
 
     name = docker_bridge(os.environ)
-    found = ipv4_of(name)
-    if not found:
+    address = ipv4_of(name)
+    if not address:
         raise Failure(f"{name} has no IPv4 address: is Docker running? Set DOCKER_BRIDGE to use another bridge")
-    return found
+    return address
 
 
-def bridge_type(words: list[str]) -> str:
-    """Return the Weave Net bridge type that matches our bridge, with or without VXLAN. Raises: Misuse, Failure."""
-    expect_no_args(words)
+def bridge_type(args: list[str]) -> str:
+    """Return the Weave Net bridge type that matches our bridge, with or without VXLAN. Raises: UsageError, Failure."""
+    expect_no_args(args)
     return f"{type_of(DEVICES.read_text())}\n"
 
 
@@ -45,11 +45,11 @@ def type_of(devices: str) -> str:
     return "bridged_fastdp" if any(name.startswith("vxlan-") for name in names) else "bridge"
 
 
-def attach_bridge(words: list[str]) -> str:
-    """Connect our bridge to another one, by default Docker's, with a veth pair. Raises: Misuse, Failure."""
-    if len(words) > 1 or any(word.startswith("-") for word in words):
+def attach_bridge(args: list[str]) -> str:
+    """Connect our bridge to another one, by default Docker's, with a veth pair. Raises: UsageError, Failure."""
+    if len(args) > 1 or any(arg.startswith("-") for arg in args):
         raise UsageError
-    request_or_fail("POST", "/attach-bridge", [("bridge", words[0] if words else docker_bridge(os.environ))])
+    request_or_fail("POST", "/attach-bridge", [("bridge", args[0] if args else docker_bridge(os.environ))])
     return ""
 
 

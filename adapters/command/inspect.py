@@ -1,6 +1,6 @@
-"""The commands `weave version`, `status`, `report`, `ps`, `at` and `why`. They change nothing.
+"""The read-only commands `weave version`, `status`, `report`, `ps`, `at` and `why`.
 
-They ask the agent and return the text to print, with container names where people read it.
+Each queries the agent and returns the text to print. Human-readable output shows container names instead of IDs.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from adapters.shared.command_line import Failure, is_terminal
 from adapters.shared.http_message import quoted
 
 
-def version(words: list[str]) -> str:
-    """Return the version of this command, and of the agent if one answers. Raises: Misuse."""
-    expect_no_args(words)
+def version(args: list[str]) -> str:
+    """Return the version of this command, and of the agent if it responds. Raises: UsageError."""
+    expect_no_args(args)
     from core.version import VERSION
 
     try:
@@ -35,96 +35,96 @@ def version(words: list[str]) -> str:
     return f"weave script {VERSION}\nweave {agent}\n"
 
 
-def status(words: list[str]) -> str:
-    """Return the status, between blank lines, or one part of it; with `--json` as JSON. Raises: Misuse, Failure."""
-    is_json, words = "--json" in words, [word for word in words if word != "--json"]
-    if len(words) > 1:
+def status(args: list[str]) -> str:
+    """Return the status, between blank lines, or one part of it; with `--json` as JSON. Raises: UsageError, Failure."""
+    is_json, args = "--json" in args, [arg for arg in args if arg != "--json"]
+    if len(args) > 1:
         raise UsageError
     if is_json:
-        return _status_json("".join(words))
-    if not words:
+        return _status_json("".join(args))
+    if not args:
         return with_names(f"\n{request_or_fail('GET', '/status')}\n")
     try:
-        text = with_names(ask_raw("GET", f"/status/{quoted(words[0])}"))
+        text = with_names(ask_raw("GET", f"/status/{quoted(args[0])}"))
     except RouteNotFound as error:
-        raise UsageError(f"Invalid 'weave status' sub-command: {words[0]}") from error
+        raise UsageError(f"Invalid 'weave status' sub-command: {args[0]}") from error
     except AgentError as error:
         raise Failure(str(error)) from error
     if not is_terminal():
         return text
     from adapters.command.summaries import status_summary
 
-    return status_summary(words[0], text)
+    return status_summary(args[0], text)
 
 
-def report(words: list[str]) -> str:
-    """Return everything as JSON, or in the form of a template. Raises: Misuse, Failure."""
-    if not words:
+def report(args: list[str]) -> str:
+    """Return the full report as JSON, or formatted with a Go template. Raises: UsageError, Failure."""
+    if not args:
         return request_or_fail("GET", "/report")
-    if len(words) != 2 or words[0] != "-f":
+    if len(args) != 2 or args[0] != "-f":
         raise UsageError
-    return request_or_fail("GET", f"/report?format={quoted(words[1])}")
+    return request_or_fail("GET", f"/report?format={quoted(args[1])}")
 
 
-def ps(words: list[str]) -> str:
-    """Return a line for each interface on the network, or for those of some containers. Raises: Misuse, Failure."""
-    lines, names = _attached(words)
+def ps(args: list[str]) -> str:
+    """Return a line for each interface on the network, or for those of some containers. Raises: UsageError, Failure."""
+    lines, names = _attached(args)
     if is_terminal() and any(line.find(" ") == SHORT_SIZE and line[:SHORT_SIZE].isalnum() for line in lines):
-        called = {key[:SHORT_SIZE]: name for key, name in container_names().items() if name not in names.values()}
-        lines = [f"{line}  {called.get(line.partition(' ')[0], '')}".rstrip() for line in lines]
+        names_by_id = {key[:SHORT_SIZE]: name for key, name in container_names().items() if name not in names.values()}
+        lines = [f"{line}  {names_by_id.get(line.partition(' ')[0], '')}".rstrip() for line in lines]
     parts = (line.partition(" ") for line in lines)
     return "".join(f"{names.get(name, name)}{space}{rest}\n" for name, space, rest in parts)
 
 
-def _attached(words: list[str]) -> tuple[list[str], dict[str, str]]:
-    """Return the lines of `ps`, and the names of the pods among them, by what stands in their lines.
+def _attached(args: list[str]) -> tuple[list[str], dict[str, str]]:
+    """Return the lines of `ps`, and the pod names by the identifier in each line.
 
-    Containers that were asked for are called as they were. Raises: Misuse, Failure.
+    Requested containers are shown under the name that was passed. Raises: UsageError, Failure.
     """
-    if any(word.startswith("-") for word in words):
+    if any(arg.startswith("-") for arg in args):
         raise UsageError
     from adapters.command.ps_lines import ps_lines, with_containers
     from adapters.shared.container_ids import DOCKER_ID, SHORT_ID_SIZE
 
     text = with_containers(request_or_fail("GET", "/ps"), docker_endpoints)
-    pods = _pods_in(text, words)
+    pods = _pods_in(text, args)
     containers = {name: container for container, name in pods.items()}
-    lines = list(ps_lines(text, words, lambda word: containers.get(word) or docker_id(word)))
+    lines = list(ps_lines(text, args, lambda arg: containers.get(arg) or docker_id(arg)))
     shown = {
         container[:SHORT_ID_SIZE] if DOCKER_ID.fullmatch(container) else container: pods[container]
         for container in pods
     }
-    return lines, {} if words else shown
+    return lines, {} if args else shown
 
 
-def _pods_in(text: str, words: list[str]) -> dict[str, str]:
-    """Return the names of the pods among the containers of a text; the agent is asked only if there may be any."""
+def _pods_in(text: str, args: list[str]) -> dict[str, str]:
+    """Return the names of the pods in the output of `/ps`. The agent is queried only if there may be any."""
     from adapters.shared.container_ids import DOCKER_ID
 
-    here = {line.partition(" ")[0]: None for line in text.splitlines()}
-    if not any(DOCKER_ID.fullmatch(container) for container in here) and not any("/" in word for word in words):
+    local_ids = {line.partition(" ")[0]: None for line in text.splitlines()}
+    if not any(DOCKER_ID.fullmatch(container) for container in local_ids) and not any("/" in arg for arg in args):
         return {}
     from adapters.command.container_names import workload_names
 
-    return {container: name for container, name in workload_names().items() if container in here}
+    return {container: name for container, name in workload_names().items() if container in local_ids}
 
 
-def at(words: list[str]) -> str:
-    """Return the output that another command would have had at a time. Raises: Misuse, Failure."""
-    return _look_back("at", words)
+def at(args: list[str]) -> str:
+    """Return the output that another command would have had at a time. Raises: UsageError, Failure."""
+    return _query_history("at", args)
 
 
-def why(words: list[str]) -> str:
-    """Return the chain of reasons for something, or who lets a container reach another. Raises: Misuse, Failure."""
-    if len(words) == 2 and not any(word.startswith("-") for word in words):
+def why(args: list[str]) -> str:
+    """Explain an object's history, or the policy verdict between two containers. Raises: UsageError, Failure."""
+    if len(args) == 2 and not any(arg.startswith("-") for arg in args):
         from adapters.command.policy import may_reach
 
-        return may_reach(*words)
-    return _look_back("why", words)
+        return may_reach(*args)
+    return _query_history("why", args)
 
 
 def _status_json(part: str) -> str:
-    """Return the whole report, or the section that belongs to one part of the status. Raises: Misuse, Failure."""
+    """Return the whole report, or the section that belongs to one part of the status. Raises: UsageError, Failure."""
     if part and part not in _PARTS:
         raise UsageError(f"Invalid 'weave status' sub-command: {part}")
     import json
@@ -134,11 +134,16 @@ def _status_json(part: str) -> str:
 
 
 def _ipam_json(report: dict[str, Any]) -> dict[str, Any]:
-    ours = report["Weavenet"]
-    return {**report.get("IPAM", {}), "Ranges": ours["Ranges"], "Idle": ours["Idle"], "Waiting": ours["PendingReasons"]}
+    section = report["Weavenet"]
+    return {
+        **report.get("IPAM", {}),
+        "Ranges": section["Ranges"],
+        "Idle": section["Idle"],
+        "Waiting": section["PendingReasons"],
+    }
 
 
-# Any: JSON of any kind.
+# Any: arbitrary JSON.
 _PARTS: dict[str, Callable[[dict[str, Any]], Any]] = {
     "targets": lambda report: report["Router"]["Targets"],
     "connections": lambda report: report["Router"]["Connections"],
@@ -147,22 +152,22 @@ _PARTS: dict[str, Callable[[dict[str, Any]], Any]] = {
     "ipam": _ipam_json,
     "services": lambda report: report["Weavenet"]["Services"],
 }
-"""Reads from the report what each part of the status shows."""
+"""Extracts each status section from the report."""
 
 
-def _ps(words: list[str]) -> str:
-    """Return the lines of `ps`, or with `--json` an object for each. Raises: Misuse, Failure."""
-    if "--json" not in words:
-        return ps(words)
+def _ps(args: list[str]) -> str:
+    """Return the lines of `ps`, or with `--json` an object for each. Raises: UsageError, Failure."""
+    if "--json" not in args:
+        return ps(args)
     import json
 
-    lines, names = _attached([word for word in words if word != "--json"])
+    lines, names = _attached([arg for arg in args if arg != "--json"])
     fields = (line.split() for line in lines if not line.startswith("#"))
-    found = [
+    entries = [
         {"Container": name, "MAC": mac, "Addresses": cidrs, **({"Workload": names[name]} if name in names else {})}
         for name, mac, *cidrs in fields
     ]
-    return json.dumps(found, indent=4) + "\n"
+    return json.dumps(entries, indent=4) + "\n"
 
 
 VERBS: dict[str, Callable[[list[str]], str]] = {
@@ -175,14 +180,14 @@ VERBS: dict[str, Callable[[list[str]], str]] = {
 }
 
 
-def _look_back(verb: str, words: list[str]) -> str:
+def _query_history(verb: str, args: list[str]) -> str:
     from adapters.command import history
 
     try:
-        answer = history.VERBS[verb](words, ask_raw)
+        answer = history.VERBS[verb](args, ask_raw)
     except history.BadArguments as error:
         raise UsageError from error
     except history.QueryFailed as error:
         raise Failure(str(error)) from error
-    is_for_people = "--json" not in words and not (verb == "at" and {"report", "ps"} & set(words))
-    return with_names(answer) if is_for_people else answer
+    is_human_readable = "--json" not in args and not (verb == "at" and {"report", "ps"} & set(args))
+    return with_names(answer) if is_human_readable else answer

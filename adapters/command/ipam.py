@@ -41,11 +41,11 @@ class Verdict:
     """A human-readable reason."""
 
 
-def gc(words: list[str]) -> str:
+def gc(args: list[str]) -> str:
     """Free the leases of holders that are gone; return a line for each holder without an interface. Raises: Failure."""
-    is_dry = "--dry-run" in words
-    named = [word for word in words if word != "--dry-run"]
-    if any(word.startswith("-") for word in named):
+    is_dry = "--dry-run" in args
+    named = [arg for arg in args if arg != "--dry-run"]
+    if any(arg.startswith("-") for arg in named):
         raise UsageError
     idle = json.loads(request_or_fail("GET", "/ipam/idle"))
     unknown = [name for name in named if not any(entry["Ident"] == name for entry in idle)]
@@ -62,24 +62,24 @@ def gc(words: list[str]) -> str:
             outcome = "would be freed" if is_dry else "freed"
             if not is_dry:
                 request_or_fail("DELETE", f"/ipam/idle/{quoted(ident)}")
-        lines.append(f"{ident} {' '.join(entry['CIDRs'])} {outcome}: {verdict.why}{_called(ident)}\n")
+        lines.append(f"{ident} {' '.join(entry['CIDRs'])} {outcome}: {verdict.why}{_name_suffix(ident)}\n")
     return "".join(lines)
 
 
-def _called(ident: str) -> str:
+def _name_suffix(ident: str) -> str:
     """Return the container's name as a suffix for an output line. Scripts parse only the fields before it."""
     name = with_names(ident)
     return "" if ident.startswith(name) else f" ({name})"
 
 
-def judge(entry: dict[str, object], now_s: float, look: Callable[[str], Verdict] | None = None) -> Verdict:
+def judge(entry: dict[str, object], now_s: float, find: Callable[[str], Verdict] | None = None) -> Verdict:
     """Decide whether a holder is gone; `entry` is an item of `/ipam/idle`."""
     age_s = int(now_s - int(str(entry["SinceMS"])) / 1000)
     if entry["Left"] == entry["CIDRs"]:
         return Verdict(False, "its interface is gone; the agent frees it within 30 s, or when Docker is back")
     if age_s < YOUNG_S:
         return Verdict(False, f"allocated {max(age_s, 0)} s ago, so it may be about to be used")
-    return (look or find_holder)(str(entry["Ident"]))
+    return (find or find_holder)(str(entry["Ident"]))
 
 
 def find_holder(ident: str) -> Verdict:
@@ -95,19 +95,19 @@ def find_holder(ident: str) -> Verdict:
     if ident.startswith(PLUGIN):
         return Verdict(False, "Docker's network plugin allocated it, and releases it when it is unused")
     if DOCKER_ID.fullmatch(ident):
-        return _look_at_docker(ident)
+        return _find_in_docker(ident)
     return Verdict(False, f"cannot identify its holder; if it is gone, run 'weave ipam gc {ident}'")
 
 
-def _look_at_docker(ident: str) -> Verdict:
-    state, trouble = docker_state(ident)
-    if trouble:
-        return Verdict(False, f"cannot query Docker about it ({trouble})")
+def _find_in_docker(ident: str) -> Verdict:
+    state, error = docker_state(ident)
+    if error:
+        return Verdict(False, f"cannot query Docker about it ({error})")
     if state in OVER:
         return Verdict(True, f"its Docker container is {state}")
     if state:
         return Verdict(False, f"its Docker container is {state}")
     if any(ident in text for text in control_groups()):
-        # Containers of other runtimes have ids of the same form.
+        # Containers of other runtimes have IDs of the same form.
         return Verdict(False, "Docker does not know it, but processes run in a control group of that name")
     return Verdict(True, "Docker has no such container, and no process runs in one")

@@ -15,7 +15,7 @@ from adapters.shared.command_line import Failure, is_terminal, sanitize_for_term
 from adapters.shared.docker.client import DockerError
 from adapters.shared.problems import fetch_problems
 
-Item = dict[str, Any]  # JSON of any kind; see `core/views/hosts.py`
+Item = dict[str, Any]  # arbitrary JSON; see `core/views/hosts.py`
 HOSTS_MAX = 40
 """A summary lists each host only if there are at most this many."""
 NOT_CONNECTED = {
@@ -24,19 +24,22 @@ NOT_CONNECTED = {
 }
 
 
-def ls(words: list[str]) -> str:
-    """List the matching hosts and containers as text or JSON, or all without search terms. Raises: Misuse, Failure."""
-    wanted = [word.lower() for word in words if word != "--json"]
-    if any(word.startswith("-") for word in wanted):
+def ls(args: list[str]) -> str:
+    """List the matching hosts and containers as text or JSON, or all without search terms.
+
+    Raises: UsageError, Failure.
+    """
+    terms = [arg.lower() for arg in args if arg != "--json"]
+    if any(arg.startswith("-") for arg in terms):
         raise UsageError
     try:
-        hosts = list(_matching(_hosts(), wanted)) if wanted else _hosts()
+        hosts = list(_matching(_hosts(), terms)) if terms else _hosts()
     except AgentError as error:
         raise Failure(str(error)) from error
-    if "--json" in words:
+    if "--json" in args:
         return json.dumps(hosts, indent=4) + "\n"
     if not hosts:
-        raise Failure(f"no host, container, name or address matches {' or '.join(wanted)}")
+        raise Failure(f"no host, container, name or address matches {' or '.join(terms)}")
     rows = [_row(one) for host in hosts for one in host["Containers"]]
     widths = [max((len(row[column]) for row in rows), default=0) for column in (0, 1)]
     lines = [line for host in hosts for line in ("", *_lines(host, widths))][1:]
@@ -52,11 +55,11 @@ VERBS = {"ls": ls}
 def _hosts() -> list[Item]:
     """Return the agent's host list, merged with its problems and Docker's container list. Raises: AgentError."""
     hosts: list[Item] = json.loads(ask_raw("GET", "/hosts"))
-    by_name, here = {host["Name"]: host for host in hosts}, hosts[0]
+    by_name, local = {host["Name"]: host for host in hosts}, hosts[0]
     for host in hosts:
         host |= {"Troubles": [NOT_CONNECTED] if host["State"] == "not connected" else [], "NotAttached": []}
     for one in fetch_problems(control_socket()):
-        host = by_name.get(one.peer, here)
+        host = by_name.get(one.peer, local)
         others = (other for other in host["Troubles"] if other is not NOT_CONNECTED)
         host["Troubles"] = [*others, {"Text": one.result, "Advice": one.advice}]
     nameless = [one for host in hosts for one in host["Containers"] if not one["Name"]]
@@ -66,15 +69,17 @@ def _hosts() -> list[Item]:
     for host in hosts:
         host["Containers"].sort(key=lambda one: one["Name"])
     try:
-        off = unattached_containers([one["ID"] for one in here["Containers"]])
+        unattached = unattached_containers([one["ID"] for one in local["Containers"]])
     except DockerError:
         # Many hosts have no Docker. Where the agent uses it, `weave doctor` reports an unresponsive daemon.
-        off = []
-    here["NotAttached"] = [{"ID": one.id, "Name": one.name, "Why": one.why, "Advice": one.remedy} for one in off]
+        unattached = []
+    local["NotAttached"] = [
+        {"ID": one.id, "Name": one.name, "Why": one.why, "Advice": one.remedy} for one in unattached
+    ]
     return hosts
 
 
-def _matching(hosts: list[Item], wanted: list[str]) -> Iterator[Item]:
+def _matching(hosts: list[Item], terms: list[str]) -> Iterator[Item]:
     """Yield the hosts that match a search term, and other hosts with only their matching containers.
 
     A term that equals a complete name or address is matched exactly, so `host1` does not match `host10`.
@@ -83,14 +88,14 @@ def _matching(hosts: list[Item], wanted: list[str]) -> Iterator[Item]:
     whole = {term for item in items for term in _terms(item)}
 
     def is_match(item: Item) -> bool:
-        return any(word == term if word in whole else word in term for term in _terms(item) for word in wanted)
+        return any(arg == term if arg in whole else arg in term for term in _terms(item) for arg in terms)
 
     for host in hosts:
-        found = {key: list(filter(is_match, host[key])) for key in ("Containers", "NotAttached")}
+        matches = {key: list(filter(is_match, host[key])) for key in ("Containers", "NotAttached")}
         if is_match(host):
             yield host
-        elif any(found.values()):
-            yield host | found
+        elif any(matches.values()):
+            yield host | matches
 
 
 def _terms(item: Item) -> list[str]:

@@ -21,7 +21,7 @@ from adapters.shared.command_line import Failure
 from core.policy.reader import invalid_port_name_reason
 
 SIZE_MAX = 1024 * 1024
-"""Bytes of a file: as much as all facts of a host may have."""
+"""The maximum file size, which equals the limit for all facts of one host."""
 TAG = "tag:yaml.org,2002:"
 TYPES = ("map", "seq", "null", "str", "int", "float", "bool", "timestamp", "value")
 NUMBERS = (
@@ -36,22 +36,22 @@ NUMBERS = (
 PORT_NAMES = (("ports", "port"), ("protocols", "destinationNamedPort"))
 INTEGER = re.compile(r"[-+]?(0|[1-9][0-9_]*|0x[0-9a-fA-F]+)")
 NUMBER_LIKE = re.compile(r"[-+]?([0-9.][0-9._:]*([eE][-+]?[0-9]+)?|0o[0-7]+)")
-"""What is a string to PyYAML, but a number to other parsers or to its author."""
+"""Values that are strings to PyYAML, but numbers to other parsers or to their author."""
 UNCHANGED_KEY = re.compile(r"0|[1-9][0-9]*|true|false")
 """Keys that are not strings in YAML, but are spelled the same in JSON."""
 
 
-# Any: what a document holds is unknown until the agent reads it.
+# Any: the agent validates the content of a document.
 def documents(path: str) -> Iterator[Any]:
     """Yield the objects of a file, or of standard input for `-`. Raises: Failure."""
     try:
-        found = [one for one in map(_value, yaml.compose_all(_text(path), _Loader)) if one is not None]
-    except _Mistake as error:
+        parsed = [one for one in map(_value, yaml.compose_all(_text(path), _Loader)) if one is not None]
+    except _LineError as error:
         raise Failure(f"{path}, {error}") from error
     except (yaml.YAMLError, ValueError, RecursionError) as error:
         why = " ".join(str(error).replace('"<unicode string>", ', "").split())
         raise Failure(f"{path} is not a valid YAML policy file: {why}") from error
-    for document in found:
+    for document in parsed:
         if not isinstance(document, dict) or document.get("kind") != "List":
             yield document
             continue
@@ -76,8 +76,8 @@ def _text(path: str) -> str:
     return data.decode(json.detect_encoding(data))
 
 
-class _Mistake(Exception):
-    """Something is wrong in a line, which PyYAML counts from 0."""
+class _LineError(Exception):
+    """An error at a line, which PyYAML counts from 0."""
 
     def __init__(self, line: int, why: str) -> None:
         super().__init__(f"line {line + 1}: {why}")
@@ -94,14 +94,14 @@ class _Loader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML has no types
             super().scan_to_next_token()
 
     def fetch_alias(self) -> None:
-        """Refuse an alias: they would let a small file grow without end."""
-        raise _Mistake(self.line, "aliases (*name) are not supported; write out what they stand for")
+        """Reject aliases, with which a small file could expand without limit."""
+        raise _LineError(self.line, "aliases (*name) are not supported; write out what they stand for")
 
 
 def _value(node: yaml.Node, parent: str = "", field: str = "") -> Any:
     """Return the JSON value of a node that is the value of `field` in the value of `parent`. Raises: _Mistake."""
     if node.tag.removeprefix(TAG) not in TYPES:
-        raise _Mistake(node.start_mark.line, f"the tag {node.tag} is not supported")
+        raise _LineError(node.start_mark.line, f"the tag {node.tag} is not supported")
     if isinstance(node, yaml.SequenceNode):
         return [_value(item, parent, field) for item in node.value]
     if isinstance(node, yaml.MappingNode):
@@ -113,9 +113,9 @@ def _value(node: yaml.Node, parent: str = "", field: str = "") -> Any:
             return int(node.value.replace("_", ""), 0)
         if node.tag != f"{TAG}str" or NUMBER_LIKE.fullmatch(node.value):
             why = "write one number, without leading zeros"
-            raise _Mistake(node.start_mark.line, f"{field} {node.value!r} is not a plain decimal number: {why}")
+            raise _LineError(node.start_mark.line, f"{field} {node.value!r} is not a plain decimal number: {why}")
     if (parent, field) in PORT_NAMES and (why := invalid_port_name_reason(node.value)):
-        raise _Mistake(node.start_mark.line, why)
+        raise _LineError(node.start_mark.line, why)
     return node.value
 
 
@@ -125,15 +125,15 @@ def _entries(mapping: yaml.MappingNode) -> Iterator[tuple[str, yaml.Node]]:
     for key, value in mapping.value:
         line = key.start_mark.line
         if not isinstance(key, yaml.ScalarNode):
-            raise _Mistake(line, "a key must be a string")
+            raise _LineError(line, "a key must be a string")
         if key.tag == f"{TAG}merge":
-            raise _Mistake(line, "merge keys (<<) are not supported; write out the fields")
+            raise _LineError(line, "merge keys (<<) are not supported; write out the fields")
         if mapping.flow_style and value.tag == f"{TAG}null" and not value.value:
             # `{port:80}` is a key without a value. Read as a rule without a port, it would open all ports.
-            raise _Mistake(line, f"{key.value!r} has no value: write 'key: value', with a space after the colon")
+            raise _LineError(line, f"{key.value!r} has no value: write 'key: value', with a space after the colon")
         if key.tag != f"{TAG}str" and not UNCHANGED_KEY.fullmatch(key.value):
-            raise _Mistake(line, f"put the key {key.value!r} in quotation marks: YAML does not read it as a string")
+            raise _LineError(line, f"put the key {key.value!r} in quotation marks: YAML does not read it as a string")
         if key.value in lines:
-            raise _Mistake(line, f"{key.value!r} appears twice, first in line {lines[key.value] + 1}; merge them")
+            raise _LineError(line, f"{key.value!r} appears twice, first in line {lines[key.value] + 1}; merge them")
         lines[key.value] = line
         yield key.value, value

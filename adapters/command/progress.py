@@ -1,4 +1,4 @@
-"""Tells people what `weave attach` waits for, on standard error, while the agent has no answer yet."""
+"""Prints to standard error what `weave attach` is waiting for, while the agent has not responded."""
 
 from __future__ import annotations
 
@@ -16,58 +16,58 @@ if TYPE_CHECKING:
     from adapters.shared.agent_queries import Waiting
 
 PATIENCE_S = 4.0
-"""The agent refuses after three seconds what can never be answered."""
+"""The agent rejects a request that can never succeed after three seconds."""
 OTHERWISE = "the agent is busy; see 'weave status'"
 
 
-def _ask_waiting() -> Waiting:
+def _query_agent() -> Waiting:
     from adapters.shared.agent_queries import fetch_waiting
 
     return fetch_waiting(control_socket())
 
 
 class WaitReporter:
-    """Tells who waits within this context for a container's attachment, after some seconds and at changes."""
+    """A context manager that prints why an attachment is pending, after a few seconds and whenever that changes."""
 
-    def __init__(self, container: str, *, query: Callable[[], Waiting] = _ask_waiting) -> None:
+    def __init__(self, container: str, *, query: Callable[[], Waiting] = _query_agent) -> None:
         self._container = container
         self._query = query
         self._running = threading.Lock()
         """Held within the context."""
 
     def __enter__(self) -> None:
-        """Begin to watch."""
+        """Start the reporting thread."""
         self._running.acquire()
-        # The thread may wait for an answer itself, which keeps nobody: Python does not wait for it at its end.
+        # A daemon thread, so that a pending query does not delay the exit.
         threading.Thread(target=self._watch, daemon=True).start()
 
     def __exit__(self, *_: object) -> None:
-        """Say nothing any more."""
+        """Stop reporting."""
         self._running.release()
 
     def _watch(self) -> None:
-        said = ""
+        last_reason = ""
         while not self._running.acquire(timeout=PATIENCE_S):
             try:
                 why = reason(self._query(), self._container)
             except (AgentError, ValueError):
                 why = OTHERWISE
-            if why != said and self._running.locked():
+            if why != last_reason and self._running.locked():
                 text = sanitize_for_terminal(with_names(f"{self._container} is waiting: {why} (Ctrl-C to cancel)"))
                 print(text, file=sys.stderr, flush=True)
-                said = why
+                last_reason = why
 
 
-def reason(ours: Waiting, container: str) -> str:
+def reason(waiting: Waiting, container: str) -> str:
     """Return what a container's attachment waits for."""
-    for wait in ours.get("PendingReasons", ()):
+    for wait in waiting.get("PendingReasons", ()):
         if wait["Ident"] == container and wait["Why"]:
             return f"no address yet: {wait['Why']}"
-    if not ours.get("InSync", True):
+    if not waiting.get("InSync", True):
         return "this host has not caught up with its peers yet; see 'weave status connections'"
-    if ours.get("Disk", "ok") != "ok":
-        return f"cannot write to disk: {ours['Disk']}"
-    for item in ours.get("Attachments", ()):
+    if waiting.get("Disk", "ok") != "ok":
+        return f"cannot write to disk: {waiting['Disk']}"
+    for item in waiting.get("Attachments", ()):
         if item["Container"] == container and not item["Up"]:
             return f"{item['Interface']} is not up: {item['WaitsFor']}"
     return OTHERWISE

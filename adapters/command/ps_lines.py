@@ -19,7 +19,7 @@ def with_containers(text: str, ask: Callable[[], Mapping[str, str]]) -> str:
     return "".join(f"{containers.get(name.removeprefix(ENDPOINT), name)}{space}{rest}\n" for name, space, rest in lines)
 
 
-def ps_lines(text: str, words: Sequence[str], id_of: Callable[[str], str] = lambda _: "") -> Iterator[str]:
+def ps_lines(text: str, args: Sequence[str], id_of: Callable[[str], str] = lambda _: "") -> Iterator[str]:
     """Yield the lines of the agent's response for these containers, or all lines if none are given. Comments are kept.
 
     Each container is shown under the name that was passed. `id_of` resolves a name to an ID, and unknown containers are
@@ -27,17 +27,19 @@ def ps_lines(text: str, words: Sequence[str], id_of: Callable[[str], str] = lamb
     """
     lines = [line.partition(" ") for line in text.splitlines()]
     yield from (f"{name} {rest}" for name, _, rest in lines if name == "#")
-    there = [(name, rest) for name, _, rest in lines if name != "#"]
-    if not words:
-        yield from (f"{_shown(name)} {rest}".rstrip() for name, rest in there)
-    for word in words:
-        found = [(name, rest) for name, rest in there if _is_meant(word, name)]
-        if not found:
-            identity = id_of(word)
-            found = [(name, rest) for name, rest in there if name == identity] or _of_owner(there, identity)
+    entries = [(name, rest) for name, _, rest in lines if name != "#"]
+    if not args:
+        yield from (f"{_display_name(name)} {rest}".rstrip() for name, rest in entries)
+    for arg in args:
+        matches = [(name, rest) for name, rest in entries if _matches(arg, name)]
+        if not matches:
+            identity = id_of(arg)
+            matches = [(name, rest) for name, rest in entries if name == identity] or _of_owner(entries, identity)
         # Pods are specified by namespace and name.
-        called = [word[:SHORT_ID_SIZE] if DOCKER_ID.fullmatch(name) and "/" not in word else word for name, _ in found]
-        yield from (f"{shown} {rest}".rstrip() for shown, (_, rest) in zip(called, found, strict=True))
+        display_names = [
+            arg[:SHORT_ID_SIZE] if DOCKER_ID.fullmatch(name) and "/" not in arg else arg for name, _ in matches
+        ]
+        yield from (f"{shown} {rest}".rstrip() for shown, (_, rest) in zip(display_names, matches, strict=True))
 
 
 def _of_owner(lines: Sequence[tuple[str, str]], identity: str) -> list[tuple[str, str]]:
@@ -50,10 +52,10 @@ def _of_owner(lines: Sequence[tuple[str, str]], identity: str) -> list[tuple[str
     return [(name, rest) for name, rest in lines if name == owner]
 
 
-def _shown(name: str) -> str:
+def _display_name(name: str) -> str:
     return name[:SHORT_ID_SIZE] if DOCKER_ID.fullmatch(name) else name
 
 
-def _is_meant(word: str, name: str) -> bool:
+def _matches(arg: str, name: str) -> bool:
     """Return whether an argument identifies a container directly: by ID, ID prefix or namespace path."""
-    return name == word or (len(word) >= SHORT_ID_SIZE and name.startswith(word)) or word.rpartition("/")[2] == name
+    return name == arg or (len(arg) >= SHORT_ID_SIZE and name.startswith(arg)) or arg.rpartition("/")[2] == name

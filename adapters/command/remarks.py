@@ -1,8 +1,8 @@
-"""Prints a remark to standard error when a command had nothing to do, or when a person should know more.
+"""Prints a hint to standard error when a command had nothing to do, or when there is a problem to point out.
 
-Scripts for Weave Net remove peers and addresses without checking that they exist, and rely on exit status 0 and
-unchanged output. People want to know that they have mistyped a name. So some commands look at the state first, and
-print the remark after their result. If the agent does not answer, there is no remark: it must be certain.
+Weave Net scripts remove peers and addresses without checking that they exist, and rely on exit status 0 and unchanged
+output. Interactive users want to know about a mistyped name. Some commands therefore read the state first, and print a
+hint after their result. If the agent does not respond, no hint is printed, because it might be wrong.
 """
 
 from __future__ import annotations
@@ -22,26 +22,26 @@ Remark = Callable[[str], str]
 """Takes the output of the command and returns the remark; empty for none."""
 TIMEOUT_S = 2.0
 """For requests that only the remark needs."""
-TROUBLES_MAX = 5
+PROBLEMS_MAX = 5
 EXPOSED = "weave:expose"
 
 
-def remark_on(verb: str, words: list[str]) -> Remark:
+def remark_on(verb: str, args: list[str]) -> Remark:
     """Read the state before the command changes it; return the function that makes the remark."""
-    return _LOOKS[verb](words)
+    return _REMARKS[verb](args)
 
 
-def _on_dns_lookup(words: list[str]) -> Remark:
-    return lambda printed: "" if printed else f"{' '.join(words)} has no address; see 'weave status dns'"
+def _on_dns_lookup(args: list[str]) -> Remark:
+    return lambda printed: "" if printed else f"{' '.join(args)} has no address; see 'weave status dns'"
 
 
-def _on_ps(words: list[str]) -> Remark:
-    """Name containers that have no line; a line begins with the word that asked for it, or with its first digits."""
-    names = [word for word in words if word != "--json"]
+def _on_ps(args: list[str]) -> Remark:
+    """List the containers that are missing from the output, where each line starts with the argument or a short ID."""
+    names = [arg for arg in args if arg != "--json"]
 
     def remark(printed: str) -> str:
-        there = dict.fromkeys(word.strip(',"') for word in printed.split())
-        missing = [name for name in names if name not in there and name[:SHORT_ID_SIZE] not in there]
+        listed = dict.fromkeys(arg.strip(',"') for arg in printed.split())
+        missing = [name for name in names if name not in listed and name[:SHORT_ID_SIZE] not in listed]
         lines = [f"not attached on this host: {', '.join(missing)}"] if missing else []
         if missing and is_terminal():
             from adapters.command.history import why_unattached
@@ -52,60 +52,60 @@ def _on_ps(words: list[str]) -> Remark:
     return remark
 
 
-def _on_status(words: list[str]) -> Remark:
-    """Add what to do about troubles, for which the lines that scripts know have no place."""
+def _on_status(args: list[str]) -> Remark:
+    """Add advice about problems, which does not fit into the output that scripts parse."""
 
     def remark(_printed: str) -> str:
-        if words not in ([], ["connections"]) or _answer("/troubles") in (None, "[]"):
+        if args not in ([], ["connections"]) or _fetch("/troubles") in (None, "[]"):
             return ""
         from adapters.shared.problems import fetch_problems, finding_text
 
         try:
-            found = [one for one in fetch_problems(control_socket()) if one.advice]
+            problems = [one for one in fetch_problems(control_socket()) if one.advice]
         except AgentError:
             return ""
-        more = "'weave doctor' shows more" if found[TROUBLES_MAX:] else ""
-        return with_names("".join(map(finding_text, found[:TROUBLES_MAX])) + more).rstrip()
+        more = "'weave doctor' shows more" if problems[PROBLEMS_MAX:] else ""
+        return with_names("".join(map(finding_text, problems[:PROBLEMS_MAX])) + more).rstrip()
 
     return remark
 
 
-def _on_forget(words: list[str]) -> Remark:
+def _on_forget(args: list[str]) -> Remark:
     try:
         known = _peers(fetch_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"])
     except AgentError:
         return lambda _printed: ""
-    unknown = [word for word in words if word not in known]
+    unknown = [arg for arg in args if arg not in known]
     is_one = len(unknown) == 1
     text = f"{', '.join(unknown)}: no such {'peer' if is_one else 'peers'}; 'weave status targets' lists the targets"
     return lambda _printed: text if unknown else ""
 
 
 def _peers(router: Router) -> dict[str, None]:
-    """Return all that people may call the hosts that this one connects to or knows."""
-    found = dict.fromkeys(map(str, router["Targets"]))
+    """Return all names and addresses of this host's targets and peers."""
+    names = dict.fromkeys(map(str, router["Targets"]))
     for connection in router["Connections"]:
         address = str(connection["Address"])
-        found.update(dict.fromkeys((address, address.rpartition(":")[0].strip("[]"))))
+        names.update(dict.fromkeys((address, address.rpartition(":")[0].strip("[]"))))
     for peer in router["Peers"]:
-        found.update(dict.fromkeys((str(peer["Name"]), str(peer["NickName"]))))
-    return found
+        names.update(dict.fromkeys((str(peer["Name"]), str(peer["NickName"]))))
+    return names
 
 
-def _on_hide(words: list[str]) -> Remark:
-    attached, listed = _answer("/ps"), _answer("/services?format=json")
+def _on_hide(args: list[str]) -> Remark:
+    attached, listed = _fetch("/ps"), _fetch("/services?format=json")
     if attached is None:
         return lambda _printed: ""
-    there = [cidr for line in attached.splitlines() if line.startswith(f"{EXPOSED} ") for cidr in line.split()[2:]]
-    asked = [word.removeprefix("ip:") for word in words if not word.startswith("net:")]
-    missing = [cidr for cidr in asked if cidr not in there]
+    exposed = [cidr for line in attached.splitlines() if line.startswith(f"{EXPOSED} ") for cidr in line.split()[2:]]
+    requested = [arg.removeprefix("ip:") for arg in args if not arg.startswith("net:")]
+    missing = [cidr for cidr in requested if cidr not in exposed]
     services = _served_here(json.loads(listed or "[]"))
 
     def remark(_printed: str) -> str:
-        if not there:
+        if not exposed:
             return "this host had no address in the network, so there was nothing to hide"
         if missing:
-            return f"this host had no address {' '.join(missing)}; it had {' '.join(there)}"
+            return f"this host had no address {' '.join(missing)}; it had {' '.join(exposed)}"
         if services:
             return (
                 f"this host keeps an address in the network for its services ({', '.join(services)}), which reaches "
@@ -126,18 +126,18 @@ def _served_here(services: list[dict[str, Any]]) -> list[str]:
 
 
 def _is_served(service: dict[str, Any], me: str) -> bool:
-    """Say whether a host needs an address for a service: it has its port, or one of its endpoints."""
+    """Return whether a host needs an address for a service, because it publishes the port or has an endpoint."""
     return not service["Hosts"] or me in service["Hosts"] or any(end["Peer"] == me for end in service["Endpoints"])
 
 
-def _answer(path: str) -> str | None:
+def _fetch(path: str) -> str | None:
     try:
         return ask(control_socket(), "GET", path, timeout_s=TIMEOUT_S)
     except AgentError:
         return None
 
 
-_LOOKS: dict[str, Callable[[list[str]], Remark]] = {
+_REMARKS: dict[str, Callable[[list[str]], Remark]] = {
     "dns-lookup": _on_dns_lookup,
     "forget": _on_forget,
     "hide": _on_hide,

@@ -20,7 +20,7 @@ OPTIONS = {"--on": "hosts", "--to": "targets", "--check": "checks", "--port": "p
 
 
 @dataclass(slots=True)
-class _Words:
+class _ServiceArgs:
     """The parsed arguments."""
 
     plain: list[str] = field(default_factory=list)
@@ -35,73 +35,73 @@ class _Words:
     """The values of `--port`."""
 
 
-def service(words: list[str]) -> str:
-    """Run the subcommand that the first argument names. Raises: Misuse, Failure."""
-    if not words or words[0] not in _ACTIONS:
+def service(args: list[str]) -> str:
+    """Run the subcommand that the first argument names. Raises: UsageError, Failure."""
+    if not args or args[0] not in _ACTIONS:
         raise UsageError
-    return _ACTIONS[words[0]](words[1:])
+    return _ACTIONS[args[0]](args[1:])
 
 
 VERBS: dict[str, Callable[[list[str]], str]] = {"service": service}
 
 
-def _export(words: list[str]) -> str:
-    typed = _read(words, "--on", "--to", "--check")
-    if len(typed.plain) != 2:
+def _export(args: list[str]) -> str:
+    parsed = _parse_args(args, "--on", "--to", "--check")
+    if len(parsed.plain) != 2:
         raise UsageError
-    name, port = typed.plain
-    _set(name, "export", port, typed, [_inside(target) for target in typed.targets])
+    name, port = parsed.plain
+    _set(name, "export", port, parsed, [_resolve_target(target) for target in parsed.targets])
     return ""
 
 
-def _import(words: list[str]) -> str:
-    typed = _read(words, "--on", "--check", "--port")
-    if len(typed.plain) < 2:
+def _import(args: list[str]) -> str:
+    parsed = _parse_args(args, "--on", "--check", "--port")
+    if len(parsed.plain) < 2:
         raise UsageError
-    name, *targets = typed.plain
-    _set(name, "import", "".join(typed.ports), typed, targets)
+    name, *targets = parsed.plain
+    _set(name, "import", "".join(parsed.ports), parsed, targets)
     return ""
 
 
-def _route(words: list[str]) -> str:
+def _route(args: list[str]) -> str:
     """Export an imported service, so that external clients of some hosts reach a server behind other hosts."""
-    typed = _read(words, "--on")
-    if len(typed.plain) != 3:
+    parsed = _parse_args(args, "--on")
+    if len(parsed.plain) != 3:
         raise UsageError
-    name, port, other = typed.plain
-    found = _known(other)
-    if found["Kind"] != "import":
+    name, port, other = parsed.plain
+    imported = _fetch_service(other)
+    if imported["Kind"] != "import":
         raise Failure(
             f"{other} is an export, and only imports can be routed: connect to its port, or export its containers again"
         )
     if "/" not in port:
-        port = f"{port}/{found['Protocol']}"
-    _set(name, "export", port, typed, [f"{found['Name']}:{found['Port']}"])
+        port = f"{port}/{imported['Protocol']}"
+    _set(name, "export", port, parsed, [f"{imported['Name']}:{imported['Port']}"])
     return ""
 
 
-def _bind(words: list[str]) -> str:
-    typed = _read(words)
-    if len(typed.plain) < 2:
+def _bind(args: list[str]) -> str:
+    parsed = _parse_args(args)
+    if len(parsed.plain) < 2:
         raise UsageError
-    name, *targets = typed.plain
-    if _known(name)["Kind"] == "export":
-        targets = [_inside(target) for target in targets]
+    name, *targets = parsed.plain
+    if _fetch_service(name)["Kind"] == "export":
+        targets = [_resolve_target(target) for target in targets]
     request_or_fail("POST", f"/services/{quoted(name)}/targets", [("target", target) for target in targets])
     return ""
 
 
-def _ls(words: list[str]) -> str:
-    is_json = "--json" in words
-    names = [word for word in words if word != "--json"]
+def _ls(args: list[str]) -> str:
+    is_json = "--json" in args
+    names = [arg for arg in args if arg != "--json"]
     if len(names) > 1 or any(name.startswith("-") for name in names):
         raise UsageError
     where = "".join(f"/{quoted(name)}" for name in names)
     return request_or_fail("GET", f"/services{where}{'?format=json' if is_json else ''}")
 
 
-def _rm(words: list[str]) -> str:
-    names = _read(words).plain
+def _rm(args: list[str]) -> str:
+    names = _parse_args(args).plain
     if not names:
         raise UsageError
     problems = []
@@ -125,41 +125,41 @@ _ACTIONS: dict[str, Callable[[list[str]], str]] = {
 }
 
 
-def _read(words: list[str], *allowed: str) -> _Words:
-    typed, rest = _Words(), list(words)
+def _parse_args(args: list[str], *allowed: str) -> _ServiceArgs:
+    parsed, rest = _ServiceArgs(), list(args)
     while rest:
-        word = rest.pop(0)
-        option, equals, value = word.partition("=")
+        arg = rest.pop(0)
+        option, equals, value = arg.partition("=")
         if option in allowed:
             if not equals and not rest:
                 raise UsageError(f"weave service: {option} requires a value")
-            getattr(typed, OPTIONS[option]).append(value if equals else rest.pop(0))
-        elif word.startswith("-"):
-            raise UsageError(f"weave service: unknown option {word} for this command")
-        elif not word:
+            getattr(parsed, OPTIONS[option]).append(value if equals else rest.pop(0))
+        elif arg.startswith("-"):
+            raise UsageError(f"weave service: unknown option {arg} for this command")
+        elif not arg:
             raise UsageError("weave service: an argument is empty")
         else:
-            typed.plain.append(word)
-    if len(typed.checks) > 1 or len(typed.ports) > 1:
+            parsed.plain.append(arg)
+    if len(parsed.checks) > 1 or len(parsed.ports) > 1:
         raise UsageError("weave service: --check and --port can each be used only once")
-    return typed
+    return parsed
 
 
-def _set(name: str, kind: str, port: str, typed: _Words, targets: list[str]) -> None:
-    form = [("kind", kind), ("port", port), *(("host", host) for host in typed.hosts)]
-    form += [*(("target", target) for target in targets), *(("check", check) for check in typed.checks)]
+def _set(name: str, kind: str, port: str, parsed: _ServiceArgs, targets: list[str]) -> None:
+    form = [("kind", kind), ("port", port), *(("host", host) for host in parsed.hosts)]
+    form += [*(("target", target) for target in targets), *(("check", check) for check in parsed.checks)]
     print(request_or_fail("POST", f"/services/{quoted(name)}", form), end="", file=sys.stderr)
 
 
-def _known(name: str) -> dict[str, Any]:
+def _fetch_service(name: str) -> dict[str, Any]:
     """Return the agent's description of a service. Raises: Failure if it does not exist."""
-    found = json.loads(request_or_fail("GET", f"/services/{quoted(name)}?format=json"))
-    assert len(found) == 1, "it was asked for one"
-    entry: dict[str, Any] = found[0]
+    services = json.loads(request_or_fail("GET", f"/services/{quoted(name)}?format=json"))
+    assert len(services) == 1, "it was asked for one"
+    entry: dict[str, Any] = services[0]
     return entry
 
 
-def _inside(target: str) -> str:
+def _resolve_target(target: str) -> str:
     """Return a target in a form that all hosts can resolve, by replacing a local container's name with its ID.
 
     A DNS name on the network is kept and covers all its containers. An unknown name is kept too, because it may appear
@@ -183,8 +183,8 @@ def _is_name(host: str) -> bool:
         return False
     except AgentError as error:
         raise Failure(str(error)) from error
-    meant = (f"{host}.".lower(), f"{host}.{domain}".lower())
-    return any(entry["Hostname"].lower() in meant and entry["ContainerID"] != SERVICES for entry in entries)
+    candidates = (f"{host}.".lower(), f"{host}.{domain}".lower())
+    return any(entry["Hostname"].lower() in candidates and entry["ContainerID"] != SERVICES for entry in entries)
 
 
 def _is_address(text: str) -> bool:

@@ -1,2 +1,1 @@
-"""The name server. It runs in a process of its own, so that many queries do not slow down the agent, and gossip does
-not delay answers."""
+"""The DNS server. It runs in its own process, so that query load and the agent's work cannot delay each other."""

@@ -1,4 +1,4 @@
-"""Starts the process of the name server: `python -m adapters.dns_server OPTIONS [SETUP]`.
+"""Entry point of the DNS server: `python -m adapters.dns_server OPTIONS [SETUP]`.
 
 `adapters/agent/dns/process.py` runs this command, with the connection to the agent as standard input. With a
 setup, the process keeps running when the agent ends; without one, as in tests, it ends when the connection is closed.
@@ -22,7 +22,7 @@ from adapters.shared.children.control_socket import connection_of_parent, setup_
 from adapters.shared.options.dns import options_of
 
 FILES = CLIENTS_MAX + IN_FLIGHT_MAX + 256
-"""Open files at most. If the host allows fewer, idle clients are disconnected earlier."""
+"""The open file limit. If the hard limit is lower, idle TCP clients are disconnected earlier."""
 NOBODY = 65_534
 PR_SET_NO_NEW_PRIVS = 38
 
@@ -34,12 +34,11 @@ def main() -> int:
     with contextlib.suppress(PermissionError):
         # This fails if the process already leads a session, because the agent has started it so.
         os.setsid()
-    # Objects of this process form no reference cycles, and a garbage collection over half a million records would take
-    # a second.
+    # This process creates no reference cycles, and a collection over half a million records would take a second.
     gc.disable()
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     with contextlib.suppress(OSError, ValueError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (FILES if most < 0 else min(FILES, most), most))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (FILES if hard_limit < 0 else min(FILES, hard_limit), hard_limit))
     setup = setup_of(sys.argv[2]) if len(sys.argv) > 2 else None
     worker = Worker(connection_of_parent(), options_of(sys.argv[1]), setup)
     if os.geteuid() == 0:
@@ -49,7 +48,7 @@ def main() -> int:
 
 
 def _become_nobody() -> None:
-    """Give up all rights for good, before the first byte of a stranger is read."""
+    """Drop all privileges permanently, before any untrusted input is read."""
     ctypes.CDLL(None).prctl(PR_SET_NO_NEW_PRIVS, *map(ctypes.c_ulong, (1, 0, 0, 0)))
     try:
         os.setgroups([])

@@ -1,13 +1,13 @@
-"""The names of the weave domain with their records, and the fast path that answers ordinary queries.
+"""The authoritative records of the weave domain, and the fast path that answers ordinary queries.
 
-The agent's messages fill the table (`Table.set`); the worker calls `Table.answer` for each query. All records are
-stored as encoded bytes, so an answer only needs a lookup, a shuffle and a join.
+The agent fills the table (`Table.set`), and the worker calls `Table.answer` for each query. Records are stored in wire
+format, so a response needs only a lookup, a shuffle and a join.
 
-Names are stored in wire format and in lower case. An encoded name can be converted to lower case as a whole, because
-the length bytes of its labels are never letters. Only ordinary queries are understood here, with or without EDNS. For
-all others, `answer` returns None, and the worker passes them to `slow_path.py` or to upstream servers.
+Names are stored in wire format and in lower case. An encoded name can be lowercased as a whole, because label lengths
+are never ASCII letters. Only ordinary queries, with or without EDNS, are handled here. For all others, `answer` returns
+None, and the worker passes them to `slow_path.py` or to upstream servers.
 
-If a name such as `_http._tcp.web` exists, the names above it exist, too, without records (RFC 8020).
+The ancestors of a name such as `_http._tcp.web` exist as empty non-terminals (RFC 8020).
 """
 
 from __future__ import annotations
@@ -43,36 +43,34 @@ from adapters.dns_server.wire import (
 )
 
 RECORDS_MAX = 500_000
-"""They take some 300 MB. Names beyond this limit are not answered, and the status says so."""
+"""These take about 300 MB. Names beyond the limit do not resolve, which the status reports."""
 SHUFFLE_EVERY = 16
-"""Answers whose records are only rotated before they are shuffled again. Rotating distributes the first place as
-evenly, and is cheaper."""
+"""Responses between two shuffles. In between, records are rotated, which is cheaper and equally fair."""
 _ARPA = b"\x04arpa\0"
 _QUERY = b"\0\1\0\0\0\0"
 """The counts in the header of an ordinary query: one question, no answers, no authority records."""
 _OK = (b"\x84\x80\0\1", b"\x85\x80\0\1")
-"""Flags and question count of an answer: response, authoritative, recursion available. The first is for queries without
-the flag "recursion desired", the second for those with it, because the answer must repeat it."""
+"""The flags (QR, AA, RA) and QDCOUNT of a response, indexed by the query's RD bit, which the response must echo."""
 _ONE = b"\0\1"
-_MISSING = (b"\x84\x83\0\1", b"\x85\x83\0\1")
+_NXDOMAIN = (b"\x84\x83\0\1", b"\x85\x83\0\1")
 _TRUNCATED = 0x02
-_IS_IN_FIRST_RANK = 0
+_FIRST_RANK = 0
 HostRow = tuple[str, bytes, int, int]
-"""Name with upper and lower case; address in 16 bytes; time to live in seconds; rank."""
+"""Name in its original case; address in 16 bytes; TTL in seconds; rank."""
 ServiceRow = tuple[str, int, int, int, int, int]
-"""Target, port, priority, weight, time to live in seconds, rank."""
+"""Target, port, priority, weight, TTL in seconds, rank."""
 TextRow = tuple[str, int]
-"""Text, time to live in seconds."""
+"""Text, TTL in seconds."""
 Entry = tuple[int, str, str, int]
-"""Rank, key, name with its case, time to live in seconds."""
-READY_MAX = 8_192
-"""Answers that are kept as they were sent: some 3 MB. Beyond that, all are dropped, and made anew when asked for."""
+"""Rank, lower-case name, name in its original case, TTL in seconds."""
+CACHE_MAX = 8_192
+"""The size of the response cache, about 3 MB. It is cleared when it is full."""
 SLACK = 16
-"""A heap is rebuilt when it contains more removed entries than existing ones, plus this number."""
+"""A heap is rebuilt when its deleted entries outnumber the live ones by more than this."""
 
 
 class Records:
-    """The records of one name and one type. In answers, those with the lowest rank come first."""
+    """An RRset: the records of one name and type. Those with the lowest rank come first in responses."""
 
     __slots__ = ("_ranks", "_rotations_left", "body", "count", "kind")
 
@@ -95,12 +93,12 @@ class Records:
         return int.from_bytes(self.count)
 
     def shuffled(self) -> bytes:
-        """Return all encoded records, in another order than the last time."""
+        """Return all encoded records, reordered for round-robin."""
         if not self._ranks:
             return self.body
         if self._rotations_left:
             self._rotations_left -= 1
-            first = self._ranks[_IS_IN_FIRST_RANK]
+            first = self._ranks[_FIRST_RANK]
             size = len(first[0])
             # Address records have the same size, so the bytes can be rotated directly. Others are rare.
             if have_one_size(first, size):
@@ -119,27 +117,28 @@ def have_one_size(records: list[bytes], size: int) -> bool:
 
 
 Node = tuple[Records, ...]
-"""The records of a name, one item for each type. There are usually one or two, so a tuple is faster and smaller than a
-dictionary."""
+"""The RRsets of a name. There are usually one or two, so a tuple is faster and smaller than a dictionary."""
 
 
 class Table:
-    """All names that the name server answers itself."""
+    """The zone: all names for which this server is authoritative."""
 
     def __init__(self, domain: str, ttl_s: int, serial: int) -> None:
         """Create a table without names for `domain`, which must be absolute and in lower case."""
         self._domain = name_bytes(domain)
         self._depth = len(labels_of(self._domain) or ())
         data = authority(domain, ttl_s, serial)
-        self._missing = record(SOA, ttl_s, data, self._domain)
+        self._negative_soa = record(SOA, ttl_s, data, self._domain)
         self._apex: Node = (Records(SOA, ((0, record(SOA, ttl_s, data)),)),)
         self._names: dict[bytes, Node] = {self._domain: self._apex}
         self._descendants: dict[bytes, int] = {}
         self._addresses: dict[bytes, tuple[bytes, ...]] = {}
         self._reverse = Reverse()
-        self._ready: dict[bytes, tuple[bytes, Node, bytes]] = {}
-        """Answers to frequent queries: name, its records, and the answer. The key is the query, and neither has the id.
-        An answer counts only while the name has the same records, so a change of names need not look for answers."""
+        self._cache: dict[bytes, tuple[bytes, Node, bytes]] = {}
+        """The response cache: maps a query to its name, RRsets and response, both without the message ID.
+
+        An entry is valid only while the name has the same RRsets, so updates need no invalidation.
+        """
         self.records = 0
         """The number of records."""
         self.left_out = 0
@@ -187,15 +186,15 @@ class Table:
                 self._set_reverse(address, self._reverse.add(address, entry))
 
     def answer(self, query: bytes, *, is_tcp: bool = False) -> bytes | None:
-        """Return the answer to an ordinary query for a name of this table; None for every other query."""
-        ready = self._ready.get(query[2:])
-        if ready is not None and self._names.get(ready[0]) is ready[1]:
-            return query[:2] + ready[2]
+        """Return the response to an ordinary query for a name in this table; None for every other query."""
+        cached = self._cache.get(query[2:])
+        if cached is not None and self._names.get(cached[0]) is cached[1]:
+            return query[:2] + cached[2]
         end = query.find(0, HEADER_SIZE)
         if end < 0 or query[4:10] != _QUERY or query[2] > 1:
             return None
         question_end = end + 5
-        room = TCP_SIZE_MAX if is_tcp else UDP_SIZE_MIN
+        size_limit = TCP_SIZE_MAX if is_tcp else UDP_SIZE_MIN
         extra = b""
         if query[10:12] != b"\0\0" or len(query) != question_end:
             size = _edns_size(query, question_end)
@@ -203,7 +202,7 @@ class Table:
                 return None
             extra = OPT
             if not is_tcp:
-                room = max(UDP_SIZE_MIN, min(size, UDP_SIZE_MAX))
+                size_limit = max(UDP_SIZE_MIN, min(size, UDP_SIZE_MAX))
         name = query[HEADER_SIZE : end + 1].lower()
         node = self._names.get(name)
         if node is None:
@@ -211,8 +210,8 @@ class Table:
                 # The domain is appended to a single label. Such a query is never forwarded.
                 node = self._names.get(name[:-1] + self._domain)
             elif not name.endswith(self._domain):
-                # It is also appended to names such as `web.shop`, if the result exists, because musl does not append
-                # search domains to names with a dot. The root has no name.
+                # It is also appended to names such as `web.shop`, if the result exists, because musl does not apply
+                # search domains to names with a dot. The root name is excluded.
                 node = self._names.get(name[:-1] + self._domain) if name != b"\0" else None
                 if not node:
                     return None
@@ -221,67 +220,67 @@ class Table:
             if records.kind == kind:
                 break
         else:
-            answer = self._answer_without_records(query, question_end, node, extra, room)
+            answer = self._answer_without_records(query, question_end, node, extra, size_limit)
             if answer is not None and kind != ANY and not is_tcp:
-                self._keep(query, question_end, node, answer)
+                self._cache_response(query, question_end, node, answer)
             return answer
         body = records.shuffled()
         size = question_end + len(body) + len(extra)
-        if size > room:
-            return _truncated(query, question_end, body, extra, room)
+        if size > size_limit:
+            return _truncated(query, question_end, body, extra, size_limit)
         counts = records.count + (b"\0\0\0\1" if extra else b"\0\0\0\0")
         answer = b"".join((query[:2], _OK[query[2]], counts, query[HEADER_SIZE:question_end], body, extra))
         if records.count == _ONE and not is_tcp:
-            self._keep(query, question_end, node, answer)
+            self._cache_response(query, question_end, node, answer)
         return answer
 
-    def _keep(self, query: bytes, question_end: int, node: Node | None, answer: bytes) -> None:
-        """Keep an answer for the next query with the same bytes, if that query can come."""
+    def _cache_response(self, query: bytes, question_end: int, node: Node | None, answer: bytes) -> None:
+        """Cache a response, if an identical query is likely."""
         name = query[HEADER_SIZE : question_end - 4].lower()
         if node is None or self._names.get(name) is not node or len(query) > question_end + OPT_HEAD_SIZE:
-            # The name does not exist, was completed with the domain, or the query has options, such as a random number.
+            # The name does not exist or had the domain appended, or the query has EDNS options, such as a cookie.
             return
-        if len(self._ready) >= READY_MAX:
-            self._ready.clear()
-        self._ready[query[2:]] = (name, node, answer[2:])
+        if len(self._cache) >= CACHE_MAX:
+            self._cache.clear()
+        self._cache[query[2:]] = (name, node, answer[2:])
 
     def _answer_without_records(
-        self, query: bytes, question_end: int, node: Node | None, extra: bytes, room: int
+        self, query: bytes, question_end: int, node: Node | None, extra: bytes, size_limit: int
     ) -> bytes | None:
-        """Answer a question for which there are no records of that type; None if it must be forwarded."""
+        """Answer a query that matches no RRset: NXDOMAIN, NODATA or ANY. Return None if it must be forwarded."""
         name, kind = query[HEADER_SIZE : question_end - 4], query[question_end - 4 : question_end]
         if kind[2:] != b"\0\1" or len(name) > 255:
             return None
         labels = labels_of(name)
         if labels is None:
             return None
-        # Host names are found without the domain, too. But a question about a zone without the domain means a foreign
-        # one: `com` is a top-level domain.
-        may_be_foreign = (node is None and len(labels) > 1) or kind in ZONE_TYPES
-        if may_be_foreign and b"".join(labels[-self._depth :]).lower() + b"\0" != self._domain:
+        # Host names also resolve without the domain, but a zone-level query for a single label is for an external zone,
+        # such as `com`.
+        may_be_external = (node is None and len(labels) > 1) or kind in ZONE_TYPES
+        if may_be_external and b"".join(labels[-self._depth :]).lower() + b"\0" != self._domain:
             return None
         is_reverse = name.lower().endswith(_ARPA) and not self._domain.endswith(_ARPA)
         if is_reverse and kind not in (PTR, ANY):
-            # The address may belong to a foreign zone, whose servers may have such records.
+            # The address may belong to an external zone, whose servers may have such records.
             return None
-        flags = (_MISSING if node is None else _OK)[query[2]]
+        flags = (_NXDOMAIN if node is None else _OK)[query[2]]
         if node and kind == ANY:
             body = b"".join(records.shuffled() for records in node)
             count = sum(len(records) for records in node)
-            if question_end + len(body) + len(extra) > room:
-                return _truncated(query, question_end, body, extra, room)
+            if question_end + len(body) + len(extra) > size_limit:
+                return _truncated(query, question_end, body, extra, size_limit)
             counts = count.to_bytes(2) + b"\0\0"
         else:
-            body, counts = self._missing, b"\0\0\0\1"
+            body, counts = self._negative_soa, b"\0\0\0\1"
         more = b"\0\1" if extra else b"\0\0"
         return b"".join((query[:2], flags, counts, more, query[HEADER_SIZE:question_end], body, extra))
 
     def _add(self, name: bytes, node: Node) -> None:
         self.records += sum(len(records) for records in node)
         self._names[name] = self._apex + node if name == self._domain else node
-        for above in self._ancestors(name):
-            self._descendants[above] = self._descendants.get(above, 0) + 1
-            self._names.setdefault(above, ())
+        for ancestor in self._ancestors(name):
+            self._descendants[ancestor] = self._descendants.get(ancestor, 0) + 1
+            self._names.setdefault(ancestor, ())
 
     def _remove(self, name: bytes, key: str) -> None:
         node = self._names.get(name)
@@ -294,12 +293,12 @@ class Table:
             self._names[name] = ()
         else:
             del self._names[name]
-        for above in self._ancestors(name):
-            self._descendants[above] -= 1
-            if not self._descendants[above]:
-                del self._descendants[above]
-                if not self._names[above]:
-                    del self._names[above]
+        for ancestor in self._ancestors(name):
+            self._descendants[ancestor] -= 1
+            if not self._descendants[ancestor]:
+                del self._descendants[ancestor]
+                if not self._names[ancestor]:
+                    del self._names[ancestor]
         for address in self._addresses.pop(name, ()):
             self._set_reverse(address, self._reverse.remove(address, key))
 
@@ -309,7 +308,7 @@ class Table:
         return [b"".join(labels[count:]) + b"\0" for count in range(1, len(labels) - self._depth)]
 
     def _set_reverse(self, address: bytes, entry: Entry | None) -> None:
-        """Set the answer to the reverse lookup of an address; None removes it."""
+        """Set the PTR record of an address; None removes it."""
         name = reverse_name(address)
         if entry is None:
             del self._names[name]
@@ -319,12 +318,12 @@ class Table:
 
 
 def _unique(rows: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
-    """Remove duplicate records, as they arise if a name is written in two ways. The lowest rank is kept."""
+    """Remove duplicate records, which arise from names that differ only in case. The lowest rank is kept."""
     best: dict[bytes, tuple[int, bytes]] = {}
     for rank, data in rows:
-        # Everything except the time to live.
-        what = data[:6] + data[10:]
-        best[what] = min((rank, data), best.get(what, (rank, data)))
+        # Everything except the TTL.
+        identity = data[:6] + data[10:]
+        best[identity] = min((rank, data), best.get(identity, (rank, data)))
     return list(best.values())
 
 
@@ -337,9 +336,9 @@ def _edns_size(query: bytes, at: int) -> int:
     return int.from_bytes(rest[3:5])
 
 
-def _truncated(query: bytes, question_end: int, body: bytes, extra: bytes, room: int) -> bytes:
-    """Return as many records as fit, with the flag "truncated", so that the client asks again over TCP."""
-    count, size = records_that_fit(body, room - question_end - len(extra))
+def _truncated(query: bytes, question_end: int, body: bytes, extra: bytes, size_limit: int) -> bytes:
+    """Return as many records as fit, with the TC bit set, so that the client retries over TCP."""
+    count, size = records_that_fit(body, size_limit - question_end - len(extra))
     flags = bytearray(_OK[query[2]])
     flags[0] |= _TRUNCATED
     counts = count.to_bytes(2) + (b"\0\0\0\1" if extra else b"\0\0\0\0")
@@ -355,39 +354,37 @@ class _ManyNames:
 
 
 class Reverse:
-    """The names of all addresses, for reverse lookups (PTR). An answer has the first one by rank, then by name.
+    """The names of all addresses, for reverse lookups. The PTR record is the first name by rank, then alphabetically.
 
-    For an address with a single name, as nearly all are, only that entry is stored. Other addresses have a heap of
-    entries. Removed entries stay in the heap until they reach its top. So ten thousand names of one address cost no
-    more than ten thousand addresses with one name each.
+    Most addresses have a single name, which is stored directly. Others have a heap with lazy deletion, so ten thousand
+    names of one address cost no more than ten thousand addresses with one name each.
     """
 
     def __init__(self) -> None:
         self._names: dict[bytes, Entry | _ManyNames] = {}
 
     def add(self, address: bytes, entry: Entry) -> Entry:
-        """Add a new name to an address; return the entry with which the address is now answered."""
-        found = self._names.get(address)
-        if found is None:
+        """Add a name to an address; return the entry that is now its PTR record."""
+        names = self._names.get(address)
+        if names is None:
             self._names[address] = entry
             return entry
-        if isinstance(found, tuple):
-            found = self._names[address] = _ManyNames(found)
-        found.by_key[entry[1]] = entry
-        heapq.heappush(found.heap, entry)
-        if len(found.heap) > 2 * len(found.by_key) + SLACK:
-            found.heap = sorted(found.by_key.values())
-        return _first(found)
+        if isinstance(names, tuple):
+            names = self._names[address] = _ManyNames(names)
+        names.by_key[entry[1]] = entry
+        heapq.heappush(names.heap, entry)
+        if len(names.heap) > 2 * len(names.by_key) + SLACK:
+            names.heap = sorted(names.by_key.values())
+        return _first(names)
 
     def remove(self, address: bytes, key: str) -> Entry | None:
-        """Remove a name from an address; return the entry with which it is now answered, None if it has no name
-        left."""
-        found = self._names[address]
-        if isinstance(found, tuple) or len(found.by_key) == 1:
+        """Remove a name from an address; return the entry that is now its PTR record, or None if it has no names."""
+        names = self._names[address]
+        if isinstance(names, tuple) or len(names.by_key) == 1:
             del self._names[address]
             return None
-        del found.by_key[key]
-        return _first(found)
+        del names.by_key[key]
+        return _first(names)
 
 
 def _first(names: _ManyNames) -> Entry:

@@ -1,10 +1,10 @@
-"""Reads UDP queries from a socket and sends the answers, many with one system call each.
+"""Batched UDP I/O for the DNS server, with recvmmsg(2) and sendmmsg(2).
 
-The worker calls `Datagrams.serve` when a socket is readable. Python's own sockets need two system calls for each query,
-and build an object for each address. Source: recvmmsg(2), sendmmsg(2).
+The worker calls `Datagrams.serve` when a socket is readable. Python's socket API would need two system calls and an
+address object per query.
 
-All queries of a batch lie in one buffer, in slots of equal size. The answer replaces the query in its slot, so the
-structures for the kernel are filled only once: both directions use the same buffers and addresses.
+A batch is one buffer with slots of equal size. Each response overwrites its query, so both directions use the same
+buffers and addresses, and the kernel structures are initialised only once.
 """
 
 from __future__ import annotations
@@ -56,11 +56,11 @@ class _Message(ctypes.Structure):
 _MESSAGE_SIZE = ctypes.sizeof(_Message)
 _NUMBERS = _MESSAGE_SIZE // 4
 _SIZE_AT = _Message.size.offset // 4
-"""The structures are read as arrays of numbers, because attributes of ctypes are slow."""
+"""The structures are accessed as integer arrays, because ctypes attributes are slow."""
 
 
 class Datagrams:
-    """The buffers for the sockets of one family of addresses."""
+    """The buffers for the sockets of one address family."""
 
     def __init__(self, family: int) -> None:
         self._family = family
@@ -76,12 +76,12 @@ class Datagrams:
         answer: Callable[[bytes], bytes | None],
         answer_on_slow_path: Callable[[bytes, SocketAddress], bytes | None],
     ) -> bool:
-        """Answer the queries that wait in a socket, up to `BATCH`; return whether there may be more.
+        """Answer up to `BATCH` queued queries; return whether there may be more.
 
-        `answer_on_slow_path` is asked if `answer` returns None. If its answer is empty or None, nothing is sent.
+        `answer_on_slow_path` is called if `answer` returns None. If its result is empty or None, nothing is sent.
         """
         fd = listener.fileno()
-        # A socket may report that an earlier answer could not be delivered; that is no query.
+        # An error here is a delivery failure of an earlier response, and is ignored.
         count = max(0, _LIBRARY.recvmmsg(fd, self._queries, BATCH, socket.MSG_DONTWAIT, None))
         slots = memoryview(self._slots).cast("B")
         sizes = memoryview(self._queries).cast("B").cast("I")[_SIZE_AT::_NUMBERS]
@@ -91,7 +91,7 @@ class Datagrams:
             query = bytes(slots[at : at + sizes[number]])
             reply = answer(query)
             if reply is None:
-                # This may take longer, so the answers before it are sent first.
+                # The slow path takes longer, so the preceding responses are sent first.
                 self._send(fd, begin, number)
                 begin = number
                 reply = answer_on_slow_path(query, self._source(number))
@@ -108,7 +108,7 @@ class Datagrams:
     def _send(self, fd: int, begin: int, end: int) -> None:
         while begin < end:
             sent = _LIBRARY.sendmmsg(fd, ctypes.byref(self._answers, begin * _MESSAGE_SIZE), end - begin, 0)
-            # An answer that cannot be sent is skipped: a client that gets none asks again.
+            # A response that cannot be sent is skipped; the client will retransmit its query.
             begin += max(1, sent)
 
     def _source(self, number: int) -> SocketAddress:

@@ -1,8 +1,8 @@
-"""Sends one query to one upstream server and receives the answer.
+"""One query to one upstream DNS server, over UDP or TCP.
 
-Against forged answers (RFC 5452), each exchange has a socket of its own, so the kernel chooses a random port. The
-socket is connected, so the kernel drops datagrams of other senders. The query gets a new random id. Messages that do
-not repeat id and question are ignored.
+To resist spoofing (RFC 5452), each exchange has a random message ID and its own socket, so the kernel picks a random
+source port. The socket is connected, so the kernel drops datagrams from other senders. Responses that do not match the
+ID and the question are ignored.
 """
 
 from __future__ import annotations
@@ -16,17 +16,17 @@ from adapters.dns_server.wire import HEADER_SIZE, TCP_SIZE_MAX, question_of
 from adapters.shared.dns.sockets import socket_address
 
 Target = tuple[tuple[str, int], bool]
-"""Address and port of a server, and whether it is asked by TCP."""
+"""A server's address and port, and whether to use TCP."""
 RECEIVES_MAX = 8
-"""Datagrams that are read before other work gets its turn."""
+"""The maximum number of datagrams read per event, for fairness."""
 _CODE = 0x0F
 
 
 class Exchange:
-    """One query to one server, until it is answered."""
+    """One query in flight to one server."""
 
     def __init__(self, target: Target, query: bytes, rank: int, now_ms: int) -> None:
-        """Send a query. `rank` is the place of the server in `resolv.conf`, from 0.
+        """Send a query. `rank` is the server's index in `resolv.conf`.
 
         Raises: OSError when the server cannot be reached.
         """
@@ -59,29 +59,28 @@ class Exchange:
         return select.EPOLLOUT if self._unsent else select.EPOLLIN
 
     def handle(self, events: int) -> bytes:
-        """Handle an epoll event; return the answer with the id and question of the client, or nothing if it is
-        incomplete.
+        """Handle an epoll event; return the response with the client's ID and question, or nothing if it is incomplete.
 
-        Raises: OSError when there will be no answer.
+        Raises: OSError if the exchange has failed.
         """
         try:
-            message = self._by_tcp(events) if self._is_tcp else self._by_datagram()
+            message = self._advance_tcp(events) if self._is_tcp else self._receive_udp()
         except BlockingIOError:
             return b""
         if not message:
             return b""
         end = HEADER_SIZE + (len(self._question) if message[4:6] == b"\0\1" else 0)
-        # The answer repeats the question in the upper and lower case of the client, because some clients check that.
+        # Echo the question in the client's letter case, because some clients verify it (0x20 encoding).
         return self._query[:2] + message[2:HEADER_SIZE] + self._query[HEADER_SIZE:end] + message[end:]
 
-    def _by_datagram(self) -> bytes:
+    def _receive_udp(self) -> bytes:
         for _ in range(RECEIVES_MAX):
             message = self.socket.recv(TCP_SIZE_MAX)
-            if self._is_answer(message):
+            if self._is_response(message):
                 return message
         return b""
 
-    def _by_tcp(self, events: int) -> bytes:
+    def _advance_tcp(self, events: int) -> bytes:
         if self._unsent:
             if events & (select.EPOLLERR | select.EPOLLHUP):
                 code = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) or errno.ECONNRESET
@@ -96,11 +95,11 @@ class Exchange:
         if len(self._received) < 2 + size or len(self._received) < 2:
             return b""
         message = bytes(self._received[2 : 2 + size])
-        if not self._is_answer(message):
+        if not self._is_response(message):
             raise ConnectionError("the response does not match the query")
         return message
 
-    def _is_answer(self, message: bytes) -> bool:
+    def _is_response(self, message: bytes) -> bool:
         if len(message) < HEADER_SIZE or message[:2] != self._id or not message[2] & 0x80:
             return False
         # A server that refuses may omit the question.

@@ -1,9 +1,8 @@
-"""Serves DNS clients over TCP. Each connection carries any number of messages, with their sizes in front (RFC 7766).
+"""Serves DNS over TCP, with length-prefixed and pipelined messages (RFC 7766).
 
-The worker passes epoll events to `accept` and `handle`; `TcpClients` calls back with each query. No client can block
-the others. A client that sends no complete query for `IDLE_MS` is disconnected. If there are too many clients, the one
-that has been idle for longest is disconnected. While a client does not read its answers, no further queries of it are
-read.
+The worker passes epoll events to `accept` and `handle`, and `TcpClients` calls back with each query. No client can
+block the others. A client that sends no complete query for `IDLE_MS` is disconnected, and at the connection limit, the
+least recently active one is. Reading pauses while a client does not read its responses (backpressure).
 """
 
 from __future__ import annotations
@@ -17,19 +16,19 @@ from collections.abc import Callable
 from adapters.dns_server.wire import TCP_SIZE_MAX
 
 CLIENTS_MAX = 1_000
-"""Connections at a time. A thousand of them take some 2 MB."""
+"""Maximum concurrent connections. A thousand take about 2 MB."""
 IDLE_MS = 10_000
 """Time allowed between complete queries. Resolvers send a query at once, or open a new connection later."""
 QUERY_SIZE_MAX = 4_096
 """Bytes. A query with all possible parts has less than 600."""
 READ_SIZE = 4_096
-"""Bytes that are read at a time: some 100 queries."""
+"""The read size, in bytes: about 100 queries."""
 UNSENT_MAX = 64 * 1024
-"""Bytes of answers that may wait for a client. If there are more, its next query is not read."""
+"""Bytes of responses that may be queued for a client before reading pauses."""
 WAITING_MAX = 64
-"""Queries of one client that may wait for upstream servers. If there are more, its next query is not read."""
+"""Forwarded queries that one client may have pending before reading pauses."""
 ACCEPTS_MAX = 64
-"""Connections that are accepted before other work gets its turn."""
+"""The maximum number of connections accepted per event, for fairness."""
 
 
 class TcpClient:
@@ -45,24 +44,24 @@ class TcpClient:
         self.received = bytearray()
         self.unsent = bytearray()
         self.waiting = 0
-        """The number of queries that wait for upstream servers."""
+        """The number of queries whose response is pending."""
         self.is_busy = False
-        """Queries of this client are being answered at this moment."""
+        """Set while this client's queries are being processed, to prevent re-entry."""
         self._clients = clients
 
     def reply(self, message: bytes) -> None:
-        """Send the answer of an upstream server. Does nothing if the client has disconnected."""
+        """Send a deferred response. Does nothing if the client has disconnected."""
         self.waiting -= 1
         self._clients.answered(self, message)
 
 
 class TcpClients:
-    """All TCP clients of the name server."""
+    """All TCP clients of the DNS server."""
 
     def __init__(
         self, poll: select.epoll, answer: Callable[[bytes, TcpClient], bytes | None], now_ms: Callable[[], int]
     ) -> None:
-        """`answer` returns the answer to a query: empty for no answer, None if it comes later by `TcpClient.reply`."""
+        """`answer` returns the response to a query: empty for none, None if it follows through `TcpClient.reply`."""
         self._poll = poll
         self._answer = answer
         self._now_ms = now_ms
@@ -72,7 +71,7 @@ class TcpClients:
         return len(self._clients)
 
     def accept(self, listener: socket.socket) -> None:
-        """Accept the connections that wait."""
+        """Accept pending connections."""
         for _ in range(ACCEPTS_MAX):
             if len(self._clients) >= CLIENTS_MAX:
                 self._close_oldest()
@@ -105,7 +104,7 @@ class TcpClients:
         return True
 
     def answered(self, client: TcpClient, message: bytes) -> None:
-        """Send the answer to a query that has waited for an upstream server."""
+        """Send the response to a held or forwarded query."""
         if not client.is_open:
             return
         self._note_activity(client)
@@ -117,7 +116,7 @@ class TcpClients:
                 self._close(client)
 
     def expire(self) -> None:
-        """Disconnect idle clients. Clients that wait for an answer are not idle."""
+        """Disconnect idle clients. A client with a pending query is not idle."""
         now_ms = self._now_ms()
         for client in list(self._clients.values()):
             if now_ms - client.active_ms < IDLE_MS:
@@ -138,33 +137,33 @@ class TcpClients:
         self._advance(client)
 
     def _advance(self, client: TcpClient) -> None:
-        """Answer complete queries and send answers, as far as the limits allow; then choose the next epoll events.
+        """Process complete queries and send responses within the limits, then update the epoll mask.
 
         Raises: OSError.
         """
         while True:
-            is_held_up = not self._answer_all(client)
+            is_paused = not self._answer_all(client)
             if not client.is_open:
                 return
             if client.unsent:
                 with contextlib.suppress(BlockingIOError):
                     del client.unsent[: client.connection.send(client.unsent)]
-            if client.unsent or not is_held_up or client.waiting >= WAITING_MAX:
+            if client.unsent or not is_paused or client.waiting >= WAITING_MAX:
                 break
-        wanted = select.EPOLLOUT if client.unsent else 0 if is_held_up else select.EPOLLIN
-        self._poll.modify(client.connection, wanted)
+        mask = select.EPOLLOUT if client.unsent else 0 if is_paused else select.EPOLLIN
+        self._poll.modify(client.connection, mask)
 
     def _answer_all(self, client: TcpClient) -> bool:
         """Answer complete queries until a limit is reached; return whether none is left. Raises: ConnectionError."""
         received, at = client.received, 0
         client.is_busy = True
-        is_all = False
+        is_drained = False
         while client.is_open and client.waiting < WAITING_MAX and len(client.unsent) < UNSENT_MAX:
             size = int.from_bytes(received[at : at + 2])
             if size > QUERY_SIZE_MAX:
                 raise ConnectionError("query too long")
-            is_all = len(received) - at < 2 + size or len(received) - at < 2
-            if is_all:
+            is_drained = len(received) - at < 2 + size or len(received) - at < 2
+            if is_drained:
                 break
             query = bytes(received[at + 2 : at + 2 + size])
             at += 2 + size
@@ -177,7 +176,7 @@ class TcpClients:
         if at and client.is_open:
             self._note_activity(client)
             del received[:at]
-        return is_all
+        return is_drained
 
     def _note_activity(self, client: TcpClient) -> None:
         client.active_ms = self._now_ms()

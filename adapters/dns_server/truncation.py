@@ -1,8 +1,8 @@
-"""Truncates answers of upstream servers to the size that a client accepts over UDP.
+"""Truncates upstream responses to the UDP size that the client accepts.
 
-As many whole records as possible are kept, because some resolvers use a truncated answer and never ask again over TCP
-(musl before 1.2.4). Others see from the flag "truncated" that the answer is incomplete. Records that are not needed are
-removed first; that does not set the flag.
+As many complete records as possible are kept, because some resolvers (musl before 1.2.4) use a truncated response and
+never retry over TCP. Optional records are dropped first, which does not set the TC bit. Records are copied, never
+re-encoded, so unknown types and name compression stay intact.
 
 Source: RFC 1035 §4.1.1, RFC 2181 §9, RFC 6891 §7.
 """
@@ -17,16 +17,16 @@ from adapters.dns_server.wire import HEADER_SIZE, UDP_SIZE_MAX, UDP_SIZE_MIN, qu
 _TRUNCATED = 0x02
 _POINTER = 0xC0
 _HEAD_SIZE = 10
-"""Bytes of a record between its owner and its data: type, class, time to live, size of the data."""
+"""The bytes between a record's owner and its data: TYPE, CLASS, TTL and RDLENGTH."""
 _OPT = b"\0\0\x29"
 """Owner and type of the OPT pseudo-record."""
 _FLAGS_AT = 7
 _DO = 0x80
-"""The bit "DNSSEC OK" in the OPT record. If it is set, the authority records are needed to prove the answer."""
+"""The DNSSEC OK bit in the OPT record. If it is set, the authority records are needed for validation."""
 
 
 def udp_size(query: bytes) -> int:
-    """Return how large the answer to a UDP query may be."""
+    """Return the maximum size of the response to a UDP query."""
     if query[10:12] == b"\0\0":
         return UDP_SIZE_MIN
     at = query.find(_OPT, HEADER_SIZE + len(question_of(query)))
@@ -35,28 +35,28 @@ def udp_size(query: bytes) -> int:
 
 
 def truncate(message: bytes, size_max: int) -> bytes:
-    """Truncate an answer to at most `size_max` bytes. Malformed parts are removed."""
+    """Truncate a response to at most `size_max` bytes. Malformed parts are removed."""
     if len(message) <= size_max:
         return message
     question = question_of(message)
-    answers, authorities, others = (int.from_bytes(message[at : at + 2]) for at in (6, 8, 10))
+    answers, authorities, additionals = (int.from_bytes(message[at : at + 2]) for at in (6, 8, 10))
     ends = [HEADER_SIZE + len(question)]
     if question:
-        ends += _ends(message, ends[0], answers + authorities + others)
+        ends += _ends(message, ends[0], answers + authorities + additionals)
     opt = _opt(message, ends[answers + authorities :])
     count = sum(end + len(opt) <= size_max for end in ends[1:])
-    is_cut = False
+    is_truncated = False
     if count >= answers + authorities:
         kept = answers, authorities
     elif count >= answers > 0:
         kept = answers, 0
-        is_cut = bool(opt) and bool(opt[_FLAGS_AT] & _DO)
+        is_truncated = bool(opt) and bool(opt[_FLAGS_AT] & _DO)
     else:
         kept = min(count, answers), 0
-        is_cut = True
-    numbers = (int(bool(question)), *kept, int(bool(opt)))
-    head = message[:2] + bytes((message[2] | _TRUNCATED * is_cut, message[3]))
-    return head + b"".join(number.to_bytes(2) for number in numbers) + message[HEADER_SIZE : ends[sum(kept)]] + opt
+        is_truncated = True
+    counts = (int(bool(question)), *kept, int(bool(opt)))
+    header = message[:2] + bytes((message[2] | _TRUNCATED * is_truncated, message[3]))
+    return header + b"".join(number.to_bytes(2) for number in counts) + message[HEADER_SIZE : ends[sum(kept)]] + opt
 
 
 def _opt(message: bytes, ends: list[int]) -> bytes:

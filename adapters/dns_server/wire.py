@@ -1,7 +1,7 @@
-"""Encodes and decodes parts of DNS messages: names, records and headers.
+"""DNS wire format helpers for the fast path and the forwarder, which work on bytes without parsing whole messages.
 
-The owner of each record that is created here is a pointer to the name in the question. So the same bytes are right for
-every spelling of that name in upper and lower case.
+The owner of each record created here is a compression pointer to the name in the question, so the same bytes are valid
+for any letter case of that name. Messages that need full parsing go to dnslib (`slow_path.py`).
 
 Source: RFC 1035 §3, §4; RFC 2782 for SRV; RFC 6891 for OPT.
 """
@@ -15,22 +15,22 @@ IN = b"\0\1"
 A, PTR, SOA, TXT, AAAA, SRV, ANY = (struct.pack("!HH", kind, 1) for kind in (1, 12, 6, 16, 28, 33, 255))
 """Record types, each with class IN, as they follow the name in a question and in a record."""
 ZONE_TYPES = frozenset(struct.pack("!HH", kind, 1) for kind in (2, 6, 43, 46, 47, 48, 50, 51, 59, 60, 62, 63, 257))
-"""Types of records that belong to zones, not to hosts: NS, SOA, CAA and those of DNSSEC."""
+"""Zone-level record types: NS, SOA, CAA and those of DNSSEC."""
 OWNER = b"\xc0\x0c"
 """A pointer to the name in the first question."""
 HEADER_SIZE = 12
 RECORD_HEAD_SIZE = 12
-"""Bytes of a record before its data, if the owner is a pointer: owner, type, class, time to live, size of the data."""
+"""The bytes before a record's data, if the owner is a pointer: NAME, TYPE, CLASS, TTL and RDLENGTH."""
 UDP_SIZE_MIN = 512
 """Every resolver accepts UDP messages of this size."""
 UDP_SIZE_MAX = 4_096
 """The largest UDP message that is sent and accepted. Larger ones would be fragmented, and fragments are often lost."""
 TCP_SIZE_MAX = 65_535
 OPT = struct.pack("!BHHIH", 0, 41, UDP_SIZE_MAX, 0, 0)
-"""The OPT pseudo-record of our answers: EDNS version 0, no options."""
+"""The OPT pseudo-record of our responses: EDNS version 0, no options."""
 OPT_HEAD_SIZE = 11
 OPT_BAD_VERSION = struct.pack("!BHHIH", 0, 41, UDP_SIZE_MAX, 1 << 24, 0)
-"""The same with the upper bits of the code BADVERS: the client uses an unknown version of EDNS."""
+"""The same with the extended RCODE BADVERS, for clients that use an unknown EDNS version."""
 NOERROR, FORMERR, SERVFAIL, NXDOMAIN, NOTIMP, REFUSED = range(6)
 LABEL_SIZE_MAX = 63
 SOA_TIMES_S = (3_600, 600, 86_400)
@@ -38,7 +38,7 @@ SOA_TIMES_S = (3_600, 600, 86_400)
 
 
 def name_bytes(name: str) -> bytes:
-    """Encode an absolute name without compression. Upper and lower case are kept."""
+    """Encode an absolute name without compression, preserving its case."""
     labels = name.rstrip(".").split(".") if name != "." else []
     return b"".join(bytes((len(label),)) + label.encode("ascii") for label in labels) + b"\0"
 
@@ -70,7 +70,7 @@ def text_data(text: str) -> bytes:
 
 
 def authority(domain: str, ttl_s: int, serial: int) -> bytes:
-    """Encode the data of a domain's SOA record; `ttl_s` is how long resolvers may cache that a name does not exist."""
+    """Encode the data of a domain's SOA record; `ttl_s` is the negative caching TTL."""
     names = name_bytes(f"ns.{domain}") + name_bytes(f"hostmaster.{domain}")
     return names + struct.pack("!IIIII", serial & 0xFFFFFFFF, *SOA_TIMES_S, ttl_s)
 
@@ -87,12 +87,12 @@ def labels_of(name: bytes) -> list[bytes] | None:
     return labels
 
 
-def records_that_fit(body: bytes, room: int) -> tuple[int, int]:
-    """Return how many of the records in `body` fit into `room` bytes, and their size. Their owners must be pointers."""
+def records_that_fit(body: bytes, size_limit: int) -> tuple[int, int]:
+    """Return the count and size of the records in `body` that fit into `size_limit`. Owners must be pointers."""
     count = at = 0
     while at < len(body):
         size = RECORD_HEAD_SIZE + int.from_bytes(body[at + 10 : at + 12])
-        if at + size > room:
+        if at + size > size_limit:
             break
         at += size
         count += 1

@@ -1,12 +1,12 @@
-"""The process of the name server: one thread with one epoll loop, in which nothing blocks.
+"""The DNS server's event loop: one thread, epoll, and no blocking calls.
 
-The agent sends sockets, upstream servers and names (`adapters/shared/dns/control.py`), so the worker needs no
-rights and no files. It never waits for the agent: while that is busy or restarts, the worker answers with the names it
-has. The next agent sends all names again. They replace the old ones only when all have arrived. While that agent
-is catching up with its peers, queries for unknown names are held (`held_queries.py`).
+The agent sends the sockets, upstream servers and records, so the worker needs no privileges and no files. It never
+waits for the agent: while the agent is busy or restarting, the worker serves the records that it has. A new agent sends
+all records again, and they replace the old ones atomically. While that agent is catching up with its peers, queries for
+unknown names are held (`held_queries.py`).
 
-A query takes the fast path (`answers.py`) if it is an ordinary one for a name of the network. Otherwise `slow_path.py`
-answers it, or it goes to the upstream servers (`upstream.py`).
+Ordinary queries for our own names take the fast path (`answers.py`). All others are answered by `slow_path.py`, or
+forwarded (`upstream.py`).
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ from core.defaults import DNS_NO_RECURSION_ADDRESS
 TICK_MS = 100
 """How often the worker handles timeouts and sends its status."""
 REST_MS = 4_900
-"""How much later it does so while no query is open: then there are no timeouts."""
+"""The additional delay while no query is pending, because nothing can time out then."""
 LEAVE_MS = 10_000
-"""How long a worker that was replaced may take to finish its queries: as long as a TCP client may be idle."""
+"""The drain timeout of a replaced worker, which equals the TCP idle timeout."""
 CONTROL_SIZE = 8_192
-"""Bytes that are read from the agent at a time: some 80 names, which take a millisecond."""
+"""The read size for the agent's connection, in bytes: about 80 names, which take a millisecond to process."""
 
 
 class UdpClient:
@@ -60,17 +60,17 @@ class UdpClient:
         self._query = query
 
     def reply(self, message: bytes) -> None:
-        """Send the answer, truncated to the size that the query allows."""
-        # Sending fails if the sender has gone, or the address of the host was removed.
+        """Send the response, truncated to the size that the query allows."""
+        # Sending fails if the client is unreachable, or the host's address was removed.
         with contextlib.suppress(OSError):
             self._listener.sendto(truncate(message, udp_size(self._query)), self._source)
 
 
 class Worker:
-    """The loop of the name server and its state."""
+    """The DNS server's event loop and state."""
 
     def __init__(self, agent: socket.socket, options: ServerOptions, setup: Setup | None) -> None:
-        """`agent` is the connection to the agent. Without a `setup`, the worker ends when that is closed."""
+        """`agent` is the connection to the agent. Without a `setup`, the worker exits when it is closed."""
         self._agent: socket.socket | None = None
         self._options = options
         self._table = self._new_table()
@@ -88,8 +88,8 @@ class Worker:
         self._clients = TcpClients(self._poll, self._answer_client, _now_ms)
         self._sent_status = b""
         self._next_tick_ms = 0
-        self._ends_by_ms = 0
-        """When this worker ends at the latest, after it was replaced; 0 before."""
+        self._drain_deadline_ms = 0
+        """The drain deadline after this worker has been replaced; 0 until then."""
         self._control = None if setup is None else ControlSocket(setup, self._listeners.by_name)
         if self._control is None:
             self._listeners.begin()
@@ -98,7 +98,7 @@ class Worker:
         self._serve_agent(agent)
 
     def run(self) -> None:
-        """Answer queries until the agent ends this worker, or has replaced it and all open queries are answered."""
+        """Serve queries until the agent stops this worker, or has replaced it and the pending queries are done."""
         self._run()
         if self._control is not None:
             self._control.close()
@@ -106,7 +106,7 @@ class Worker:
     def _run(self) -> None:
         control = -1 if self._control is None else self._control.fileno()
         while not self._is_done():
-            rest_ms = 0 if self._has_open_queries() or self._ends_by_ms else REST_MS
+            rest_ms = 0 if self._has_open_queries() or self._drain_deadline_ms else REST_MS
             for fd, events in self._poll.poll(max(0, self._next_tick_ms + rest_ms - _now_ms()) / 1000):
                 listener = self._listeners.by_descriptor.get(fd)
                 if listener is not None and listener.type == socket.SOCK_DGRAM:
@@ -143,7 +143,7 @@ class Worker:
         return self._answer_or_refuse(query, client) if is_names_only else self._answer_or_forward(query, client)
 
     def _answer_or_refuse(self, query: bytes, client: Client) -> bytes | None:
-        """Answer a client that has other servers. They get foreign names, and unknown ones without a dot."""
+        """Answer a client that has fallback servers: refuse external names and unknown single-label names."""
         reply = self._own_answer(query, client)
         if self._is_partial and _is_nxdomain(reply):
             return self._held.hold(query, client, self._answer_or_refuse)
@@ -163,33 +163,33 @@ class Worker:
         return None
 
     def _own_answer(self, query: bytes, client: Client) -> bytes | None:
-        """Return the response from our own records; None for a foreign name."""
+        """Return the response from our own records; None for an external name."""
         return self._table.answer(query, is_tcp=client.is_tcp) or reply_to(query, self._table, is_tcp=client.is_tcp)
 
     def _is_done(self) -> bool:
         if self._control is None:
             return self._agent is None
-        return bool(self._ends_by_ms) and (not self._has_open_queries() or _now_ms() >= self._ends_by_ms)
+        return bool(self._drain_deadline_ms) and (not self._has_open_queries() or _now_ms() >= self._drain_deadline_ms)
 
     def _has_open_queries(self) -> bool:
         return bool(self._clients or self._upstream or self._held)
 
     def _read_control(self) -> bool:
-        """Handle commands on the control socket; return False if the worker must end now."""
+        """Handle commands on the control socket; return False if the worker must exit now."""
         assert self._control is not None, "epoll has reported it"
-        for word, caller in self._control.handle():
-            if word == END:
+        for command, connection in self._control.handle():
+            if command == END:
                 return False
-            if word == LEAVE:
+            if command == LEAVE:
                 self._leave()
             else:
-                self._serve_agent(caller)
+                self._serve_agent(connection)
         return True
 
     def _leave(self) -> None:
         assert self._control is not None, "only a worker with a control socket can be replaced"
-        if not self._ends_by_ms:
-            self._ends_by_ms = _now_ms() + LEAVE_MS
+        if not self._drain_deadline_ms:
+            self._drain_deadline_ms = _now_ms() + LEAVE_MS
             self._control.state = LEAVING
             self._listeners.end()
 
@@ -228,9 +228,9 @@ class Worker:
             elif kind == "begin":
                 self._next_table = self._new_table()
             elif kind == "names":
-                into = self._next_table or self._table
+                table = self._next_table or self._table
                 for row in message[1]:
-                    into.set(*row)
+                    table.set(*row)
             elif kind == "end":
                 assert self._next_table is not None, "the agent has sent 'begin'"
                 self._table, self._next_table = self._next_table, None
@@ -246,7 +246,7 @@ class Worker:
     def _begin_serving(self) -> None:
         """Start answering queries, now that the names are complete.
 
-        Until then queries wait in the sockets, or an earlier worker answers them.
+        Until then, queries are queued in the sockets, or the previous worker answers them.
         """
         if self._control is not None and self._control.state == STARTING:
             self._control.state = SERVING

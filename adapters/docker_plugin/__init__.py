@@ -1,1 +1,1 @@
-"""The network plugin and the IPAM plugin for Docker, which make `docker run --net=weave` work."""
+"""The Docker network and IPAM plugin (libnetwork remote drivers), which makes `docker run --net=weave` work."""

@@ -1,8 +1,8 @@
-"""The process of the plugin: `python -m adapters.docker_plugin OPTIONS [SETUP]`.
+"""Entry point of the Docker plugin: `python -m adapters.docker_plugin OPTIONS [SETUP]`.
 
-It creates all parts of the plugin and connects them. An agent starts it with a setup and the connection to itself as
-standard input; then it keeps running while the agent restarts (`adapters/shared/children/control_socket.py`). In a
-managed plugin, it is started without a setup, and ends on a signal.
+It wires up the drivers, their HTTP servers and the event watcher. When the agent starts it, with a setup and with their
+connection as standard input, it outlives agent restarts (`adapters/shared/children/control_socket.py`). As part of the
+managed plugin, it has no setup and exits on a signal.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ from adapters.shared.options.docker_plugin import LOCAL, PluginOptions, from_tex
 from core.log_level import LogLevel
 
 SET_UP_S = 10.0
-"""How long the start of the agent waits until Docker has created the default network."""
-PATIENCE = AgentTimeouts(away_s=0.0, answer_s=5.0, address_s=20.0)
-"""Without a limit, Docker and its user would wait forever."""
+"""How long agent startup waits for Docker to create the default network."""
+AGENT_TIMEOUTS = AgentTimeouts(away_s=0.0, answer_s=5.0, address_s=20.0)
+"""Every request has a timeout, because Docker and its user would otherwise wait forever."""
 DOCKER_TIMEOUT_S = 10.0
 OPTIONS_TIMEOUT_S = 2.0
-"""How long to wait for the options of a network, while Docker waits for our answer."""
+"""The timeout for fetching a network's options, while Docker is waiting for our response."""
 PEERS_S = 5.0
-"""How often Docker is asked for the hosts of its swarm."""
+"""The interval for polling the swarm's nodes."""
 
 _log = ChildLog("plugin")
 _note = _log.note
@@ -58,7 +58,7 @@ class Plugin:
         self._ending.set()
 
     async def run(self, parent: socket.socket | None, setup: Setup | None) -> None:
-        """Serve Docker until this process must end. `parent` is the connection to the agent that has started it.
+        """Serve Docker until this process must exit. `parent` is the connection to the agent that started it.
 
         Raises: ListenError.
         """
@@ -68,7 +68,7 @@ class Plugin:
             if driver.socket not in listeners:
                 path = Path(driver.socket)
                 listeners[driver.socket] = socket.socket(fileno=driver.fd) if driver.fd >= 0 else open_listener(path)
-        agent = Agent(options.agent, PATIENCE)
+        agent = Agent(options.agent, AGENT_TIMEOUTS)
         docker = Docker(options.docker or "unix:///", timeout_s=DOCKER_TIMEOUT_S, only_if_running=True)
         networks = Networks(Path(options.state) if options.state else None, _note)
         subnet = options.subnet if options.network else ""
@@ -81,13 +81,13 @@ class Plugin:
         servers = self._servers(agent, docker, networks, watch)
         for server, listener in zip(servers, listeners.values(), strict=True):
             await server.start(listener)
-        works: list[Coroutine[Any, Any, object]] = [self._ending.wait()]
+        tasks: list[Coroutine[Any, Any, object]] = [self._ending.wait()]
         if service is not None:
-            works += [service.leaving.wait(), self._begin(service, watch)]
+            tasks += [service.leaving.wait(), self._begin(service, watch)]
         if options.docker:
-            works += [watch.run(), *([self._find_peers(agent, docker)] if options.find_peers else [])]
+            tasks += [watch.run(), *([self._find_peers(agent, docker)] if options.find_peers else [])]
         try:
-            await first_of(*works)
+            await first_of(*tasks)
             await watch.close()
             if service is not None and service.ending.is_set() and options.docker:
                 await default.remove()
@@ -110,14 +110,14 @@ class Plugin:
         options = self._options
 
         async def ask_options(network: str) -> Body:
-            found = None
+            details = None
             if options.docker:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(OPTIONS_TIMEOUT_S):
-                        found = await docker.network(network)
-            if found is None:
+                        details = await docker.network(network)
+            if details is None:
                 raise PluginError("cannot get them from Docker")
-            return found.get("Options") or {}
+            return details.get("Options") or {}
 
         async def name(network: str, endpoint: str) -> None:
             # The container's first lookup must not fail because the DNS server is still starting.
@@ -126,7 +126,7 @@ class Plugin:
             if options.docker:
                 await watch.name_before_start(network, endpoint)
 
-        async def found(peer: str) -> None:
+        async def on_discovered(peer: str) -> None:
             if options.find_peers:
                 await agent.connect(peer)
 
@@ -139,7 +139,7 @@ class Plugin:
                 ask_options=ask_options,
                 multicast=options.multicast,
                 free_later=watch.free_later,
-                found=found,
+                found=on_discovered,
                 name=name,
                 note=_note,
             )
@@ -148,14 +148,14 @@ class Plugin:
         return servers
 
     async def _find_peers(self, agent: Agent, docker: Docker) -> None:
-        """Have the agent connect to each host of the swarm, once."""
-        told: dict[str, None] = {}
+        """Tell the agent to connect to each swarm node, once per node."""
+        known: dict[str, None] = {}
         while True:
             try:
                 for peer in await docker.swarm_peers():
-                    if peer not in told:
+                    if peer not in known:
                         await agent.connect(peer)
-                        told[peer] = None
+                        known[peer] = None
                         _note(LogLevel.INFO, f"connecting to swarm node {peer}")
             except RequestError as error:
                 _note(LogLevel.DEBUG, f"cannot list the swarm's nodes yet: {error}")

@@ -1,12 +1,11 @@
-"""The IPAM driver for Docker: assigns addresses from the agent's address range to containers on Docker's networks.
+"""The libnetwork IPAM driver: allocates addresses for Docker networks from the agent's address range.
 
-A pool needs no stored state, because its id contains everything: `weave-<subnet>-<range>`. So the agent may change.
+Pools are stateless, because a pool ID encodes everything: `weave-<subnet>-<range>`. They therefore survive agent
+restarts. Docker requires a gateway, but weavenet's subnets have none, so the driver returns the subnet's network
+address, which no container can get.
 
-Docker requires a gateway, but weavenet's subnets have none. The driver names the network address of the subnet, which
-no container can get.
-
-Docker does not say for which container it requests an address. So each address is assigned under a name of its own at
-the agent. If this process does not know the name, it searches the agent's list.
+Docker's requests do not identify the container, so each address is allocated under a random holder name. If this
+process does not know the holder of an address, it searches the agent's leases.
 
 Source: Weave Net's plugin/ipam.
 """
@@ -28,7 +27,7 @@ PREFIX = "weave-"
 HOLDER = DOCKER_IDENT_PREFIX
 GATEWAY = "com.docker.network.gateway"
 OFFERS_MAX = 8
-"""How often the default subnet may be offered without success. Docker may create several networks at the same time."""
+"""How many times the default subnet may be offered unsuccessfully. Docker may create networks concurrently."""
 SPACES = {"LocalDefaultAddressSpace": "weavelocal", "GlobalDefaultAddressSpace": "weaveglobal"}
 
 
@@ -38,9 +37,9 @@ class IpamDriver:
     def __init__(
         self, agent: Agent, default_subnet: str, free_later: Callable[[str], None], networks: Networks
     ) -> None:
-        """`default_subnet` is for networks without a subnet of their own; empty if the agent assigns no addresses.
+        """`default_subnet` is used for networks without a subnet; it is empty if allocation is disabled.
 
-        `free_later` is called with each address that could not be freed. `networks` are the networks that Docker has
+        `free_later` is called with each address that could not be released. `networks` are those that Docker has
         created.
         """
         self._agent = agent
@@ -48,13 +47,13 @@ class IpamDriver:
         self._free_later = free_later
         self._networks = networks
         self._created_count = 0
-        """The number of created networks when the default subnet was offered last."""
+        """The number of created networks when the default subnet was last offered."""
         self._offers = 0
-        """How often it was offered since then, while Docker neither created a network nor released a pool."""
+        """The number of offers since then, during which Docker neither created a network nor released a pool."""
         self._holders: dict[str, str] = {}
 
     async def capabilities(self, _body: Body) -> Body:
-        """Answer that the driver needs no extra data from Docker."""
+        """Report that the driver needs neither MAC addresses nor request replay."""
         return {"RequiresMACAddress": False, "RequiresRequestReplay": False}
 
     async def address_spaces(self, _body: Body) -> Body:
@@ -62,27 +61,27 @@ class IpamDriver:
         return SPACES
 
     async def request_pool(self, body: Body) -> Body:
-        """Return the id and subnet of a pool. Raises: PluginError."""
+        """Return the ID and subnet of a pool. Raises: PluginError."""
         if body.get("V6"):
             raise PluginError("this driver does not support IPv6: remove --ipv6 and any IPv6 subnets")
-        pool, part = text(body, "Pool"), text(body, "SubPool")
+        pool, sub_pool = text(body, "Pool"), text(body, "SubPool")
         if not pool and not self._default_subnet:
             raise PluginError("IP address allocation is disabled, so there is no default subnet: set --subnet")
-        if part and not pool:
+        if sub_pool and not pool:
             raise PluginError("--ip-range requires a subnet that contains it: set --subnet")
         subnet = network(pool or self._default_subnet, "the subnet")
-        within = network(part, "the range") if part else subnet
+        ip_range = network(sub_pool, "the range") if sub_pool else subnet
         if not pool:
             self._count_offer(subnet)
-        if not within.subnet_of(subnet):
-            raise PluginError(f"the range {within} is not part of the subnet {subnet}")
-        return {"PoolID": pool_id(subnet, within), "Pool": str(subnet), "Data": {GATEWAY: str(subnet)}}
+        if not ip_range.subnet_of(subnet):
+            raise PluginError(f"the range {ip_range} is not part of the subnet {subnet}")
+        return {"PoolID": pool_id(subnet, ip_range), "Pool": str(subnet), "Data": {GATEWAY: str(subnet)}}
 
     def _count_offer(self, subnet: Subnet) -> None:
         """Count an offer of the default subnet, and refuse after too many.
 
-        If the host already has a route to the subnet, Docker 26 and older rejects the offer and asks again, without
-        end. Raises: PluginError. Source: libnetwork, network.go, requestPoolHelper.
+        If the host already has a route to the subnet, Docker 26 and older reject the offer and retry forever.
+        Raises: PluginError. Source: libnetwork, network.go, requestPoolHelper.
         """
         if self._created_count != self._networks.created_count:
             self._created_count, self._offers = self._networks.created_count, 0
@@ -98,55 +97,55 @@ class IpamDriver:
         return {}
 
     async def request_address(self, body: Body) -> Body:
-        """Assign a free address, or the one that Docker requests. Raises: PluginError."""
-        subnet, within = parse_pool(text(body, "PoolID"))
+        """Allocate a free address, or the one that Docker requests. Raises: PluginError."""
+        subnet, ip_range = parse_pool(text(body, "PoolID"))
         wanted = text(body, "Address")
         if wanted and address(wanted, "Address") == subnet.network_address:
             return {"Address": str(subnet), "Data": {}}
         holder = HOLDER + secrets.token_hex(8)
         if wanted:
-            found = address(wanted, "Address")
-            if found not in subnet:
-                raise PluginError(f"{found} is not in the subnet {subnet}")
-            await fail_if_stuck(self._agent, holder, self._agent.claim(holder, f"{found}/{subnet.prefixlen}"))
+            ip = address(wanted, "Address")
+            if ip not in subnet:
+                raise PluginError(f"{ip} is not in the subnet {subnet}")
+            await fail_if_stuck(self._agent, holder, self._agent.claim(holder, f"{ip}/{subnet.prefixlen}"))
         else:
-            cidr, *_ = await fail_if_stuck(self._agent, holder, self._agent.allocate(holder, str(within)))
-            found = address(cidr.partition("/")[0], "the agent's response")
-        self._holders[str(found)] = holder
-        return {"Address": f"{found}/{subnet.prefixlen}", "Data": {}}
+            cidr, *_ = await fail_if_stuck(self._agent, holder, self._agent.allocate(holder, str(ip_range)))
+            ip = address(cidr.partition("/")[0], "the agent's response")
+        self._holders[str(ip)] = holder
+        return {"Address": f"{ip}/{subnet.prefixlen}", "Data": {}}
 
     async def release_address(self, body: Body) -> Body:
-        """Free an address. It is no error if it is already free, because Docker repeats some requests.
+        """Release an address. This is idempotent, because Docker repeats some requests.
 
         Raises: PluginError.
         """
         subnet, _ = parse_pool(text(body, "PoolID"))
-        found = address(text(body, "Address"), "Address")
-        if found == subnet.network_address:
+        ip = address(text(body, "Address"), "Address")
+        if ip == subnet.network_address:
             return {}
         try:
-            holder = self._holders.get(str(found)) or await self._holder_of(str(found))
+            holder = self._holders.get(str(ip)) or await self._holder_of(str(ip))
             if holder:
-                await self._agent.free(holder, str(found))
+                await self._agent.free(holder, str(ip))
         except AgentError:
-            # Docker does not repeat this request after an error, so the address must be freed later.
-            self._free_later(str(found))
+            # Docker does not retry this request after an error, so the address must be released later.
+            self._free_later(str(ip))
             raise
-        self._holders.pop(str(found), None)
+        self._holders.pop(str(ip), None)
         return {}
 
-    async def _holder_of(self, found: str) -> str:
+    async def _holder_of(self, ip: str) -> str:
         leases = await self._agent.leases()
-        return next((one.holder for one in leases if one.address == found and one.holder.startswith(HOLDER)), "")
+        return next((lease.holder for lease in leases if lease.address == ip and lease.holder.startswith(HOLDER)), "")
 
 
-def pool_id(subnet: Subnet, within: Subnet) -> str:
-    """Return the id of a pool."""
-    return f"{PREFIX}{subnet}-{within}"
+def pool_id(subnet: Subnet, ip_range: Subnet) -> str:
+    """Return the ID of a pool."""
+    return f"{PREFIX}{subnet}-{ip_range}"
 
 
 def parse_pool(value: str) -> tuple[Subnet, Subnet]:
-    """Return subnet and range of a pool. Raises: PluginError."""
+    """Return the subnet and the range of a pool. Raises: PluginError."""
     parts = value.removeprefix(PREFIX).split("-")
     if not value.startswith(PREFIX) or len(parts) != 2:
         raise PluginError(f"unknown address pool {value:.80}")

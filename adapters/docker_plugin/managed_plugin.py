@@ -1,13 +1,11 @@
-"""The first process of the managed plugin: runs an agent and a driver in one container.
+"""The init process of the Docker managed plugin, which supervises an agent and a network driver in one container.
 
-Its command is `python -m adapters.docker_plugin.managed_plugin`.
+Docker runs `python -m adapters.docker_plugin.managed_plugin` when the plugin is enabled, and calls the driver
+immediately, before its own API responds. The driver's socket is therefore opened before slow modules are imported, and
+the driver waits for neither Docker nor the agent.
 
-Docker starts this process when the plugin is enabled, and calls the driver at once, before it answers any request
-itself. So the socket of the driver is opened before other modules are loaded, and the driver waits neither for Docker
-nor for the agent.
-
-If one of the two processes dies, it is started again; the other one keeps running. SIGTERM ends both, and the kernel
-keeps forwarding. The settings are those of Weave Net, from `docker plugin set`.
+If either process dies, it is restarted while the other keeps running. SIGTERM stops both, and the kernel keeps
+forwarding. The settings come from `docker plugin set`, and have the same names as in Weave Net.
 """
 
 from __future__ import annotations
@@ -30,29 +28,29 @@ if TYPE_CHECKING:
     from adapters.shared.options.docker_plugin import PluginOptions
 
 HOST = Path("/host")
-"""The directory in which those of the host are mounted: see packaging/docker_plugin.py."""
+"""Where the host's directories are mounted; see packaging/docker_plugin.py."""
 RUNTIME, DATA = HOST / "run/weave", HOST / "var/lib/weave"
 SOCKET = "/run/docker/plugins/weave.sock"
 """Docker expects the socket at this path, in the file system of the plugin."""
 RESTART_S = 1.0
 STOP_S = 8.0
-"""Docker kills a plugin that has not ended ten seconds after SIGTERM."""
+"""Docker kills a plugin that has not exited ten seconds after SIGTERM."""
 
 
 def agent_args(env: Mapping[str, str]) -> list[str]:
     """Return the options of the agent."""
-    # Imported only here, because it loads slowly: Docker waits for the driver, but only for half a minute.
+    # Imported lazily because it is slow, and Docker waits only 30 seconds for the driver.
     from adapters.shared.identity import derived_peer_name
 
-    # The driver watches Docker itself, so the agent has no proxy and no plugin. Metrics are served on all addresses, on
-    # the port that the status has on loopback by default.
-    words = ["--proxy=false", "--docker-api=", "--plugin=false", "--no-dns"]
-    words += ["--status-addr=", "--metrics-addr", "0.0.0.0:6782"]
-    words += ["--log-level", env.get("LOG_LEVEL") or "info"]
-    words += ["--name", derived_peer_name(DATA, HOST), "--nickname", nickname()]
+    # The driver watches Docker itself, so the agent runs neither the proxy nor the plugin. Metrics are served on all
+    # addresses, on the port that the status API uses on loopback by default.
+    args = ["--proxy=false", "--docker-api=", "--plugin=false", "--no-dns"]
+    args += ["--status-addr=", "--metrics-addr", "0.0.0.0:6782"]
+    args += ["--log-level", env.get("LOG_LEVEL") or "info"]
+    args += ["--name", derived_peer_name(DATA, HOST), "--nickname", nickname()]
     if env.get("IPALLOC_RANGE"):
-        words += ["--ipalloc-range", env["IPALLOC_RANGE"]]
-    return words + shlex.split(env.get("EXTRA_ARGS", ""))
+        args += ["--ipalloc-range", env["IPALLOC_RANGE"]]
+    return args + shlex.split(env.get("EXTRA_ARGS", ""))
 
 
 def driver_options(env: Mapping[str, str], listener: int) -> PluginOptions:
@@ -68,26 +66,26 @@ def driver_options(env: Mapping[str, str], listener: int) -> PluginOptions:
         state=str(DATA / STATE),
         multicast=bool(env.get("WEAVE_MULTICAST")),
         find_peers=True,
-        # The agent refuses a wrong level, and says so.
+        # The agent reports an invalid level.
         log_level=level if level in LEVELS else "info",
     )
 
 
 def nickname() -> str:
-    """Return the name of the host. The container of the plugin has a random name."""
+    """Return the host's name. The plugin's container has a random hostname."""
     try:
         return (HOST / "etc/hostname").read_text().strip() or os.uname().nodename
     except OSError:
         return os.uname().nodename
 
 
-def keep_running(name: str, start: Callable[[], subprocess.Popen[bytes]], over: threading.Event) -> None:
-    """Start a process, and start it again whenever it ends; end it when `over` is set."""
-    while not over.is_set():
+def keep_running(name: str, start: Callable[[], subprocess.Popen[bytes]], stopping: threading.Event) -> None:
+    """Run a process and restart it whenever it exits, until `stopping` is set."""
+    while not stopping.is_set():
         process = start()
-        while process.poll() is None and not over.is_set():
-            over.wait(RESTART_S)
-        if over.is_set():
+        while process.poll() is None and not stopping.is_set():
+            stopping.wait(RESTART_S)
+        if stopping.is_set():
             process.terminate()
             try:
                 process.wait(STOP_S)
@@ -96,7 +94,7 @@ def keep_running(name: str, start: Callable[[], subprocess.Popen[bytes]], over: 
                 process.wait()
             return
         print(f"WARN: the {name} exited with status {process.returncode}; restarting", file=sys.stderr, flush=True)
-        over.wait(RESTART_S)
+        stopping.wait(RESTART_S)
 
 
 def main() -> int:
@@ -118,9 +116,9 @@ def main() -> int:
     for directory in (RUNTIME, DATA):
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     _make_writable("/proc/sys")
-    over = threading.Event()
+    stopping = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: over.set())
+        signal.signal(number, lambda *_: stopping.set())
 
     def start_driver() -> subprocess.Popen[bytes]:
         number = listener.fileno()
@@ -129,8 +127,8 @@ def main() -> int:
 
     def start_agent() -> subprocess.Popen[bytes]:
         fds = (to_pipe(password),) if password else ()
-        told = [word for fd in fds for word in (FD_OPTION, str(fd))]
-        command = (sys.executable, "-P", "-m", "adapters.command.cli", "agent", *told, *agent_args(env))
+        fd_args = [word for fd in fds for word in (FD_OPTION, str(fd))]
+        command = (sys.executable, "-P", "-m", "adapters.command.cli", "agent", *fd_args, *agent_args(env))
         try:
             return subprocess.Popen(command, env=env, pass_fds=fds)
         finally:
@@ -138,7 +136,7 @@ def main() -> int:
                 os.close(fd)
 
     threads = [
-        threading.Thread(target=keep_running, args=(name, start, over))
+        threading.Thread(target=keep_running, args=(name, start, stopping))
         for name, start in (("driver", start_driver), ("agent", start_agent))
     ]
     for thread in threads:
@@ -149,7 +147,7 @@ def main() -> int:
 
 
 def _make_writable(path: str) -> None:
-    """Remove the read-only mount with which Docker covers settings of the kernel. Plugins have no option against it."""
+    """Unmount the read-only mount that Docker puts over the sysctls. Plugins have no option to disable it."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.umount2(path.encode(), 0) != 0:
         print(f"WARN: {path} may be read-only: {os.strerror(ctypes.get_errno())}", file=sys.stderr, flush=True)

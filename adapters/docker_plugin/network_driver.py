@@ -1,8 +1,7 @@
-"""The network driver for Docker: connects containers on Docker's networks to weavenet.
+"""The libnetwork network driver: connects containers on Docker networks to weavenet.
 
-For each endpoint, the agent creates a veth pair. Docker moves the inner end into the container, names it `ethwe0`, and
-gives it the address that it got from the IPAM driver. All networks share one virtual switch; their subnets isolate them
-from each other.
+For each endpoint, the agent creates a veth pair. Docker moves one end into the container, renames it `ethwe0`, and
+assigns the address from the IPAM driver. All networks share one virtual switch, and are isolated by their subnets.
 
 Source: libnetwork, docs/remote.md.
 """
@@ -23,16 +22,16 @@ from core.kernel.desired import inner_ifname
 from core.log_level import LogLevel, WriteLog
 
 CONNECTED = 1
-"""Route type of libnetwork: a route without a next hop."""
+"""libnetwork's route type for a route without a next hop."""
 MULTICAST_ROUTE = {"Destination": "224.0.0.0/4", "RouteType": CONNECTED, "NextHop": ""}
 NAME_SERVER_ROUTE = {**MULTICAST_ROUTE, "Destination": DNS_SERVER_SUBNET}
 DOCKER_SPACE = "LocalDefault"
 """The address space of Docker's own IPAM driver."""
 NODE = 1
-"""Discovery type of libnetwork: another host."""
+"""libnetwork's discovery type for another host."""
 
-AskOptions = Callable[[str], Awaitable[Body]]
-"""Asks Docker for the options of a network. Raises: RequestError."""
+FetchOptions = Callable[[str], Awaitable[Body]]
+"""Fetches the options of a network from Docker. Raises: RequestError."""
 
 
 class NetworkDriver:
@@ -44,26 +43,26 @@ class NetworkDriver:
         agent: Agent,
         networks: Networks,
         *,
-        ask_options: AskOptions,
+        ask_options: FetchOptions,
         multicast: bool,
         free_later: Callable[[str], None],
         found: Callable[[str], Awaitable[None]],
         name: Callable[[str, str], Awaitable[None]],
         note: WriteLog,
     ) -> None:
-        """`multicast` applies to networks without that option. `found` is called with the address of another host.
+        """`multicast` is the default for networks without that option. `found` gets the address of a discovered host.
 
-        `free_later` is called with the id of an endpoint whose interface could not be removed, `name` with the ids of a
-        network and an endpoint whose container is about to start. `note` gets level and text of each line for the log.
+        `free_later` gets the ID of an endpoint whose interface could not be removed. `name` gets the network and
+        endpoint IDs of a container that is about to start. `note` logs a message, given its level and text.
         """
         self._scope = scope
         self._agent = agent
         self._networks = networks
-        self._ask_options = ask_options
+        self._fetch_options = ask_options
         self._multicast = multicast
         self._free_later = free_later
-        self._found = found
-        self._name = name
+        self._on_discovered = found
+        self._register_names = name
         self._note = note
 
     async def capabilities(self, _body: Body) -> Body:
@@ -71,14 +70,14 @@ class NetworkDriver:
         return {"Scope": self._scope, "ConnectivityScope": self._scope}
 
     async def allocate_network(self, body: Body) -> Body:
-        """Accept a network of a swarm. Docker replaces the user's options by the answer, so the same are returned."""
+        """Accept a swarm network. Docker replaces the user's options with the response, so they are echoed."""
         identity(body, "NetworkID")
         options = mapping(body, "Options")
         wants_multicast(options, self._multicast, self._note)
         return {"Options": options}
 
     async def free_network(self, body: Body) -> Body:
-        """Accept the removal of a network of a swarm."""
+        """Accept the removal of a swarm network."""
         identity(body, "NetworkID")
         return {}
 
@@ -87,7 +86,7 @@ class NetworkDriver:
         network = identity(body, "NetworkID")
         if body.get("IPv6Data"):
             raise PluginError("this driver does not support IPv6: remove --ipv6 and any IPv6 subnets")
-        self._warn_of_docker_s_addresses(body)
+        self._warn_about_builtin_ipam(body)
         options = mapping(mapping(body, "Options"), GENERIC)
         self._networks.add(network, multicast=wants_multicast(options, self._multicast, self._note))
         return {}
@@ -110,7 +109,7 @@ class NetworkDriver:
         is_wanted = await self._wants_multicast(network)
         addresses = (address,) if address else ()
         await self._agent.attach(ENDPOINT + endpoint, "", addresses, multicast=is_wanted, mac=mac or own_mac)
-        # Docker treats it as an error if the answer repeats a MAC address that Docker has chosen itself.
+        # Docker fails if the response repeats a MAC address that Docker itself has chosen.
         return {"Interface": {"MacAddress": own_mac} if own_mac else {}}
 
     async def delete_endpoint(self, body: Body) -> Body:
@@ -119,7 +118,7 @@ class NetworkDriver:
         try:
             await self._agent.gone(ENDPOINT + endpoint)
         except AgentError:
-            # Docker does not repeat this request after an error, so the interface must be removed later.
+            # Docker does not retry this request after an error, so the interface must be removed later.
             self._free_later(endpoint)
             raise
         return {}
@@ -135,7 +134,7 @@ class NetworkDriver:
         routes = [MULTICAST_ROUTE] if await self._wants_multicast(network) else []
         if self._networks.claim_dns_route(endpoint, text(body, "SandboxKey")):
             routes.append(NAME_SERVER_ROUTE)
-        await self._name(network, endpoint)
+        await self._register_names(network, endpoint)
         return {
             "InterfaceName": {"SrcName": inner_ifname(ENDPOINT + endpoint, IFNAME), "DstPrefix": IFNAME},
             "Gateway": "",
@@ -144,7 +143,7 @@ class NetworkDriver:
         }
 
     async def leave(self, body: Body) -> Body:
-        """Accept that a container leaves. Docker has moved the interface out of it, and will request its removal."""
+        """Handle a container leaving. Docker has moved the interface out, and will request its removal."""
         self._networks.forget_route(identity(body, "EndpointID"))
         return {}
 
@@ -153,14 +152,14 @@ class NetworkDriver:
         data = mapping(body, "DiscoveryData") if body.get("DiscoveryType") == NODE else {}
         address = text(data, "Address")
         if address and data.get("Self") is not True:
-            await self._found(address)
+            await self._on_discovered(address)
         return {}
 
     async def discover_delete(self, _body: Body) -> Body:
-        """Ignore that a host has disappeared. It may return, and the agent notices it by itself."""
+        """Ignore a host's departure. It may return, and the agent detects that itself."""
         return {}
 
-    def _warn_of_docker_s_addresses(self, body: Body) -> None:
+    def _warn_about_builtin_ipam(self, body: Body) -> None:
         data = body.get("IPv4Data")
         spaces = [item.get("AddressSpace") for item in data if isinstance(item, dict)] if isinstance(data, list) else []
         if self._scope == LOCAL and DOCKER_SPACE in spaces:
@@ -171,9 +170,9 @@ class NetworkDriver:
         known = self._networks.multicast(network)
         if known is not None:
             return known
-        # Another host of the swarm has created the network, or the file of options was lost.
+        # Another swarm node created the network, or the state file was lost.
         try:
-            is_wanted = wants_multicast(await self._ask_options(network), self._multicast, self._note)
+            is_wanted = wants_multicast(await self._fetch_options(network), self._multicast, self._note)
         except RequestError as error:
             self._note(LogLevel.WARNING, f"options of network {network[:12]} are unknown, using the defaults: {error}")
             return self._multicast

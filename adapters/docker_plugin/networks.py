@@ -1,11 +1,11 @@
-"""Stores the options of Docker's networks, and creates the default network `weave`.
+"""Persists the options of Docker networks, and creates the default network `weave`.
 
-A release fails if the agent does not run when Docker frees an address or removes an endpoint. Then the address or the
-id of the endpoint is stored in the same file, and `Watch` frees it later.
+If the agent is down when Docker releases an address or removes an endpoint, the address or endpoint ID is saved in the
+same file, and `Watch` releases it later.
 
-Somebody may remove the default network, as `docker network prune` does; it is then created again. Docker finds the
-network of a stopped container by its id, not by its name. So the stopped containers of the old network are moved to the
-new one. Otherwise they could not start. Source: moby, daemon/container_operations.go, getNetworkID.
+The default network is recreated when it is removed, for example by `docker network prune`. A stopped container refers
+to its network by ID, so the old network's stopped containers are moved to the new one; otherwise they could not start.
+Source: moby, daemon/container_operations.go, getNetworkID.
 """
 
 from __future__ import annotations
@@ -21,41 +21,41 @@ from adapters.shared.docker.client import Docker, DockerError
 from core.log_level import LogLevel, WriteLog
 
 MULTICAST = "works.weave.multicast"
-"""The option with which containers send multicast through their interface on the network."""
+"""The network option that adds a multicast route to containers."""
 GENERIC = "com.docker.network.generic"
 NETWORKS_MAX = 4_096
 """More networks than Docker can have."""
 TO_BE_FREED_MAX = 65_536
-"""Failed releases that are stored. The sweep finds others without this list, only later."""
+"""The maximum number of saved failed releases. The sweep also finds unlisted ones, after a delay."""
 ROUTED_MAX = 1_024
-"""Containers whose route to the name server is remembered: a bridge has no more ports."""
+"""The maximum number of remembered DNS routes, which is the port limit of a bridge."""
 TRUE = ("", "1", "t", "T", "true", "TRUE", "True")
 FALSE = ("0", "f", "F", "false", "FALSE", "False")
 """The values that Go's ParseBool accepts. An option without a value counts as true."""
 NAME = "weave"
 KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
-"""The settings of a container on a network that users choose."""
+"""The user-defined endpoint settings."""
 
 
 class Networks:
     """The networks that Docker has created on this host, and the failed releases."""
 
     def __init__(self, path: Path | None, note: WriteLog) -> None:
-        """Read the file, if there is one. `note` gets level and text of a line for the log."""
+        """Load the state file, if there is one. `note` logs a message, given its level and text."""
         self._path = path
         self._multicast: dict[str, bool] = {}
         self._to_be_freed: dict[str, float] = {}
         self._routed: dict[str, str] = {}
-        """The sandbox of each endpoint that has the route to the name server."""
+        """The sandbox of each endpoint that has the route to the DNS server."""
         self.created_count = 0
         """The number of networks that Docker has created since this process started."""
         if path is None:
             return
         try:
-            found = json.loads(path.read_text())
-            self._multicast = {str(network): bool(is_on) for network, is_on in found["multicast"].items()}
-            self._to_be_freed = {str(what): float(at_s) for what, at_s in found["owed"].items()}
-            self._routed = dict(found.get("routed", {}))
+            state = json.loads(path.read_text())
+            self._multicast = {str(network): bool(is_on) for network, is_on in state["multicast"].items()}
+            self._to_be_freed = {str(resource): float(at_s) for resource, at_s in state["owed"].items()}
+            self._routed = dict(state.get("routed", {}))
         except FileNotFoundError:
             pass
         except (OSError, ValueError, AttributeError, TypeError, KeyError) as error:
@@ -80,22 +80,22 @@ class Networks:
         return self._multicast.get(network)
 
     def claim_dns_route(self, endpoint: str, sandbox: str) -> bool:
-        """Say whether an endpoint gets its container's route to the name server. Docker fails at a second one."""
+        """Return whether this endpoint carries its container's route to the DNS server. Docker rejects a duplicate."""
         if sandbox not in self._routed.values():
             self._routed = dict((*self._routed.items(), (endpoint, sandbox))[-ROUTED_MAX:])
             with contextlib.suppress(PluginError):
-                # A full disk must not keep containers from starting; this process knows it all the same.
+                # A full disk must not keep containers from starting; the state is still in memory.
                 self._save()
         return self._routed.get(endpoint) == sandbox
 
     def forget_route(self, endpoint: str) -> None:
-        """Note that an endpoint has left its container."""
+        """Record that an endpoint has left its container."""
         self._routed.pop(endpoint, None)
 
-    def free_later(self, what: str, at_s: float) -> None:
+    def free_later(self, resource: str, at_s: float) -> None:
         """Store an endpoint or address that could not be freed, with the time. Raises: PluginError."""
-        if what in self._to_be_freed or len(self._to_be_freed) < TO_BE_FREED_MAX:
-            self._to_be_freed[what] = at_s
+        if resource in self._to_be_freed or len(self._to_be_freed) < TO_BE_FREED_MAX:
+            self._to_be_freed[resource] = at_s
             self._save()
 
     def to_be_freed(self) -> Mapping[str, float]:
@@ -103,19 +103,19 @@ class Networks:
         return dict(self._to_be_freed)
 
     def clear_pending_releases(self, failed: Iterable[str]) -> None:
-        """Delete entries, because they were freed. Raises: PluginError."""
-        paid = [self._to_be_freed.pop(what) for what in failed if what in self._to_be_freed]
-        if paid:
+        """Delete the entries that have been released. Raises: PluginError."""
+        released = [self._to_be_freed.pop(resource) for resource in failed if resource in self._to_be_freed]
+        if released:
             self._save()
 
     def _save(self) -> None:
         if self._path is None:
             return
-        beside = self._path.with_suffix(".new")
+        temporary = self._path.with_suffix(".new")
         try:
             content = {"multicast": self._multicast, "owed": self._to_be_freed, "routed": self._routed}
-            beside.write_text(json.dumps(content))
-            beside.replace(self._path)
+            temporary.write_text(json.dumps(content))
+            temporary.replace(self._path)
         except OSError as error:
             raise PluginError(f"{self._path}: {error.strerror}", 500) from error
 
@@ -139,8 +139,7 @@ class DefaultNetwork:
     """The default network of one Docker daemon."""
 
     def __init__(self, docker: Docker, note: WriteLog, *, drivers: tuple[str, ...], subnet: str) -> None:
-        """`drivers` are Docker's names of our drivers. The network uses the last one; there is none if `subnet` is
-        empty."""
+        """`drivers` are our driver names; the network uses the last one. An empty `subnet` disables the network."""
         self._docker = docker
         self._note = note
         self._drivers = drivers
@@ -150,9 +149,9 @@ class DefaultNetwork:
         """Create the network if Docker does not have it. Raises: DockerError."""
         if not self._subnet:
             return
-        found = await self._docker.network(NAME)
+        network = await self._docker.network(NAME)
         driver = self._drivers[-1]
-        if found is None:
+        if network is None:
             try:
                 await self._docker.create_network(NAME, driver, self._subnet, {MULTICAST: "true"})
             except DockerError as error:
@@ -161,8 +160,8 @@ class DefaultNetwork:
             self._note(LogLevel.INFO, f"created the Docker network {NAME} with subnet {self._subnet}")
             await self._move_stopped_containers()
             return
-        config = (found.get("IPAM") or {}).get("Config") or [{}]
-        if found.get("Driver") != driver or config[0].get("Subnet") != self._subnet:
+        config = (network.get("IPAM") or {}).get("Config") or [{}]
+        if network.get("Driver") != driver or config[0].get("Subnet") != self._subnet:
             text = f"the Docker network {NAME} exists with another driver, or a subnet other than {self._subnet}"
             self._note(LogLevel.WARNING, f"{text}: remove it with 'docker network rm {NAME}', and it will be recreated")
 
@@ -171,8 +170,8 @@ class DefaultNetwork:
         if not self._subnet:
             return
         try:
-            found = await self._docker.network(NAME)
-            if found is not None and found.get("Driver") in self._drivers:
+            network = await self._docker.network(NAME)
+            if network is not None and network.get("Driver") in self._drivers:
                 await self._docker.remove_network(NAME)
         except DockerError as error:
             self._note(LogLevel.WARNING, f"cannot remove the Docker network {NAME}, try 'docker network rm': {error}")
@@ -180,9 +179,9 @@ class DefaultNetwork:
     async def _move_stopped_containers(self) -> None:
         """Move stopped containers from the removed network to this one. Raises: DockerError."""
         for container in await self._docker.stopped_on(NAME):
-            found = await self._docker.container(container)
-            settings = ((found.get("NetworkSettings") or {}).get("Networks") or {}).get(NAME)
-            if not settings or (found.get("State") or {}).get("Running"):
+            inspected = await self._docker.container(container)
+            settings = ((inspected.get("NetworkSettings") or {}).get("Networks") or {}).get(NAME)
+            if not settings or (inspected.get("State") or {}).get("Running"):
                 continue
             try:
                 await self._docker.reconnect(container, NAME, settings_to_keep(container, settings))
@@ -193,7 +192,7 @@ class DefaultNetwork:
 
 def settings_to_keep(container: str, settings: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return the settings of a container on one network that must be kept when it is moved to another one."""
-    found = {name: settings[name] for name in KEPT if settings.get(name)}
-    # Docker adds the alias with the first characters of the id itself.
-    found["Aliases"] = [alias for alias in found.get("Aliases", ()) if not container.startswith(alias)]
-    return found
+    kept = {name: settings[name] for name in KEPT if settings.get(name)}
+    # Docker adds the short ID as an alias itself.
+    kept["Aliases"] = [alias for alias in kept.get("Aliases", ()) if not container.startswith(alias)]
+    return kept

@@ -1,4 +1,4 @@
-"""Reads the members of Docker's requests to the plugin. Values that the protocol does not allow are refused."""
+"""Validates and extracts the fields of Docker's plugin requests."""
 
 from __future__ import annotations
 
@@ -12,49 +12,49 @@ from adapters.shared.http_client import RequestError
 Body = Mapping[str, Any]
 """A JSON object. Its members may have any type."""
 ID = re.compile("[0-9A-Za-z]{1,64}")
-"""The id of a network or endpoint. Docker uses 64 digits, or 25 letters and digits in a swarm."""
+"""A network or endpoint ID. Docker uses 64 hex digits, or 25 letters and digits in a swarm."""
 SHOWN = 80
-"""Characters of an invalid value that an error message repeats."""
+"""How many characters of an invalid value an error message quotes."""
 
 
 class PluginError(RequestError):
-    """A request failed. Docker shows the text, which says why, to its user."""
+    """A request failed. Docker shows the message to the user."""
 
     def __init__(self, message: str, status: int = 400) -> None:
-        """`status` is the HTTP status of the answer."""
+        """`status` is the HTTP status of the response."""
         super().__init__(status, message)
 
 
 def identity(body: Body, name: str) -> str:
-    """Return the id of a network or endpoint. Raises: PluginError."""
-    found = body.get(name)
-    if not isinstance(found, str) or not ID.fullmatch(found):
-        raise PluginError(f"{name} is not a valid ID: {found!r:.{SHOWN}}")
-    return found
+    """Return the ID of a network or endpoint. Raises: PluginError."""
+    value = body.get(name)
+    if not isinstance(value, str) or not ID.fullmatch(value):
+        raise PluginError(f"{name} is not a valid ID: {value!r:.{SHOWN}}")
+    return value
 
 
 def text(body: Body, name: str) -> str:
-    """Return a member that is a text; empty if it is missing. Raises: PluginError."""
-    found = body.get(name)
-    if found is None:
+    """Return a string field; empty if it is missing. Raises: PluginError."""
+    value = body.get(name)
+    if value is None:
         return ""
-    if not isinstance(found, str):
-        raise PluginError(f"{name} is not a string: {found!r:.{SHOWN}}")
-    return found
+    if not isinstance(value, str):
+        raise PluginError(f"{name} is not a string: {value!r:.{SHOWN}}")
+    return value
 
 
 def mapping(body: Body, name: str) -> Body:
-    """Return a member that is an object; empty if it is missing. Raises: PluginError."""
-    found = body.get(name)
-    if found is None:
+    """Return an object field; empty if it is missing. Raises: PluginError."""
+    value = body.get(name)
+    if value is None:
         return {}
-    if not isinstance(found, dict):
-        raise PluginError(f"{name} is not an object: {found!r:.{SHOWN}}")
-    return found
+    if not isinstance(value, dict):
+        raise PluginError(f"{name} is not an object: {value!r:.{SHOWN}}")
+    return value
 
 
 def network(value: str, name: str) -> ipaddress.IPv4Network:
-    """Read an IPv4 subnet; host bits are ignored. Raises: PluginError."""
+    """Parse an IPv4 subnet, ignoring host bits. Raises: PluginError."""
     try:
         return ipaddress.IPv4Network(value, strict=False)
     except ValueError as error:
@@ -62,7 +62,7 @@ def network(value: str, name: str) -> ipaddress.IPv4Network:
 
 
 def address(value: str, name: str) -> ipaddress.IPv4Address:
-    """Read an IPv4 address. Raises: PluginError."""
+    """Parse an IPv4 address. Raises: PluginError."""
     try:
         return ipaddress.IPv4Address(value)
     except ValueError as error:

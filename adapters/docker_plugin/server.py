@@ -1,9 +1,8 @@
-"""The HTTP server on one plugin socket: passes Docker's requests to the network driver and the IPAM driver.
+"""The HTTP server for one plugin socket, which dispatches Docker's requests to the network and IPAM drivers.
 
-It answers every request, and in time, because Docker holds locks while it waits. All sizes and times are limited.
-
-`adapters/shared/docker/plugin_listener.py` opens the socket before this process is ready. The file of the socket is
-removed when no process serves it any more.
+Docker holds locks while it waits, so every request must get a timely response, and all sizes and durations are limited.
+`adapters/shared/docker/plugin_listener.py` opens the socket before this process is ready. The socket file is removed
+when the last process that serves it exits.
 """
 
 from __future__ import annotations
@@ -26,15 +25,15 @@ from core.log_level import LogLevel, WriteLog
 BODY_SIZE_MAX = 1024 * 1024
 """Bytes. The longest requests of Docker contain lists of a container's ports."""
 READ_S = 5.0
-"""How long the body of a request may take. Docker runs on this host and sends it at once."""
+"""The timeout for reading a request body. Docker is local and sends it immediately."""
 HEAD_S = 5.0
-"""How long the head of a request may take."""
+"""The timeout for reading the request headers."""
 LINGER_S = 0.5
-"""How long the rest of a refused request is read, so that the client can read the answer."""
+"""How long a rejected request is drained, so that the client can read the response."""
 CONNECTIONS_MAX = 512
-"""Connections at a time. Docker has one for each container that is starting or ending."""
+"""Maximum concurrent connections. Docker opens one for each container that is starting or stopping."""
 LEAVE_S = 30.0
-"""How long open requests may take after another process has taken over. Requests to the agent have shorter timeouts."""
+"""The drain timeout after another process has taken over. Requests to the agent have shorter timeouts."""
 LEAVE_POLL_S = 0.05
 
 Method = Callable[[Body], Awaitable[Body]]
@@ -78,7 +77,7 @@ class PluginServer:
     """The server on one socket."""
 
     def __init__(self, path: Path, methods: Mapping[str, Method], note: WriteLog) -> None:
-        """`path` is the file of the socket. `note` gets level and text of a line for the log."""
+        """`path` is the socket file. `note` logs a message, given its level and text."""
         self._path = path
         self._methods = methods
         self._note = note
@@ -89,7 +88,7 @@ class PluginServer:
     async def start(self, listener: socket.socket) -> None:
         """Serve requests on a socket that listens at `path`."""
         app = web.Application(client_max_size=BODY_SIZE_MAX)
-        app.router.add_post("/{method}", self._answer)
+        app.router.add_post("/{method}", self._handle)
         # Each connection carries one request. Otherwise Docker might send one to a process that is being replaced.
         self._runner = web.AppRunner(
             app, access_log=None, keepalive_timeout=0, lingering_time=LINGER_S, shutdown_timeout=1.0
@@ -100,7 +99,7 @@ class PluginServer:
         self._server = await asyncio.get_running_loop().create_unix_server(self._protocol, sock=listener)
 
     async def close(self, *, has_successor: bool = False) -> None:
-        """Stop listening. With a successor, answer open requests first; without one, remove the file of the socket."""
+        """Stop listening. With a successor, drain open requests; without one, remove the socket file."""
         assert self._server is not None, "it was started"
         assert self._runner is not None, "it was started"
         if not has_successor:
@@ -120,12 +119,12 @@ class PluginServer:
         server = self._runner.server
         assert server is not None, "it was set up"
         if len(server.connections) >= CONNECTIONS_MAX:
-            return _Refusing()
+            return _Rejecting()
         protocol = server()
         _Deadline(protocol)
         return protocol
 
-    async def _answer(self, request: web.Request) -> web.Response:
+    async def _handle(self, request: web.Request) -> web.Response:
         name = request.match_info["method"]
         method = self._methods.get(name)
         if method is None:
@@ -139,7 +138,7 @@ class PluginServer:
             return _failure(error)
         except AgentError as error:
             self._note(LogLevel.WARNING, f"{name}: {error}")
-            # Docker takes 404 for a method that does not exist.
+            # Docker interprets 404 as an unimplemented method.
             return _failure(PluginError(str(error), AWAY if error.status == AWAY else 400))
         except web.HTTPRequestEntityTooLarge:
             return _failure(PluginError(f"{name}: the request body has more than {BODY_SIZE_MAX} bytes", 413))
@@ -147,7 +146,7 @@ class PluginServer:
             return _failure(PluginError(f"{name}: the request body was not received within {READ_S:g} s", 408))
 
 
-class _Refusing(asyncio.Protocol):
+class _Rejecting(asyncio.Protocol):
     """Closes a connection at once, because there are too many."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -155,14 +154,14 @@ class _Refusing(asyncio.Protocol):
 
 
 class _Deadline:
-    """Closes a connection if the head of the request is not complete in time."""
+    """Closes a connection if the request headers do not arrive in time."""
 
     def __init__(self, protocol: web.RequestHandler) -> None:
         self._protocol = protocol
-        asyncio.get_running_loop().call_later(HEAD_S, self._over)
+        asyncio.get_running_loop().call_later(HEAD_S, self._expire)
 
-    def _over(self) -> None:
-        # Without a current request, the client has sent nothing, or only a part of the head.
+    def _expire(self) -> None:
+        # Without a current request, the client has sent nothing, or only part of the headers.
         if self._protocol._current_request is None and self._protocol.transport is not None:
             self._protocol.transport.close()
 
@@ -172,12 +171,12 @@ def _parse(raw: bytes) -> Body:
     if not raw.strip():
         return {}
     try:
-        found = json.loads(raw)
+        body = json.loads(raw)
     except (ValueError, RecursionError) as error:
         raise PluginError(f"the request body is not valid JSON: {error}") from error
-    if not isinstance(found, dict):
+    if not isinstance(body, dict):
         raise PluginError("the request body is not a JSON object")
-    return found
+    return body
 
 
 def _failure(error: PluginError) -> web.Response:
@@ -186,8 +185,8 @@ def _failure(error: PluginError) -> web.Response:
 
 
 def _response(status: int, body: Body) -> web.Response:
-    found = web.Response(
+    response = web.Response(
         status=status, body=json.dumps(body).encode(), content_type="application/vnd.docker.plugins.v1.2+json"
     )
-    found.force_close()
-    return found
+    response.force_close()
+    return response

@@ -1,10 +1,8 @@
-"""Follows the events of Docker, and brings the agent up to date.
+"""The plugin's event watcher, which reconciles the agent's state with Docker's.
 
-It registers the names of containers on weavenet's networks, recreates the default network when somebody has removed it,
-frees addresses and interfaces that Docker does not use any more, and starts containers that Docker failed to start.
-
-While Docker waits for an answer of the plugin, it may hold locks. So it is then asked only for things that need no such
-lock.
+It registers DNS names for containers on our networks, recreates the default network when it is removed,
+garbage-collects addresses and interfaces that Docker no longer uses, and starts containers that Docker failed to start.
+Docker may hold locks while it waits for a plugin response, so only lock-free queries are made during that time.
 """
 
 from __future__ import annotations
@@ -26,12 +24,11 @@ from adapters.shared.http_client import RequestError
 from core.log_level import LogLevel, WriteLog
 
 YOUNG_S = 45.0
-"""An address or interface that is younger may still be needed, although Docker does not list it yet: Docker requests
-the address first, and the interface later."""
+"""The grace period for addresses and interfaces that Docker does not list yet, because it creates them in steps."""
 START_S = 1.0
-"""How long Docker may wait for the names of a container that it starts."""
+"""How long DNS registration may delay a container's start."""
 RESTART_PAUSES_S = (0.0, 2.0, 10.0, YOUNG_S, YOUNG_S)
-"""Before each attempt to start what Docker failed to start. The sweep may have to free a fixed address first."""
+"""The delay before each attempt to start failed containers. The sweep may have to release a static address first."""
 
 
 class Watch(EventWatcher):
@@ -50,7 +47,7 @@ class Watch(EventWatcher):
         default: DefaultNetwork,
         domain: str,
     ) -> None:
-        """`domain` is the weave domain, empty if no names are served."""
+        """`domain` is our DNS domain; empty if DNS is disabled."""
         super().__init__(docker, note)
         self._agent = agent
         self._networks = networks
@@ -61,23 +58,26 @@ class Watch(EventWatcher):
         self.is_set_up = asyncio.Event()
         """Set when the default network was created, or the first attempt has failed."""
 
-    def free_later(self, what: str = "") -> None:
-        """Schedule a sweep. `what` is an endpoint or address that could not be freed. Raises: PluginError."""
-        if what:
-            self._networks.free_later(what, self._now_s())
-        # The first look at Docker sweeps anyway, and without Docker there is none.
+    def free_later(self, resource: str = "") -> None:
+        """Schedule a sweep. `resource` is an endpoint or address that could not be freed. Raises: PluginError."""
+        if resource:
+            self._networks.free_later(resource, self._now_s())
+        # The first resync sweeps anyway, and there is nothing to sweep without Docker.
         if self.is_set_up.is_set():
             self.begin(self._sweep)
 
     def on_new_agent(self) -> None:
-        """Register all names and sweep again, because there is a new agent, which may have missed something."""
+        """Register all names and sweep again, because a new agent may have missed changes."""
         self.free_later()
         if self.is_set_up.is_set():
             self.begin(self._register_all)
             self.begin(self._start_failed)
 
     async def look(self) -> None:
-        """Create the default network if it is missing, and begin to register and to sweep. Raises: DockerError."""
+        """Create the default network if it is missing, then schedule DNS registration and a sweep.
+
+        Raises: DockerError.
+        """
         try:
             await self._default.create()
         finally:
@@ -87,7 +87,7 @@ class Watch(EventWatcher):
         self.begin(self._start_failed)
 
     def on_event(self, event: DockerEvent) -> None:
-        """Begin the work that an event may require."""
+        """Schedule the jobs that an event may require."""
         if event.kind == "container":
             self._register_later(event.identity if event.action != "destroy" else "")
             return
@@ -101,12 +101,12 @@ class Watch(EventWatcher):
     async def _start_failed(self, _: str) -> None:
         for pause_s in RESTART_PAUSES_S:
             await asyncio.sleep(pause_s)
-            # Without an agent this raises, and the work waits for the next one.
+            # Without an agent, this raises, and the job is retried.
             await self._agent.attached()
             if await start_failed(self._docker, self._networks, self._note):
                 return
 
-    # Names.
+    # DNS names.
 
     async def _register_all(self, _: str = "") -> None:
         for container in await self._docker.running():
@@ -117,7 +117,7 @@ class Watch(EventWatcher):
             self.begin(self._register, container)
 
     async def name_before_start(self, network: str, endpoint: str) -> None:
-        """Register the names of a container before its first command runs. Docker waits with the start meanwhile."""
+        """Register a container's names before its entrypoint runs. This delays Docker's start of the container."""
         if not self._domain:
             return
         try:
@@ -126,35 +126,34 @@ class Watch(EventWatcher):
                 if names:
                     await self._agent.name(ENDPOINT + endpoint, names)
         except (RequestError, TimeoutError) as error:
-            # The names will be registered after the event of its start.
+            # The names will be registered after the start event.
             self._note(LogLevel.DEBUG, f"cannot register DNS names for endpoint {endpoint[:12]} yet: {error}")
 
     async def _register(self, container: str) -> None:
-        """Register the names of a container for its endpoints, and remove all other names of these."""
-        found = await self._docker.container(container)
-        if not found["State"]["Running"]:
+        """Replace the DNS names of a container's endpoints with its current names."""
+        inspected = await self._docker.container(container)
+        if not inspected["State"]["Running"]:
             return
-        ours = await self._agent.attached()
-        for settings in ((found.get("NetworkSettings") or {}).get("Networks") or {}).values():
+        attached = await self._agent.attached()
+        for settings in ((inspected.get("NetworkSettings") or {}).get("Networks") or {}).values():
             holder = f"{ENDPOINT}{settings.get('EndpointID') or ''}"
-            if holder in ours:
-                await self._agent.name(holder, names_of(found, settings, self._domain))
+            if holder in attached:
+                await self._agent.name(holder, names_of(inspected, settings, self._domain))
 
-    # Addresses and interfaces that Docker does not use any more.
+    # Garbage collection.
 
     async def _sweep(self, _: str = "") -> None:
-        """Free the addresses and interfaces at the agent that Docker does not know any more."""
+        """Release the agent's addresses and interfaces that Docker no longer knows."""
         failed = self._networks.to_be_freed()
         leases = [lease for lease in await self._agent.leases() if lease.holder.startswith(HOLDER)]
-        held = [name for name in await self._agent.attached() if name.startswith(ENDPOINT)]
-        endpoints = [name.removeprefix(ENDPOINT) for name in held]
+        interfaces = [name for name in await self._agent.attached() if name.startswith(ENDPOINT)]
+        endpoints = [name.removeprefix(ENDPOINT) for name in interfaces]
         # All networks are read, because a driver does not know its own name in Docker.
         addresses, known = in_use_on(await self._docker.networks())
         now_s = self._now_s()
-        is_all = True
+        is_complete = True
         for endpoint in endpoints:
-            # The agent does not say how old an endpoint is. So its age counts from the first sweep that did not find
-            # it.
+            # The agent does not report an endpoint's age, so it is counted from the first sweep that missed it.
             if endpoint in known:
                 self._unknown_since_s.pop(endpoint, None)
             elif endpoint in failed or self._is_old(self._unknown_since_s.setdefault(endpoint, now_s)):
@@ -163,7 +162,7 @@ class Watch(EventWatcher):
                     LogLevel.INFO, f"removed the interface of endpoint {endpoint[:12]}, which Docker no longer has"
                 )
             else:
-                is_all = False
+                is_complete = False
         for item in leases:
             if item.address in addresses:
                 continue
@@ -172,20 +171,19 @@ class Watch(EventWatcher):
                 await self._agent.free(item.holder, item.address)
                 self._note(LogLevel.INFO, f"released {item.address}, which Docker no longer uses")
             else:
-                is_all = False
+                is_complete = False
         self._unknown_since_s = {item: at_s for item, at_s in self._unknown_since_s.items() if item in endpoints}
         self._networks.clear_pending_releases(failed)
-        if not is_all:
+        if not is_complete:
             asyncio.get_running_loop().call_later(YOUNG_S, self.free_later)
 
     def _is_old(self, since_s: float) -> bool:
-        """Return whether something is so old that Docker would list it if it needed it."""
+        """Return whether the grace period has passed, after which Docker lists everything that it uses."""
         return self._now_s() - since_s >= YOUNG_S
 
 
 def in_use_on(networks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, None], dict[str, None]]:
-    """Return the addresses that are in use on Docker's networks, without prefix lengths, and the ids of the
-    endpoints."""
+    """Return the IP addresses and the endpoint IDs that are in use on Docker's networks."""
     addresses: dict[str, None] = {}
     endpoints: dict[str, None] = {}
     for network in networks:
@@ -207,16 +205,16 @@ def names_of(container: Mapping[str, Any], settings: Mapping[str, Any], domain: 
 async def names_at_start(docker: Docker, network: str, endpoint: str, domain: str) -> tuple[str, ...]:
     """Return the names of the container to which a new endpoint belongs; none if Docker does not know it yet.
 
-    While Docker starts a container, it holds the lock of that container, so `inspect` does not answer. Its requests to
-    the driver contain no name either. But the details of the network contain the endpoint, with the name of the
-    container. Host name and aliases are in the file that Docker has written for each container since version 1.9. If
-    that cannot be read, as inside a container, these names are registered a moment later, after the event of the start.
-    Source: moby, daemon/container_operations.go, container/container.go.
+    Docker holds a container's lock while it starts it, so `inspect` blocks, and driver requests contain no name.
+    However, inspecting the network shows the endpoint with its container's name. The hostname and aliases are in the
+    container's on-disk configuration (Docker 1.9 and later). If that is inaccessible, as inside a container, they are
+    registered a moment later, after the start event. Source: moby, daemon/container_operations.go,
+    container/container.go.
 
     Raises: DockerError.
     """
-    found = await docker.network(network) or {}
-    endpoints = (found.get("Containers") or {}).values()
+    details = await docker.network(network) or {}
+    endpoints = (details.get("Containers") or {}).values()
     name = next((str(item.get("Name") or "") for item in endpoints if item.get("EndpointID") == endpoint), "")
     if not name:
         return ()
@@ -225,5 +223,5 @@ async def names_at_start(docker: Docker, network: str, endpoint: str, domain: st
     if identity:
         container = {**container, **await stored_description(docker, identity)}
     networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
-    settings = networks.get(str(found.get("Name"))) or networks.get(str(found.get("Id"))) or {}
+    settings = networks.get(str(details.get("Name"))) or networks.get(str(details.get("Id"))) or {}
     return names_of(container, settings, domain)

@@ -1,1 +1,1 @@
-"""The process in front of Docker's API, which puts containers on the network when they start."""
+"""The Docker API proxy, which attaches containers to the network when they start."""

@@ -1,8 +1,8 @@
-"""The proxy's process: `python -m adapters.docker_proxy OPTIONS SETUP`; its standard input is the socket to the agent.
+"""Entry point of the Docker API proxy: `python -m adapters.docker_proxy OPTIONS SETUP`.
 
-It outlives the agent (`adapters/shared/children/control_socket.py`). When another process has its place it serves the
-clients that it has until they are done, however long they follow a log; each of their requests that comes later goes to
-the other one.
+Standard input is the connection to the agent. The process outlives agent restarts
+(`adapters/shared/children/control_socket.py`). When a new process replaces it, it drains: requests in progress, such as
+`docker logs -f`, may take as long as they need, and each client's next request goes to the new process.
 """
 
 from __future__ import annotations
@@ -31,36 +31,36 @@ from adapters.shared.options.docker_proxy import ProxyOptions, from_text
 from core.log_level import LogLevel
 
 CLIENTS_MAX = 4096
-"""Connections at once; each has two sockets and no buffer of its own. The agent has raised the limit of descriptors."""
+"""Maximum concurrent clients, each with two sockets and no buffer. The agent has raised RLIMIT_NOFILE for them."""
 KEEPALIVE_S = 60
-PATIENCE = AgentTimeouts(away_s=60.0, answer_s=60.0, address_s=None)
-"""A busy host may take half a minute to start an agent. Only `fail_if_stuck` ends the wait for an address."""
+AGENT_TIMEOUTS = AgentTimeouts(away_s=60.0, answer_s=60.0, address_s=None)
+"""A busy host may take 30 s to start an agent. Address requests have no timeout; `fail_if_stuck` cancels them."""
 
 _log = ChildLog("proxy")
 _note = _log.note
 
 
 class Proxy:
-    """All listeners of one host."""
+    """Accepts clients on all listen addresses, and runs the event watcher."""
 
     def __init__(self, options: ProxyOptions) -> None:
-        """Take everything there is to know. Raises: ProxyError."""
+        """Load the TLS certificates. Raises: ProxyError."""
         self._options = options
         self._clients: dict[asyncio.Task[None], None] = {}
         self._leaving = asyncio.Event()
         self._context, self._context_to_daemon = tls_contexts(options)
 
     async def run(self, agent: socket.socket, setup: Setup) -> None:
-        """Serve until told to stop, or to leave the place to another one."""
+        """Serve until the agent stops or replaces this process, then drain the clients."""
         options = self._options
         listeners = setup.inherited()
         assert tuple(listeners) == options.listen, "the agent has opened them"
-        agent_client = Agent(options.control, PATIENCE)
-        # Requests that no user has made do not start a stopped daemon.
-        watched = Docker(options.docker, self._context_to_daemon, only_if_running=True)
-        attacher = Attacher(watched, agent_client, options, _note)
-        named = StaticAddresses(watched, Path(options.shim).with_name(STATIC_ADDRESSES_FILE), _note)
-        watch = Watch(watched, agent_client, attacher, named, _note)
+        agent_client = Agent(options.control, AGENT_TIMEOUTS)
+        # Background requests must not socket-activate a stopped daemon.
+        docker = Docker(options.docker, self._context_to_daemon, only_if_running=True)
+        attacher = Attacher(docker, agent_client, options, _note)
+        static_addresses = StaticAddresses(docker, Path(options.shim).with_name(STATIC_ADDRESSES_FILE), _note)
+        watch = Watch(docker, agent_client, attacher, static_addresses, _note)
         intercept = Interceptor(Docker(options.docker, self._context_to_daemon), attacher, options)
         service = HelperService(agent, setup, lambda: listeners, watch.begin_anew)
         accepting = [self._accept(one, intercept) for one in listeners.values()]
@@ -75,10 +75,10 @@ class Proxy:
         if not service.has_successor:
             self._publish(())
         self._leaving.set()
-        await first_of(self._see_out(), service.ending.wait())
+        await first_of(self._drain(), service.ending.wait())
         for task in self._clients:
             task.cancel()
-        await self._see_out()
+        await self._drain()
         service.close()
 
     def _publish(self, addresses: tuple[str, ...]) -> None:
@@ -89,7 +89,7 @@ class Proxy:
                 LogLevel.WARNING, f"cannot publish the proxy's addresses, so 'weave env' works only for root: {error}"
             )
 
-    async def _see_out(self) -> None:
+    async def _drain(self) -> None:
         while self._clients:
             await asyncio.wait(tuple(self._clients))
 
@@ -99,7 +99,7 @@ class Proxy:
             try:
                 connection, _ = await loop.sock_accept(listener)
             except OSError as error:
-                # No descriptors left, or the client is gone already.
+                # The process is out of file descriptors, or the client has already disconnected.
                 _note(LogLevel.WARNING, f"cannot accept a client connection: {error}")
                 await asyncio.sleep(0.1)
                 continue
@@ -115,7 +115,7 @@ class Proxy:
         is_tcp = connection.family != socket.AF_UNIX
         if is_tcp:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            # A client that is gone shows by this only, when the daemon has nothing to tell it.
+            # Keepalives are the only way to detect a dead client while the daemon sends it nothing.
             connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_S)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, KEEPALIVE_S)
@@ -125,7 +125,7 @@ class Proxy:
             try:
                 await secured.handshake_tls()
             except OSError:
-                # Nobody to tell: it may have been a look whether somebody is there.
+                # Not logged, because port scans and health checks also fail the handshake.
                 client.close()
                 return
         to_daemon = partial(connect, self._options.docker, self._context_to_daemon)
@@ -133,8 +133,8 @@ class Proxy:
 
 
 def main() -> int:
-    """Serve; return the exit status."""
-    # A terminal's interrupt is the agent's to handle.
+    """Run the proxy; return the exit status."""
+    # Only the agent handles Ctrl-C.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     options, setup = from_text(sys.argv[1]), setup_of(sys.argv[2])
     _log.set_level(options.log_level)

@@ -1,8 +1,8 @@
-"""Rewrites the request that creates a container through the proxy. Pure functions from text to text.
+"""Rewrites container create requests that pass through the proxy. Pure functions.
 
-The container's entrypoint gets our shim in front, and a mount that contains the shim. The container's name becomes its
-host name. `user_settings.py` marks all that. Containers on a network other than Docker's default one, and those with
-`WEAVE_CIDR=none`, are not changed.
+The shim is prepended to the entrypoint and bind-mounted into the container, and the container's name becomes its
+hostname. `user_settings.py` records these changes in a label. Containers on user-defined networks, and those with
+`WEAVE_CIDR=none`, are left unchanged.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from adapters.shared.options.docker_proxy import ProxyOptions
 
 VARIABLE = "WEAVE_CIDR="
 HOSTNAME_SIZE_MAX = 64
-"""Bytes with the domain: what Linux takes for a host name."""
+"""Linux's limit for a hostname, in bytes, including the domain."""
 NAME_SIZE_MAX = 1024
-"""Bytes of a name that a regular expression is tried on."""
+"""The longest prefix of a container name that `--hostname-match` is applied to."""
 NETWORKS = ("", "none", "default", "bridge")
 
 
@@ -32,9 +32,9 @@ class ImageSettings:
     """Settings that a container gets from its image."""
 
     entrypoint: tuple[str, ...]
-    """First words."""
+    """The image's ENTRYPOINT."""
     command: tuple[str, ...]
-    """The words after them."""
+    """The image's CMD."""
     environment: tuple[str, ...]
     """`NAME=VALUE`."""
 
@@ -44,17 +44,17 @@ class HostSettings:
     """Settings that a new container gets from the host."""
 
     name_server: str
-    """The address to put into the container's settings; as a rule empty, for none."""
+    """The DNS server for `HostConfig.Dns`. Usually empty, because `resolv.conf` is rewritten instead."""
     search: tuple[str, ...] = ()
-    """Domains that the host completes names with."""
+    """The host's search domains."""
     remaps_users: bool = False
-    """Root in containers is not the host's root, and may not set a domain name: Docker refuses to start such a one."""
+    """The daemon uses user namespaces, so Docker refuses to start a container that sets a domain name."""
 
 
 def wanted_addresses(network: str, environment: Sequence[str], *, by_default: bool) -> tuple[str, ...] | None:
-    """Return what a container wants of the network, in the words of `weave attach`; None to be left alone.
+    """Return a container's address requests in the syntax of `weave attach`; None if it must not be attached.
 
-    `by_default` says whether those that do not say are put on it.
+    `by_default` selects whether containers without `WEAVE_CIDR` are attached.
     """
     if network not in NETWORKS:
         return None
@@ -67,7 +67,7 @@ def wanted_addresses(network: str, environment: Sequence[str], *, by_default: bo
 
 
 def environment_of(own: object, image: Sequence[str]) -> tuple[str, ...]:
-    """Return a container's environment: what it was given first, then its image's."""
+    """Return a container's environment: its own variables first, then its image's."""
     return (*(str(item) for item in own or ()), *image) if isinstance(own, list | None) else tuple(image)
 
 
@@ -76,20 +76,20 @@ def rewrite(
     query: Mapping[str, Sequence[str]],
     image: ImageSettings,
     options: ProxyOptions,
-    around: HostSettings,
+    host_settings: HostSettings,
 ) -> tuple[str, ...] | None:
-    """Change a request to create a container.
+    """Rewrite a container create request in place.
 
-    Returns the addresses it will get; None if it is left alone. Raises: DocumentError for values that Docker refuses.
+    Returns its address requests; None if it will not be attached. Raises: DocumentError for values that Docker refuses.
     """
     host = body.part("HostConfig")
     environment = environment_of(body.get("Env"), image.environment)
     network = str(host.get("NetworkMode") or "")
     addresses = wanted_addresses(network, environment, by_default=options.default_ipalloc)
-    entrypoint, command = _program(body, image)
+    entrypoint, command = _entrypoint_and_command(body, image)
     if addresses is None or not (entrypoint or command):
         if body.get("Entrypoint") is None and image.entrypoint[:1] == (SHIM,):
-            # An image made of a container on the network: this one has nothing to wait for, and no mount with the shim.
+            # The image was committed from an attached container. Remove the shim, which will not be mounted.
             body.set("Entrypoint", list(entrypoint[1:]))
             body.set("Cmd", list(command))
         return None
@@ -97,73 +97,73 @@ def rewrite(
     _mount(host, shim_directory(options))
     if not entrypoint or entrypoint[0] != SHIM:
         body.set("Entrypoint", [SHIM, *entrypoint])
-    if command != (_words(body, "Cmd") or ()):
+    if command != (_argv(body, "Cmd") or ()):
         body.set("Cmd", list(command))
     if not options.without_dns and options.dns_domain:
-        _set_name(body, host, query, options, around)
-        if around.name_server:
-            host.set("Dns", name_servers(_texts(host, "Dns"), around.name_server))
-            if not _texts(host, "DnsSearch"):
-                host.set("DnsSearch", searched(body, options.dns_domain, around.search))
+        _set_name(body, host, query, options, host_settings)
+        if host_settings.name_server:
+            host.set("Dns", name_servers(_string_list(host, "Dns"), host_settings.name_server))
+            if not _string_list(host, "DnsSearch"):
+                host.set("DnsSearch", searched(body, options.dns_domain, host_settings.search))
     mark(body, host, before)
     body.set("HostConfig", host)
     return addresses
 
 
 def rewrite_start(body: JsonEdit, options: ProxyOptions, dns: str) -> None:
-    """Change a request to start a container that brings host settings along, as clients up to API 1.23 may.
+    """Rewrite a start request that includes a HostConfig, as API versions up to 1.23 allow.
 
-    They replace those of its creation, the shim's mount with them; who comes to another network by them has nothing to
-    wait for. Raises: DocumentError for what Docker refuses.
+    That replaces the HostConfig from creation, including the shim's mount. If it moves the container to another
+    network, the shim must not wait. Raises: DocumentError for what Docker refuses.
     """
     host = body.part("HostConfig") if body.get("HostConfig") is not None else body
-    is_left_alone = str(host.get("NetworkMode") or "") not in NETWORKS
-    _mount(host, f"{options.shim}/{NO_WAIT}" if is_left_alone else shim_directory(options))
-    if not is_left_alone and not options.without_dns and options.dns_domain and dns:
-        host.set("Dns", name_servers(_texts(host, "Dns"), dns))
+    is_unmanaged = str(host.get("NetworkMode") or "") not in NETWORKS
+    _mount(host, f"{options.shim}/{NO_WAIT}" if is_unmanaged else shim_directory(options))
+    if not is_unmanaged and not options.without_dns and options.dns_domain and dns:
+        host.set("Dns", name_servers(_string_list(host, "Dns"), dns))
     if host is not body:
         body.set("HostConfig", host)
 
 
 def _mount(host: JsonEdit, shim: str) -> None:
-    binds = [item for item in _texts(host, "Binds") if _destination(item) != MOUNT]
-    # With SELinux no container may run what has no label for containers; elsewhere `z` means nothing.
+    binds = [item for item in _string_list(host, "Binds") if _destination(item) != MOUNT]
+    # With SELinux, containers can execute only files with a container label. Elsewhere `z` has no effect.
     host.set("Binds", [*binds, f"{shim}:{MOUNT}:ro,z"])
 
 
-def _program(body: JsonEdit, image: ImageSettings) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return first words and the words after them, of the request and its image as Docker merges them."""
-    entrypoint, command = _words(body, "Entrypoint"), _words(body, "Cmd") or ()
+def _entrypoint_and_command(body: JsonEdit, image: ImageSettings) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the entrypoint and the command, merging the request and its image as Docker does."""
+    entrypoint, command = _argv(body, "Entrypoint"), _argv(body, "Cmd") or ()
     if entrypoint:
-        # An empty word takes the image's entrypoint away, and its command with it.
+        # An empty string clears the image's entrypoint, and also its command.
         return (() if entrypoint == ("",) else entrypoint), command
     return image.entrypoint if entrypoint is None else (), command or image.command
 
 
 def shim_directory(options: ProxyOptions) -> str:
-    """Return the directory that containers mount."""
+    """Return the shim directory that containers mount."""
     return f"{options.shim}/{WAIT if options.multicast_route else WAIT_NO_MULTICAST}"
 
 
 def hostname_of(name: str, options: ProxyOptions) -> str:
     """Return the host name for a container's name: matches are replaced as Go's `ReplaceAllString` does."""
     parts, at, last_end = [], 0, -1
-    for found in re.finditer(options.hostname_match, name[:NAME_SIZE_MAX]):
-        if found.start() == found.end() == last_end:
-            # Go does not see a match of nothing right behind another one; Python does.
+    for match in re.finditer(options.hostname_match, name[:NAME_SIZE_MAX]):
+        if match.start() == match.end() == last_end:
+            # Unlike Python, Go ignores an empty match directly after another match.
             continue
-        parts += [name[at : found.start()], _expanded(options.hostname_replacement, found)]
-        at = last_end = found.end()
+        parts += [name[at : match.start()], _expanded(options.hostname_replacement, match)]
+        at = last_end = match.end()
     return "".join((*parts, name[at:]))
 
 
-def _expanded(template: str, found: re.Match[str]) -> str:
+def _expanded(template: str, match: re.Match[str]) -> str:
     def value(reference: re.Match[str]) -> str:
         if reference[0] == "$$":
             return "$"
         name = reference[1] or reference[2]
         try:
-            return found[int(name) if name.isdigit() else name] or ""
+            return match[int(name) if name.isdigit() else name] or ""
         except (IndexError, ValueError):
             return ""
 
@@ -171,9 +171,13 @@ def _expanded(template: str, found: re.Match[str]) -> str:
 
 
 def _set_name(
-    body: JsonEdit, host: JsonEdit, query: Mapping[str, Sequence[str]], options: ProxyOptions, around: HostSettings
+    body: JsonEdit,
+    host: JsonEdit,
+    query: Mapping[str, Sequence[str]],
+    options: ProxyOptions,
+    host_settings: HostSettings,
 ) -> None:
-    """Give a container a host name, unless it has one. A domain of the user's stays."""
+    """Set a container's hostname, unless it has one. A user-defined domain is kept."""
     if body.get("Hostname") and not GENERATED.fullmatch(str(body.get("Hostname"))):
         return
     labels = body.get("Labels")
@@ -183,7 +187,7 @@ def _set_name(
     domain = options.dns_domain.removesuffix(".")
     if not name or len(name) + 1 + len(domain) > HOSTNAME_SIZE_MAX:
         return
-    for key, value in _host_names(body, host, name, domain, around).items():
+    for key, value in _host_names(body, host, name, domain, host_settings).items():
         body.set(key, value)
     if not is_labelled and isinstance(labels, dict | None):
         body.set("Labels", {**(labels or {}), MARK: name})
@@ -196,28 +200,28 @@ def _labelled_name(labels: object, options: ProxyOptions) -> str:
     return ""
 
 
-def _host_names(body: JsonEdit, host: JsonEdit, name: str, domain: str, around: HostSettings) -> dict[str, str]:
-    """Return the members that give a container its host name, as far as Docker takes them."""
+def _host_names(body: JsonEdit, host: JsonEdit, name: str, domain: str, host_settings: HostSettings) -> dict[str, str]:
+    """Return the fields that set a container's hostname, limited to those that Docker accepts for it."""
     if host.get("UTSMode") == "host":
         return {}
     if body.get("Domainname"):
         return {"Hostname": name}
-    if around.remaps_users and host.get("UsernsMode") != "host":
+    if host_settings.remaps_users and host.get("UsernsMode") != "host":
         return {"Hostname": f"{name}.{domain}"}
     return {"Hostname": name, "Domainname": domain}
 
 
-def searched(body: JsonEdit | Mapping[str, Any], domain: str, host_s: Sequence[str]) -> list[str]:
-    """Return the domains that a container completes names with: its own, ours, and those of the host.
+def searched(body: JsonEdit | Mapping[str, Any], domain: str, host_domains: Sequence[str]) -> list[str]:
+    """Return a container's search domains: its own, ours, and the host's.
 
-    Docker before 18.09 put the domain into the host name, where glibc finds it, if `resolv.conf` names none; musl and
-    Go do not look there.
+    Docker before 18.09 put the domain into the hostname. glibc falls back to that if `resolv.conf` has no search
+    domain, but musl and Go do not.
     """
     hostname = str(body.get("Hostname") or "")
     own = f"{hostname}.{body.get('Domainname') or ''}".strip(".").partition(".")[2]
     if own and f".{own}.".endswith(f".{domain}"):
-        return list(dict.fromkeys((f"{own}.", domain, *host_s)))
-    return list(dict.fromkeys((domain, *(host_s or filter(None, [hostname.partition(".")[2]])))))
+        return list(dict.fromkeys((f"{own}.", domain, *host_domains)))
+    return list(dict.fromkeys((domain, *(host_domains or filter(None, [hostname.partition(".")[2]])))))
 
 
 def _destination(bind: str) -> str:
@@ -225,31 +229,31 @@ def _destination(bind: str) -> str:
     return parts[1].rstrip("/") if len(parts) > 1 else parts[0].rstrip("/")
 
 
-def _words(body: JsonEdit, name: str) -> tuple[str, ...] | None:
+def _argv(body: JsonEdit, name: str) -> tuple[str, ...] | None:
     value = body.get(name)
     if value is None:
         return None
     return (value,) if isinstance(value, str) else _strings(name, value)
 
 
-def _texts(body: JsonEdit, name: str) -> tuple[str, ...]:
+def _string_list(body: JsonEdit, name: str) -> tuple[str, ...]:
     return _strings(name, body.get(name) or [])
 
 
-def _strings(name: str, value: Any) -> tuple[str, ...]:  # whatever JSON there was
+def _strings(name: str, value: Any) -> tuple[str, ...]:  # arbitrary JSON
     if not isinstance(value, list) or not all(isinstance(item, str) for item in value):
         raise DocumentError(f"{name} is not a list of strings")
     return tuple(value)
 
 
-def names_of(found: Mapping[str, Any], options: ProxyOptions) -> tuple[str, ...]:
-    """Return the DNS names of a container under the proxy's options. `found` is the daemon's description."""
+def names_of(inspected: Mapping[str, Any], options: ProxyOptions) -> tuple[str, ...]:
+    """Return the DNS names of a container under the proxy's options. `inspected` is its inspect result."""
     if options.without_dns or not options.dns_domain:
         return ()
-    name = _labelled_name(found["Config"].get("Labels"), options) or name_of(found)
-    return dns_names(found, options.dns_domain, derived_name=hostname_of(name, options))
+    name = _labelled_name(inspected["Config"].get("Labels"), options) or name_of(inspected)
+    return dns_names(inspected, options.dns_domain, derived_name=hostname_of(name, options))
 
 
-def has_shim(found: Mapping[str, Any]) -> bool:
-    """Say whether a container waits for the network before its program runs."""
-    return bool((found["Config"].get("Entrypoint") or [""])[0] == SHIM)
+def has_shim(inspected: Mapping[str, Any]) -> bool:
+    """Return whether a container's entrypoint is the shim, which waits for the network."""
+    return bool((inspected["Config"].get("Entrypoint") or [""])[0] == SHIM)

@@ -1,12 +1,12 @@
-"""Finds the settings that a new container inherits from its host and from its image.
+"""Reads the settings that a new container inherits from its host and from its image.
 
-The daemon may remap a container's users. Name server and search domains go into its settings only if the daemon's files
-cannot be seen from here, so that `dns_resolver.py` cannot write them.
+From the host come the search domains, the DNS server, and whether the daemon uses user namespaces. The DNS settings go
+into the create request only if the daemon's files are inaccessible, so that `resolver.py` cannot rewrite them.
 
-The daemon may know an image and not say what is in it: Docker 28 and 29 with the image store of containerd do so when a
-part of the image is missing that nobody needs, such as a layer in the form in which it was downloaded. Older daemons
-describe another platform than the one that is asked for. A container gets the right things in either case, so where the
-answer is in doubt, one is created that never runs, and read. Source: daemon/containerd/image_inspect.go of moby.
+Image inspection is not always reliable. With the containerd image store, Docker 28 and 29 return an empty configuration
+if any content is missing, even an unneeded compressed layer. Older daemons ignore the requested platform. Containers
+get the right settings in both cases, so when in doubt, a temporary container is created, inspected and removed without
+being started. Source: daemon/containerd/image_inspect.go of moby.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ from adapters.shared.docker.client import Docker, DockerError
 RESOLV_CONF = Path("/etc/resolv.conf")
 SIZE_MAX = 65_536
 """Bytes of `resolv.conf` that are read."""
-KEEP_S = 60.0
-"""How long the daemon's kind is known: it changes with a restart of the daemon, and takes long to ask for."""
+CACHE_S = 60.0
+"""How long `docker info` is cached. It is slow, and changes only when the daemon restarts."""
 REMAPPED = ("name=userns", "name=rootless")
-"""Among the security options of a daemon whose containers have users of their own."""
+"""The security options that indicate user namespaces."""
 PROGRAM = ("Entrypoint", "Cmd")
 
 
@@ -41,25 +41,25 @@ class HostSettingsReader:
         self._docker = docker
         self._attacher = attacher
         self._remaps_users = False
-        self._sees_files = True
-        self._asked_s = -KEEP_S
+        self._can_write_files = True
+        self._refreshed_s = -CACHE_S
 
     async def read(self) -> HostSettings:
         """Return the settings for a container that is created now. Raises: NotRunning."""
-        name_server, remaps_users = await asyncio.gather(self._attacher.name_server(), self._kind())
-        return HostSettings("" if self._sees_files else name_server, _search(), remaps_users)
+        name_server, remaps_users = await asyncio.gather(self._attacher.name_server(), self._refresh_info())
+        return HostSettings("" if self._can_write_files else name_server, _search(), remaps_users)
 
-    async def _kind(self) -> bool:
+    async def _refresh_info(self) -> bool:
         now_s = time.monotonic()
-        if now_s - self._asked_s >= KEEP_S:
+        if now_s - self._refreshed_s >= CACHE_S:
             try:
                 info = await self._docker.info()
             except DockerError:
-                # The request to create a container will say what is wrong.
+                # The create request itself will report the error.
                 return self._remaps_users
             self._remaps_users = any(str(option).startswith(REMAPPED) for option in info.get("SecurityOptions") or ())
-            self._sees_files = os.access(f"{info.get('DockerRootDir')}/containers", os.W_OK)
-            self._asked_s = now_s
+            self._can_write_files = os.access(f"{info.get('DockerRootDir')}/containers", os.W_OK)
+            self._refreshed_s = now_s
         return self._remaps_users
 
 
@@ -74,26 +74,26 @@ def _search() -> tuple[str, ...]:
 async def read_image_settings(body: JsonEdit, platform: str, docker: Docker) -> ImageSettings:
     """Return what a container gets from its image; `platform` is `OS/ARCHITECTURE`, or empty. Raises: DockerError."""
     name = str(body.get("Image"))
-    found = await docker.image(name, platform_of(platform))
-    if is_complete(found, platform):
-        return _image(found.get("Config") or {})
-    # Docker refuses a container without any command, so it gets the one that was asked for.
+    inspected = await docker.image(name, platform_of(platform))
+    if is_complete(inspected, platform):
+        return _image(inspected.get("Config") or {})
+    # Docker rejects a container without a command, so pass the requested one.
     program = {key: body.get(key) for key in PROGRAM if body.get(key) is not None}
-    trial = await docker.create({"Image": name, **program, "HostConfig": {"NetworkMode": "none"}}, platform)
+    temporary = await docker.create({"Image": name, **program, "HostConfig": {"NetworkMode": "none"}}, platform)
     try:
-        return _image((await docker.container(trial))["Config"])
+        return _image((await docker.container(temporary))["Config"])
     finally:
-        await docker.remove(trial)
+        await docker.remove(temporary)
 
 
-def is_complete(found: Mapping[str, Any], platform: str) -> bool:
-    """Say whether a description of an image is one of what is in it, for that platform."""
-    architecture = str(found.get("Architecture") or "")
+def is_complete(inspected: Mapping[str, Any], platform: str) -> bool:
+    """Return whether an image's inspect result is complete, and is for the requested platform."""
+    architecture = str(inspected.get("Architecture") or "")
     return bool(architecture) and (not platform or architecture in platform.split("/"))
 
 
 def platform_of(text: str) -> Mapping[str, str]:
-    """Return `OS/ARCHITECTURE/VARIANT` as the daemon takes it for images; empty for none, and for a part of it."""
+    """Convert `OS/ARCHITECTURE/VARIANT` to an OCI platform object; empty without an architecture."""
     parts = text.split("/")
     return dict(zip(("os", "architecture", "variant"), parts, strict=False)) if len(parts) > 1 else {}
 

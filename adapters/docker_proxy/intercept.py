@@ -1,7 +1,7 @@
-"""Handles the requests that the proxy changes: to create, start and inspect containers, and to run programs in them.
+"""Handlers for the Docker API requests that the proxy modifies: container create, start, inspect and exec.
 
-All other requests pass unchanged (`relay.py`). An invalid request is passed on as it is, so that the client gets the
-daemon's own error.
+All other requests pass through unchanged (`relay.py`). So does an invalid request, so that the client gets the daemon's
+own error.
 """
 
 from __future__ import annotations
@@ -34,15 +34,15 @@ EXEC = re.compile(VERSION + r"/containers/([^/]+)/exec$")
 INSPECT_EXEC = re.compile(VERSION + r"/exec/([^/]+)/json$")
 OK_STATUSES = (200, 204, 304)
 CONFLICT = 409
-"""To a kill: it does not run any more."""
+"""The status for killing a container that is not running."""
 DEFAULT_NETWORKS = ("bridge", "none")
-"""Docker's networks of containers on ours; each is on one of them."""
+"""The Docker networks that a container attached by the proxy can be on."""
 IGNORED_SIZE_MAX = 7
-"""Bytes of a start's body that the daemon does not look at: `{}`, or `null`."""
+"""The daemon ignores a start request's body up to this size, such as `{}` or `null`."""
 
 
 class Interceptor:
-    """Decides which requests are changed, and by which handler."""
+    """Routes requests to their handlers."""
 
     def __init__(self, docker: Docker, attacher: Attacher, options: ProxyOptions) -> None:
         self._docker = docker
@@ -56,13 +56,13 @@ class Interceptor:
         if method == "POST":
             if CREATE.match(path):
                 return _Create(request, self._docker, self._host, self._options)
-            if found := START.match(path):
-                return _Start(unquote(found[1]), self._docker, self._attacher, self._host, self._options)
-            if found := EXEC.match(path):
-                return _Exec(unquote(found[1]), self._docker, self._attacher)
+            if match := START.match(path):
+                return _Start(unquote(match[1]), self._docker, self._attacher, self._host, self._options)
+            if match := EXEC.match(path):
+                return _Exec(unquote(match[1]), self._docker, self._attacher)
         if method == "GET" and request.query != UNCHANGED:
-            if found := INSPECT.match(path):
-                return _Inspect(unquote(found[1]), self._attacher, self._options, is_exec=False)
+            if match := INSPECT.match(path):
+                return _Inspect(unquote(match[1]), self._attacher, self._options, is_exec=False)
             if self._options.rewrite_inspect and INSPECT_EXEC.match(path):
                 return _Inspect("", self._attacher, self._options, is_exec=True)
         return None
@@ -82,11 +82,11 @@ class _Create:
             document = document_of(body)
             strip_from_request(document, self._options.dns_domain)
             query = parse_qs(self._request.query)
-            asking = self._image(document, "".join(query.get("platform", ())[:1]))
-            image, around = await asyncio.gather(asking, self._host.read())
+            image_request = self._image(document, "".join(query.get("platform", ())[:1]))
+            image, host_settings = await asyncio.gather(image_request, self._host.read())
             if image is None:
                 return body
-            rewrite(document, query, image, self._options, around)
+            rewrite(document, query, image, self._options, host_settings)
         except DocumentError:
             return body
         except NotRunning as error:
@@ -103,7 +103,7 @@ class _Create:
         try:
             return await read_image_settings(body, platform, self._docker)
         except RequestError as error:
-            # Never passed on: the image may be there a moment later, and the container without the shim.
+            # Do not forward the request: if the image appeared in the meantime, the container would lack the shim.
             status = error.status or 502
             raise Rejected(status, f"No such image: {name}" if status == NOT_FOUND else str(error)) from error
 
@@ -125,15 +125,15 @@ class _Start:
     async def request(self, body: bytes) -> bytes:
         self._since = self._attacher.moment
         try:
-            # Not later: while a container starts, the daemon says nothing about it.
-            found = await self._docker.container(self._name)
+            # Inspect now, because the daemon blocks inspect requests while the container starts.
+            inspected = await self._docker.container(self._name)
         except RequestError:
             return body
-        self._name = str(found["Id"])
-        if not has_shim(found) or self._attacher.wants(found) is None:
+        self._name = str(inspected["Id"])
+        if not has_shim(inspected) or self._attacher.wants(inspected) is None:
             return body
         if len(body) <= IGNORED_SIZE_MAX:
-            self._preparing = asyncio.ensure_future(self._attacher.prepare(found))
+            self._preparing = asyncio.ensure_future(self._attacher.prepare(inspected))
             return body
         try:
             document = document_of(body)
@@ -146,18 +146,18 @@ class _Start:
 
     async def response(self, status: int, body: bytes) -> bytes:
         if self._preparing is not None:
-            # What still waits for an address is asked for again, by who can say why.
+            # A pending allocation is repeated by the attach, which can report why it is stuck.
             self._preparing.cancel()
             await asyncio.wait([self._preparing])
         if status in OK_STATUSES:
-            await self._ensured()
+            await self._ensure_attached()
         elif self._preparing is not None:
             with contextlib.suppress(RequestError):
                 await self._attacher.not_started(self._name)
         return body
 
-    async def _ensured(self) -> None:
-        """See that the container is on the network, or does not run. Raises: Rejected."""
+    async def _ensure_attached(self) -> None:
+        """Ensure that the container is attached, or else kill it. Raises: Rejected."""
         try:
             await self._attacher.ensure_started(self._name, self._since)
         except AttachError as error:
@@ -185,15 +185,15 @@ class _Exec:
         try:
             document = document_of(body)
             command = document.get("Cmd")
-            found = await self._docker.container(self._name)
+            inspected = await self._docker.container(self._name)
         except (DocumentError, RequestError):
             return body
-        words = [command] if isinstance(command, str) else command
-        if not words or not isinstance(words, list):
+        argv = [command] if isinstance(command, str) else command
+        if not argv or not isinstance(argv, list):
             return body
-        if not self._attacher.must_wait(found):
+        if not self._attacher.must_wait(inspected):
             return body
-        document.set("Cmd", [SHIM, *words])
+        document.set("Cmd", [SHIM, *argv])
         return bytes_of(document)
 
     async def response(self, status: int, body: bytes) -> bytes:
@@ -219,37 +219,37 @@ class _Inspect:
             document = document_of(body)
             if not self._is_exec:
                 hide(document, self._options.dns_domain)
-                await self._show(document, self._name)
+                await self._rewrite_addresses(document, self._name)
                 return bytes_of(document)
             container = document.part("Container")
             if container.get("Id"):
-                await self._show(container, str(container.get("Id")))
+                await self._rewrite_addresses(container, str(container.get("Id")))
                 document.set("Container", container)
             return bytes_of(document)
         except DocumentError:
             return body
 
-    async def _show(self, document: JsonEdit, name: str) -> None:
+    async def _rewrite_addresses(self, document: JsonEdit, name: str) -> None:
         try:
-            shown = await self._attacher.describe(name) if self._options.rewrite_inspect else None
+            attachment = await self._attacher.describe(name) if self._options.rewrite_inspect else None
         except (AttachError, RequestError):
-            # The address that the daemon shows is true, too.
+            # Fall back to the daemon's address, which is also valid.
             return
-        if shown is None:
+        if attachment is None:
             return
-        mac, address, prefix = shown
+        mac, address, prefix = attachment
         values = {"MacAddress": mac, "IPAddress": address, "IPPrefixLen": prefix}
         network = document.part("NetworkSettings")
         if network.get("IPAddress") is None:
-            # From API 1.52 on, clients look for them at the networks only.
+            # From API 1.52 on, clients read these fields only from `Networks`.
             networks = network.part("Networks")
             for name in filter(networks.get, DEFAULT_NETWORKS):
-                networks.set(name, _changed(networks.part(name), values))
+                networks.set(name, _with_values(networks.part(name), values))
             network.set("Networks", networks)
-        document.set("NetworkSettings", _changed(network, values))
+        document.set("NetworkSettings", _with_values(network, values))
 
 
-def _changed(part: JsonEdit, values: Mapping[str, object]) -> JsonEdit:
+def _with_values(part: JsonEdit, values: Mapping[str, object]) -> JsonEdit:
     for name, value in values.items():
         part.set(name, value)
     return part

@@ -1,7 +1,7 @@
-"""JSON texts in which some members of an object are replaced, and all else stays as it was written, byte for byte.
+"""Edits members of a JSON object in place, preserving the rest of the text byte for byte.
 
-Numbers of any size, the order of members, escapes and blanks are none of our business. Names of members are compared as
-Go does, which Docker is written in: case does not matter, and of several members the last one counts.
+Large numbers, member order, escapes and whitespace pass through unchanged. Member names are matched as Docker's Go
+decoder does: case-insensitively, and the last duplicate wins.
 """
 
 from __future__ import annotations
@@ -10,19 +10,19 @@ import json
 import re
 from typing import Any
 
-_BLANK = re.compile(r"[ \t\r\n]*")
+_WHITESPACE = re.compile(r"[ \t\r\n]*")
 _DECODER = json.JSONDecoder()
 
 
 class DocumentError(Exception):
-    """The text is no JSON object."""
+    """The text is not a JSON object."""
 
 
 class JsonEdit:
-    """One object."""
+    """An editable JSON object."""
 
     def __init__(self, text: str) -> None:
-        """Take its text. Raises: DocumentError."""
+        """Parse the text of an object. Raises: DocumentError."""
         self._text = text
         self._spans: dict[str, tuple[int, int]] = {}
         self._is_empty = True
@@ -35,7 +35,7 @@ class JsonEdit:
         """Return the text as it is now."""
         return self._text
 
-    def get(self, name: str) -> Any:  # whatever JSON there is
+    def get(self, name: str) -> Any:  # arbitrary JSON
         """Return the value of a member; None for null, and if there is none."""
         span = self._spans.get(name.lower())
         return None if span is None else json.loads(self._text[span[0] : span[1]])
@@ -47,7 +47,7 @@ class JsonEdit:
         return JsonEdit("{}" if text == "null" else text)
 
     def set(self, name: str, value: object) -> None:
-        """Replace a member, or add it; a `JsonEdit` is put in as it is written."""
+        """Replace or add a member. A `JsonEdit` value is inserted verbatim."""
         text = str(value) if isinstance(value, JsonEdit) else json.dumps(value)
         span = self._spans.get(name.lower())
         if span is None:
@@ -58,39 +58,39 @@ class JsonEdit:
         self.__init__(new)  # type: ignore[misc]  # all positions have moved
 
     def _scan(self) -> int:
-        """Find the members; return where the closing brace is: Go's decoder looks no further either."""
-        at = self._skip(0)
-        if self._text[at] != "{":
+        """Index the members; return the offset of the closing brace. Like Go's decoder, ignore what follows it."""
+        offset = self._skip(0)
+        if self._text[offset] != "{":
             raise ValueError("not an object")
-        at = self._skip(at + 1)
-        if self._text[at] == "}":
-            return at
+        offset = self._skip(offset + 1)
+        if self._text[offset] == "}":
+            return offset
         self._is_empty = False
         while True:
-            if self._text[at] != '"':
+            if self._text[offset] != '"':
                 raise ValueError("a member has no name")
-            name, at = _DECODER.raw_decode(self._text, at)
-            at = self._skip(at)
-            if self._text[at] != ":":
+            name, offset = _DECODER.raw_decode(self._text, offset)
+            offset = self._skip(offset)
+            if self._text[offset] != ":":
                 raise ValueError("a member has no value")
-            begin = self._skip(at + 1)
+            begin = self._skip(offset + 1)
             _, end = _DECODER.raw_decode(self._text, begin)
             self._spans[name.lower()] = (begin, end)
-            at = self._skip(end)
-            if self._text[at] == "}":
-                return at
-            if self._text[at] != ",":
+            offset = self._skip(end)
+            if self._text[offset] == "}":
+                return offset
+            if self._text[offset] != ",":
                 raise ValueError("missing comma between members")
-            at = self._skip(at + 1)
+            offset = self._skip(offset + 1)
 
-    def _skip(self, at: int) -> int:
-        found = _BLANK.match(self._text, at)
-        assert found is not None, "it matches nothing as well"
-        return found.end()
+    def _skip(self, offset: int) -> int:
+        match = _WHITESPACE.match(self._text, offset)
+        assert match is not None, "it matches nothing as well"
+        return match.end()
 
 
 def document_of(body: bytes) -> JsonEdit:
-    """Read bytes, such that `bytes_of` gives them back. Raises: DocumentError."""
+    """Parse bytes losslessly, so that `bytes_of` returns the same bytes. Raises: DocumentError."""
     return JsonEdit(body.decode("utf-8", "surrogateescape"))
 
 

@@ -1,7 +1,7 @@
-"""Knows which addresses Docker's containers ask for by `WEAVE_CIDR` or `--ip`, whether they run or not.
+"""Tracks the static addresses (`WEAVE_CIDR` or `--ip`) of all Docker containers, including stopped ones.
 
-The agent gives these to others last. They are also kept in a file, because at boot Docker starts containers before it
-answers any question.
+The agent allocates these addresses to other containers only as a last resort. They are cached in a file, because at
+boot Docker starts containers before its API responds.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ from adapters.shared.docker.client import Docker, Missing
 from core.log_level import LogLevel, WriteLog
 
 NAMED_MAX = 4_096
-"""Addresses that the agent is told: four for each port of a bridge."""
+"""The maximum number of addresses reported to the agent: four for each bridge port."""
 
 
 class StaticAddresses:
-    """The addresses in the settings of one daemon's containers."""
+    """The static addresses of one daemon's containers."""
 
     def __init__(self, docker: Docker, path: Path, note: WriteLog) -> None:
         self._docker = docker
@@ -39,19 +39,19 @@ class StaticAddresses:
             )
 
     def all(self) -> list[str]:
-        """Return the bare addresses."""
-        return [address for named in self._by_container.values() for address in named][:NAMED_MAX]
+        """Return the addresses, without prefix lengths."""
+        return [address for addresses in self._by_container.values() for address in addresses][:NAMED_MAX]
 
     async def read(self, container: str = "") -> bool:
-        """Ask Docker about a container, or about all; return whether anything has changed. Raises: DockerError."""
+        """Refresh one container, or all; return whether anything has changed. Raises: DockerError."""
         containers = [container] if container else dict.fromkeys((*await self._docker.existing(), *self._by_container))
-        found = dict(zip(containers, await asyncio.gather(*map(self._ask, containers)), strict=True))
-        known = {name: named for name, named in {**self._by_container, **found}.items() if named}
-        if known == self._by_container:
+        current = dict(zip(containers, await asyncio.gather(*map(self._inspect, containers)), strict=True))
+        merged = {name: addresses for name, addresses in {**self._by_container, **current}.items() if addresses}
+        if merged == self._by_container:
             return False
-        self._by_container = known
+        self._by_container = merged
         try:
-            self._path.with_suffix(".new").write_text(json.dumps(known))
+            self._path.with_suffix(".new").write_text(json.dumps(merged))
             self._path.with_suffix(".new").replace(self._path)
         except OSError as error:
             self._note(
@@ -59,25 +59,25 @@ class StaticAddresses:
             )
         return True
 
-    async def _ask(self, container: str) -> list[str]:
+    async def _inspect(self, container: str) -> list[str]:
         try:
-            return list(bare(_asked_by(await self._docker.container(container))))
+            return list(bare(_requested_by(await self._docker.container(container))))
         except Missing:
             return []
 
 
-def bare(words: Iterable[str]) -> Iterator[str]:
-    """Yield the particular addresses among words of `weave attach`, without their prefix lengths."""
-    for word in words:
+def bare(args: Iterable[str]) -> Iterator[str]:
+    """Yield the explicit addresses among `weave attach` arguments, without their prefix lengths."""
+    for arg in args:
         try:
-            yield str(ipaddress.ip_interface(word.removeprefix("ip:")).ip)
+            yield str(ipaddress.ip_interface(arg.removeprefix("ip:")).ip)
         except ValueError:
-            # A subnet, or a mistake that the container's start reports.
+            # This is a subnet, or an error that is reported when the container starts.
             continue
 
 
-def _asked_by(found: Mapping[str, Any]) -> Iterator[str]:
-    mode = str(found["HostConfig"].get("NetworkMode") or "")
-    yield from wanted_addresses(mode, found["Config"].get("Env") or (), by_default=False) or ()
-    for network in ((found.get("NetworkSettings") or {}).get("Networks") or {}).values():
+def _requested_by(inspected: Mapping[str, Any]) -> Iterator[str]:
+    mode = str(inspected["HostConfig"].get("NetworkMode") or "")
+    yield from wanted_addresses(mode, inspected["Config"].get("Env") or (), by_default=False) or ()
+    for network in ((inspected.get("NetworkSettings") or {}).get("Networks") or {}).values():
         yield str((network.get("IPAMConfig") or {}).get("IPv4Address") or "")

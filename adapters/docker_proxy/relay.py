@@ -1,8 +1,8 @@
-"""One client's connection, joined to one connection to the daemon: message after message, then perhaps raw bytes.
+"""Relays one client connection to the Docker daemon: HTTP messages, then raw bytes if the connection is hijacked.
 
-Bytes pass as they came, and as soon as they came. A message is only held where an `Exchange` asks for it; those are the
-few requests that the proxy exists for (`intercept.py`). Each connection of a client has a connection to the daemon of
-its own, so that whatever one side does to it (ends its half, resets it, goes away) can be done to the other.
+Data is streamed unchanged. A message is buffered only for the few requests that have an `Exchange` (`intercept.py`).
+Each client connection has its own daemon connection, so a half-close, reset or disconnect can be propagated to the
+other side.
 """
 
 from __future__ import annotations
@@ -29,41 +29,41 @@ from adapters.shared.http_message import (
 )
 
 MESSAGE_SIZE_MAX = 8 * 1024 * 1024
-"""Bytes of a body that is held; Docker itself reads no more than 4 MiB of most."""
+"""The maximum size of a buffered body, in bytes. Docker itself limits most to 4 MiB."""
 AHEAD_SIZE_MAX = 64 * 1024
-"""Bytes that a client may send before it is their turn; then it is not read any more."""
+"""How many bytes of pipelined requests are read ahead before reading pauses."""
 LEAVE_S = 0.5
-"""How long a client whose connection ends may go on sending; as Go's own server."""
+"""How long input is drained before a connection is closed (lingering close), as in Go's HTTP server."""
 LOOK_S = 1.0
-"""Between two looks whether a client that writes no more is gone."""
+"""The interval between checks of whether a half-closed client has disconnected."""
 REASONS = {400: "Bad Request", 404: "Not Found", 413: "Request Entity Too Large", 500: "Internal Server Error"}
 REASONS |= {409: "Conflict", 502: "Bad Gateway", 503: "Service Unavailable"}
 
 
 class Rejected(Exception):
-    """A request is answered by the proxy itself."""
+    """The proxy responds to a request with an error of its own."""
 
     def __init__(self, status: int, message: str) -> None:
-        """Take an HTTP status and what Docker's clients show."""
+        """`message` is what Docker clients display."""
         super().__init__(message)
         self.status = status
 
 
-class Gone(Exception):
-    """One side has closed the connection or sends invalid data, so the connection ends."""
+class Disconnected(Exception):
+    """One side has closed the connection or sent invalid data, so the relay stops."""
 
 
 class Exchange(Protocol):
-    """A request that is held, with its answer."""
+    """A handler that can rewrite the buffered body of one request, and of its response."""
 
     holds_response: bool
-    """The answer is held as well."""
+    """Whether the response is buffered and passed to `response`."""
 
     async def request(self, body: bytes) -> bytes:
-        """Return the body to send instead. Raises: Rejected."""
+        """Return the body to send to the daemon. Raises: Rejected."""
 
     async def response(self, status: int, body: bytes) -> bytes:
-        """Return the body to answer with instead. Raises: Rejected."""
+        """Return the body to send to the client. Raises: Rejected."""
 
 
 Intercept = Callable[[Request], Exchange | None]
@@ -71,18 +71,20 @@ Connect = Callable[[], Awaitable[Stream]]
 
 
 def error_response(status: int, message: str) -> bytes:
-    """Return an answer as the daemon writes it when something is wrong."""
+    """Return an error response in the daemon's format."""
     body = json.dumps({"message": message}).encode() + b"\n"
     head = f"HTTP/1.1 {status} {REASONS.get(status, 'Error')}\r\nContent-Type: application/json\r\n"
     return f"{head}Content-Length: {len(body)}\r\nConnection: close\r\n\r\n".encode() + body
 
 
 class Relay:
-    """One client."""
+    """The relay for one client connection."""
 
     def __init__(self, client: Stream, connect: Connect, intercept: Intercept, leaving: asyncio.Event) -> None:
-        """Take a client; `connect` gives a connection to the daemon. Once `leaving` is set, who comes back for another
-        request has to connect anew, and is served by another process."""
+        """`connect` opens a connection to the daemon.
+
+        Once `leaving` is set, the connection is closed between requests, so the client reconnects to the new process.
+        """
         self._leaving = leaving
         self._client = client
         self._connect = connect
@@ -91,52 +93,52 @@ class Relay:
         self._is_sent = False
 
     async def run(self) -> None:
-        """Serve until either side has had enough; closes both."""
+        """Relay until either side disconnects, then close both connections."""
         try:
-            while await self._message():
+            while await self._relay_message():
                 pass
-            await self._take_leave()
+            await self._linger()
         except Rejected as error:
-            await self._answer(error.status, str(error))
+            await self._send_error(error.status, str(error))
         except HeadError as error:
-            await self._answer(400, f"malformed request: {error}")
-        except (Gone, OSError):
+            await self._send_error(400, f"malformed request: {error}")
+        except (Disconnected, OSError):
             return
         finally:
             self._client.close()
             if self._daemon is not None:
                 self._daemon.close()
 
-    async def _answer(self, status: int, message: str) -> None:
+    async def _send_error(self, status: int, message: str) -> None:
         with contextlib.suppress(OSError):
             await self._client.send(error_response(status, message))
-            await self._take_leave()
+            await self._linger()
 
-    async def _take_leave(self) -> None:
-        """Let a client read its answer, though it may still be sending: closing at once would throw that away."""
+    async def _linger(self) -> None:
+        """Half-close and drain the client. Closing with unread input would reset it and discard the response."""
         await self._client.end()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LEAVE_S):
                 while await self._client.receive():
                     pass
 
-    async def _message(self) -> bool:
-        """Pass one request and its answer; say whether another may follow."""
+    async def _relay_message(self) -> bool:
+        """Relay one request and its response; return whether the connection can be reused."""
         raw = await self._next_head()
         if not raw:
             return False
         if raw == HTTP_2:
-            # For builds (gRPC), from Docker 29 on; earlier daemons refuse it, and clients come back with HTTP/1.
+            # Docker 29 and later use gRPC for builds. Earlier daemons reject it, and clients fall back to HTTP/1.
             await (await self._connected()).send(raw)
-            await self._raw()
+            await self._relay_raw()
             return False
         request = read_request(raw)
         daemon = await self._connected()
         exchange = self._intercept(request)
         if exchange is not None:
-            return await self._held(request, exchange)
+            return await self._relay_intercepted(request, exchange)
         await daemon.send(request.head.raw)
-        return await self._both_ways(request, request.length, None)
+        return await self._relay_duplex(request, request.length, None)
 
     async def _connected(self) -> Stream:
         """Return the connection to the daemon. Raises: Rejected."""
@@ -147,66 +149,66 @@ class Relay:
                 raise Rejected(502, f"Cannot connect to the Docker daemon ({error}). Is it running?") from error
         return self._daemon
 
-    async def _held(self, request: Request, exchange: Exchange) -> bool:
+    async def _relay_intercepted(self, request: Request, exchange: Exchange) -> bool:
         assert self._daemon is not None, "connected before"
         if request.head.has_token(b"expect", b"100-continue"):
             await self._client.send(b"HTTP/1.1 100 Continue\r\n\r\n")
-        before = await self._whole(self._client, request.length)
+        before = await self._read_body(self._client, request.length)
         after = await exchange.request(before)
         is_same = after == before and request.length != CHUNKED
         await self._daemon.send((request.head.raw if is_same else request.head.with_length(len(after))) + after)
-        return await self._both_ways(request, 0, exchange if exchange.holds_response else None)
+        return await self._relay_duplex(request, 0, exchange if exchange.holds_response else None)
 
-    async def _both_ways(self, request: Request, length: int, exchange: Exchange | None) -> bool:
-        """Send the rest of a request and watch its client while the answer passes."""
+    async def _relay_duplex(self, request: Request, length: int, exchange: Exchange | None) -> bool:
+        """Stream the request body and the response concurrently, watching for a client disconnect."""
         self._is_sent = length == 0
         sending = asyncio.ensure_future(self._upload(length))
-        answering = asyncio.ensure_future(self._answer_of(request, exchange))
+        responding = asyncio.ensure_future(self._relay_response(request, exchange))
         try:
-            await asyncio.wait((sending, answering), return_when=asyncio.FIRST_COMPLETED)
-            while not answering.done():
-                # The daemon may go on for long, and notices late or never that its client is gone. What is held is
-                # finished all the same, such as the start of a container.
+            await asyncio.wait((sending, responding), return_when=asyncio.FIRST_COMPLETED)
+            while not responding.done():
+                # The daemon may keep streaming for long without noticing a disconnected client. Intercepted requests,
+                # such as a container start, are completed regardless.
                 if exchange is None and self._client.is_gone:
-                    raise Gone
-                await asyncio.wait([answering], timeout=LOOK_S)
-            response = answering.result()
+                    raise Disconnected
+                await asyncio.wait([responding], timeout=LOOK_S)
+            response = responding.result()
         finally:
-            for task in (sending, answering):
+            for task in (sending, responding):
                 task.cancel()
-            await asyncio.wait((sending, answering))
+            await asyncio.wait((sending, responding))
         if response.is_stream:
-            await self._raw()
+            await self._relay_raw()
             return False
-        # A request that was answered before all of it was there cannot be followed by another.
+        # The connection cannot be reused if the response arrived before the request was complete.
         return self._is_sent and request.head.keeps_open and response.head.keeps_open and response.length != CLOSE
 
     async def _upload(self, length: int) -> None:
         assert self._daemon is not None, "connected before"
         try:
-            await self._pass(self._client, self._daemon, Body(length))
+            await self._copy(self._client, self._daemon, Body(length))
             self._is_sent = True
             ahead = b""
             try:
                 while len(ahead) < AHEAD_SIZE_MAX:
                     data = await self._client.receive()
                     if not data:
-                        # The daemon ends whatever it is doing for a client that is gone.
+                        # Propagate the half-close, so that the daemon cancels the request.
                         await self._daemon.end()
                         return
                     ahead += data
             finally:
                 self._client.push_back(ahead)
-        except (OSError, Gone, HeadError):
+        except (OSError, Disconnected, HeadError):
             await self._daemon.end()
 
-    async def _answer_of(self, request: Request, exchange: Exchange | None) -> Response:
-        """Pass answers to the client up to the last one; return that."""
+    async def _relay_response(self, request: Request, exchange: Exchange | None) -> Response:
+        """Relay interim responses and the final response to the client; return the final one."""
         assert self._daemon is not None, "connected before"
         while True:
             try:
-                raw = await self._head_from(self._daemon)
-            except (OSError, Gone) as error:
+                raw = await self._read_head(self._daemon)
+            except (OSError, Disconnected) as error:
                 raise Rejected(
                     502, f"lost the connection to the Docker daemon: {str(error) or 'incomplete response'}"
                 ) from error
@@ -217,81 +219,81 @@ class Relay:
             except HeadError as error:
                 raise Rejected(502, f"malformed response from the Docker daemon: {error}") from error
             if exchange is not None and not response.is_interim:
-                await self._answer_held(response, exchange)
+                await self._relay_intercepted_response(response, exchange)
                 return response
             await self._client.send(raw)
             if response.is_stream:
                 return response
-            await self._pass(self._daemon, self._client, Body(response.length))
+            await self._copy(self._daemon, self._client, Body(response.length))
             if not response.is_interim:
                 return response
 
-    async def _answer_held(self, response: Response, exchange: Exchange) -> None:
+    async def _relay_intercepted_response(self, response: Response, exchange: Exchange) -> None:
         assert self._daemon is not None, "connected before"
-        before = await self._whole(self._daemon, response.length)
+        before = await self._read_body(self._daemon, response.length)
         after = await exchange.response(response.status, before)
         if after == before and response.length >= 0:
             await self._client.send(response.head.raw + after)
         else:
             await self._client.send(response.head.with_length(len(after)) + after)
 
-    async def _raw(self) -> None:
-        """Pass bytes both ways until both sides have ended, or the client is gone.
+    async def _relay_raw(self) -> None:
+        """Copy bytes in both directions until both sides have half-closed, or the client has disconnected.
 
-        The daemon goes on for a client that has only ended its half, and may never end its own.
+        The daemon keeps streaming to a half-closed client, and may never close its own side.
         """
         assert self._daemon is not None, "connected before"
-        there = asyncio.ensure_future(self._pass_raw(self._client, self._daemon))
-        back = asyncio.ensure_future(self._pass_raw(self._daemon, self._client))
-        under_way = [there, back]
+        upload = asyncio.ensure_future(self._copy_raw(self._client, self._daemon))
+        download = asyncio.ensure_future(self._copy_raw(self._daemon, self._client))
+        pending = [upload, download]
         try:
-            while under_way and not (there.done() and self._client.is_gone):
-                pause_s = LOOK_S if there.done() else None
-                done, _ = await asyncio.wait(under_way, timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
+            while pending and not (upload.done() and self._client.is_gone):
+                pause_s = LOOK_S if upload.done() else None
+                done, _ = await asyncio.wait(pending, timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()
-                    under_way.remove(task)
+                    pending.remove(task)
         finally:
-            for task in (there, back):
+            for task in (upload, download):
                 task.cancel()
-            await asyncio.wait([there, back])
+            await asyncio.wait([upload, download])
 
-    async def _pass_raw(self, source: Stream, sink: Stream) -> None:
-        await self._pass(source, sink, Body(CLOSE))
+    async def _copy_raw(self, source: Stream, sink: Stream) -> None:
+        await self._copy(source, sink, Body(CLOSE))
         await sink.end()
 
-    async def _pass(self, source: Stream, sink: Stream, body: Body) -> None:
+    async def _copy(self, source: Stream, sink: Stream, body: Body) -> None:
         while not body.is_complete:
             data = await source.receive()
             if not data:
                 if body.ends_with_connection:
                     return
-                raise Gone
+                raise Disconnected
             size = body.take(data)
             if size < len(data):
                 source.push_back(data[size:])
                 data = data[:size]
             await sink.send(data)
 
-    async def _whole(self, source: Stream, length: int) -> bytes:
-        """Return a body. Raises: Rejected if it is too long, Gone."""
-        body, found = Body(length), bytearray()
+    async def _read_body(self, source: Stream, length: int) -> bytes:
+        """Read a complete body. Raises: Rejected if it is too long, Gone."""
+        body, buffer = Body(length), bytearray()
         while not body.is_complete:
             data = await source.receive()
             if not data:
                 if body.ends_with_connection:
                     break
-                raise Gone
+                raise Disconnected
             size = body.take(data)
             source.push_back(data[size:])
-            found += data[:size]
-            if len(found) > MESSAGE_SIZE_MAX:
+            buffer += data[:size]
+            if len(buffer) > MESSAGE_SIZE_MAX:
                 raise Rejected(413, f"the body is longer than {MESSAGE_SIZE_MAX} bytes")
-        return decoded(bytes(found)) if length == CHUNKED else bytes(found)
+        return decoded(bytes(buffer)) if length == CHUNKED else bytes(buffer)
 
     async def _next_head(self) -> bytes:
         """Return the next request's head; empty when either side has closed the idle connection."""
-        reading = asyncio.ensure_future(self._head_from(self._client))
+        reading = asyncio.ensure_future(self._read_head(self._client))
         closing = None if self._daemon is None else asyncio.ensure_future(self._daemon.receive())
         leaving = asyncio.ensure_future(self._leaving.wait())
         tasks = tuple(task for task in (reading, closing, leaving) if task is not None)
@@ -305,17 +307,17 @@ class Relay:
             if self._daemon is not None and closing and not closing.cancelled() and closing.exception() is None:
                 self._daemon.push_back(closing.result())
 
-    async def _head_from(self, source: Stream) -> bytes:
-        """Return the bytes of a head, and push back what follows; empty if the other side writes no more."""
-        found = b""
+    async def _read_head(self, source: Stream) -> bytes:
+        """Read a message head, and push back what follows it; empty at end of stream."""
+        buffer = b""
         while True:
             data = await source.receive()
             if not data:
-                if found:
-                    raise Gone
+                if buffer:
+                    raise Disconnected
                 return b""
-            found += data
-            end = head_end(found)
+            buffer += data
+            end = head_end(buffer)
             if end:
-                source.push_back(found[end:])
-                return found[:end]
+                source.push_back(buffer[end:])
+                return buffer[:end]

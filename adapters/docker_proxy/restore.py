@@ -1,6 +1,6 @@
-"""Restores what `weave attach` and `weave dns-add` gave a container before its last end.
+"""Restores the addresses and DNS names from `weave attach` and `weave dns-add` when a container restarts.
 
-The attacher calls it whenever a container has started, once it has the addresses that it was created with.
+The attacher calls this after every start, once the container has the addresses that it was created with.
 """
 
 from __future__ import annotations
@@ -17,51 +17,53 @@ from adapters.shared.http_client import RequestError
 from core.log_level import LogLevel, WriteLog
 
 PATIENCE_S = 3.0
-"""For an address that is to be had again; then another one of its subnet does."""
+"""How long to wait for the previous address before allocating another one in its subnet."""
 
 
 class Restorer:
-    """Asks the agent what it has kept of a container."""
+    """Reapplies the attachment that the agent has saved for a container."""
 
     def __init__(self, agent: Agent, pid_of: Callable[[str], Awaitable[int]], note: WriteLog) -> None:
-        """`pid_of` returns the first process of a container, given by its id; 0 if it does not run."""
+        """`pid_of` returns the init PID for a container ID; 0 if the container is not running."""
         self._agent = agent
         self._pid_of = pid_of
         self._note = note
 
-    async def restore(self, found: Mapping[str, Any]) -> None:
-        """Give a running container back what is missing; `found` is its description. Raises: RequestError."""
-        container = str(found["Id"])
-        kept = await self._agent.kept(container, namespace_of(found))
-        if kept is None:
+    async def restore(self, inspected: Mapping[str, Any]) -> None:
+        """Restore whatever a running container is missing; `inspected` is its inspect result. Raises: RequestError."""
+        container = str(inspected["Id"])
+        saved = await self._agent.kept(container, namespace_of(inspected))
+        if saved is None:
             return
-        for cidr in kept.addresses:
-            # If somebody else has the address by now, another one of its subnet does.
-            problem = await self._try_to_give(found, cidr, kept)
+        for cidr in saved.addresses:
+            # If the address has been reassigned, fall back to another one in its subnet.
+            problem = await self._try_attach(inspected, cidr, saved)
             subnet = f"net:{ipaddress.ip_interface(cidr).network}"
-            has_other = bool(problem) and not await self._try_to_give(found, subnet, kept)
-            if problem and await self._pid_of(container) != int(found["State"]["Pid"]):
+            has_other = bool(problem) and not await self._try_attach(inspected, subnet, saved)
+            if problem and await self._pid_of(container) != int(inspected["State"]["Pid"]):
                 return
             if problem:
                 instead = ", so it has a new address" if has_other else ""
                 text = f"cannot restore {cidr} from 'weave attach' to container {container[:12]}{instead}"
                 self._note(LogLevel.WARNING, f"{text}: {problem}")
-        networks = (found.get("NetworkSettings") or {}).get("Networks") or {}
-        own = [network.get(name) for network in networks.values() for name in ("IPAddress", "GlobalIPv6Address")]
-        await self._agent.names_back(container, [address for address in own if address])
+        networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
+        docker_addresses = [
+            network.get(name) for network in networks.values() for name in ("IPAddress", "GlobalIPv6Address")
+        ]
+        await self._agent.names_back(container, [address for address in docker_addresses if address])
 
-    async def _try_to_give(self, found: Mapping[str, Any], address: str, kept: SavedAttachment) -> str:
-        """Return why a container cannot have an address again; empty if it has it. Raises: NotRunning."""
+    async def _try_attach(self, inspected: Mapping[str, Any], address: str, saved: SavedAttachment) -> str:
+        """Attach with an address; return the error, or an empty string on success. Raises: NotRunning."""
         try:
             async with asyncio.timeout(PATIENCE_S):
                 await self._agent.attach(
-                    str(found["Id"]),
-                    namespace_of(found),
+                    str(inspected["Id"]),
+                    namespace_of(inspected),
                     [address],
-                    multicast=kept.multicast,
-                    mac=kept.mac,
+                    multicast=saved.multicast,
+                    mac=saved.mac,
                     is_by_hand=True,
-                    workload=workload_form(found),
+                    workload=workload_form(inspected),
                 )
         except NotRunning:
             raise

@@ -1,7 +1,7 @@
-"""One connection, read and written in large pieces without any buffer that grows, with TLS or without.
+"""An asyncio socket wrapper with bounded buffering, push-back and optional TLS.
 
-A read that is cancelled loses nothing: bytes are taken from the kernel only in the coroutine that returns them. What
-was read and not wanted is pushed back. Who cannot write does not read: memory stays flat whatever passes.
+Reads are cancellation-safe, because bytes are taken from the kernel only in the coroutine that returns them. Callers
+stop reading while the other side's buffer is full (backpressure), so memory use does not depend on the traffic.
 """
 
 from __future__ import annotations
@@ -15,76 +15,76 @@ import ssl
 from adapters.shared.http_client import host_and_port
 
 PIECE_SIZE = 256 * 1024
-"""Bytes read at once; larger ones gain nothing over unix sockets, whose own buffers hold 208 KiB."""
-TURNS = 16
-"""Pieces after which others get their turn; a fast pair of sockets would keep the loop for itself."""
+"""The read size, in bytes. Larger reads gain nothing on Unix sockets, whose buffers hold 208 KiB."""
+READS_PER_YIELD = 16
+"""Reads between yields to the event loop, which a fast connection would otherwise monopolise."""
 HANDSHAKE_S = 10.0
-"""For both sides' greetings; who takes longer is none of Docker's."""
+"""The TLS handshake timeout. Docker clients and daemons need far less."""
 
 
 class Stream:
     """A connected socket."""
 
     def __init__(self, connection: socket.socket) -> None:
-        """Take over a socket that does not block."""
+        """Take ownership of a non-blocking socket."""
         self._socket = connection
         self._loop = asyncio.get_running_loop()
         self._pushed = b""
-        self._turn = 0
+        self._reads = 0
         self._is_closed = False
 
     async def receive(self) -> bytes:
-        """Return some bytes; none when the other side writes no more. Raises: OSError."""
+        """Return the next bytes; empty at end of stream. Raises: OSError."""
         if self._pushed:
             data, self._pushed = self._pushed, b""
             return data
         while True:
-            await self._give_way()
+            await self._yield_periodically()
             try:
                 return self._socket.recv(PIECE_SIZE)
             except BlockingIOError:
-                await self._until(reading=True)
+                await self._wait_ready(reading=True)
 
     def push_back(self, data: bytes) -> None:
-        """Have bytes read again."""
+        """Return bytes to the stream, so that the next `receive` reads them again."""
         self._pushed = data + self._pushed
 
     async def send(self, data: bytes) -> None:
-        """Write all. Raises: OSError."""
+        """Write all of `data`. Raises: OSError."""
         view = memoryview(data)
         while view:
             try:
                 view = view[self._socket.send(view) :]
             except BlockingIOError:
-                await self._until(reading=False)
+                await self._wait_ready(reading=False)
 
     async def end(self) -> None:
-        """Say that nothing more will be written; reading goes on."""
+        """Half-close the connection: stop writing, but keep reading."""
         with contextlib.suppress(OSError):
             self._socket.shutdown(socket.SHUT_WR)
 
     @property
     def is_gone(self) -> bool:
-        """Say whether the other side has closed the connection, not only its own half of it.
+        """Whether the other side has fully closed the connection, as opposed to half-closing it.
 
-        Over TCP that shows when something is sent, be it a keepalive.
+        Over TCP, this is detected only after data or a keepalive has been sent.
         """
         poller = select.poll()
         poller.register(self._socket, 0)
         return bool(poller.poll(0))
 
     def close(self) -> None:
-        """Let go; whoever waits must have been cancelled before."""
+        """Close the socket. Pending reads and writes must have been cancelled."""
         self._is_closed = True
         self._socket.close()
 
-    async def _give_way(self) -> None:
-        self._turn += 1
-        if self._turn % TURNS == 0:
+    async def _yield_periodically(self) -> None:
+        self._reads += 1
+        if self._reads % READS_PER_YIELD == 0:
             await asyncio.sleep(0)
 
-    async def _until(self, *, reading: bool) -> None:
-        self._turn = 0
+    async def _wait_ready(self, *, reading: bool) -> None:
+        self._reads = 0
         ready = self._loop.create_future()
         fd = self._socket.fileno()
         if fd < 0:
@@ -110,16 +110,16 @@ async def connected(address: str) -> socket.socket:
     kind, _, rest = address.partition("://")
     if kind == "unix":
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        where: str | tuple[str, int] = rest
+        target: str | tuple[str, int] = rest
     else:
         host, port = host_and_port(address)
-        found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        connection = socket.socket(found[0][0], socket.SOCK_STREAM)
+        candidates = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        connection = socket.socket(candidates[0][0], socket.SOCK_STREAM)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        where = (found[0][4][0], port)
+        target = (candidates[0][4][0], port)
     connection.setblocking(False)
     try:
-        await loop.sock_connect(connection, where)
+        await loop.sock_connect(connection, target)
     except BaseException:
         connection.close()
         raise
@@ -127,27 +127,27 @@ async def connected(address: str) -> socket.socket:
 
 
 class SecureStream(Stream):
-    """A connected socket with TLS on it; `handshake_tls` comes first. Its halves end one by one, as without TLS.
+    """A TLS connection that supports half-close. Call `handshake_tls` first.
 
-    OpenSSL works on buffers here, not on the socket. On a socket, its end of writing looks for the other side's answer
-    at once, and throws away everything that was on its way before that; `docker run -i` ends its input while the
-    container still writes. Here there is nothing to look at: what has come is held back for that moment.
+    OpenSSL runs on memory BIOs instead of the socket. On a socket, its shutdown immediately reads for the peer's
+    close_notify and discards any application data before it, but `docker run -i` closes its input while the container
+    is still writing. With BIOs, received data can be withheld during the shutdown.
     """
 
     def __init__(self, connection: socket.socket, context: ssl.SSLContext, server: str | None = None) -> None:
-        """Take over a socket that does not block; `server` is whom a client means to talk to, None for a server."""
+        """Take ownership of a non-blocking socket. `server` is the expected host name; None on the server side."""
         super().__init__(connection)
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(
             self._incoming, self._outgoing, server_side=server is None, server_hostname=server or None
         )
         self._sending = asyncio.Lock()
-        """Held while encrypted bytes are written: they have an order."""
+        """Keeps TLS records in order when several tasks write."""
         self._ready = b""
         """Bytes that were pushed back."""
 
     async def handshake_tls(self) -> None:
-        """Begin. Raises: OSError."""
+        """Perform the TLS handshake. Raises: OSError."""
         try:
             async with asyncio.timeout(HANDSHAKE_S):
                 while True:
@@ -161,24 +161,24 @@ class SecureStream(Stream):
         except TimeoutError as error:
             raise TimeoutError(f"no TLS handshake within {HANDSHAKE_S:g} s") from error
         except ssl.SSLError:
-            # The other side is told what is wrong.
+            # Send the TLS alert.
             with contextlib.suppress(OSError):
                 await self._flush()
             raise
 
     async def receive(self) -> bytes:
-        """Return some bytes; none when the other side writes no more. Raises: OSError."""
+        """Return the next bytes; empty at end of stream. Raises: OSError."""
         if self._ready:
             data, self._ready = self._ready, b""
             return data
-        found: list[bytes] = []
+        chunks: list[bytes] = []
         size = 0
         while size < PIECE_SIZE:
             try:
-                # One record at most, and always the whole of it.
+                # This returns at most one record, and always all of it.
                 data = self._tls.read(PIECE_SIZE)
             except ssl.SSLWantReadError:
-                if found:
+                if chunks:
                     break
                 await self._feed()
                 continue
@@ -186,16 +186,16 @@ class SecureStream(Stream):
                 break
             if not data:
                 break
-            found.append(data)
+            chunks.append(data)
             size += len(data)
-        return b"".join(found)
+        return b"".join(chunks)
 
     def push_back(self, data: bytes) -> None:
-        """Have bytes read again."""
+        """Return bytes to the stream, so that the next `receive` reads them again."""
         self._ready = data + self._ready
 
     async def send(self, data: bytes) -> None:
-        """Write all. Raises: OSError."""
+        """Write all of `data`. Raises: OSError."""
         view = memoryview(data)
         while view:
             async with self._sending:
@@ -203,12 +203,12 @@ class SecureStream(Stream):
                 await super().send(self._outgoing.read())
 
     async def end(self) -> None:
-        """Say that nothing more will be written; reading goes on."""
+        """Half-close the connection: stop writing, but keep reading."""
         held = self._incoming.read()
         with contextlib.suppress(ssl.SSLError):
             self._tls.unwrap()
         with contextlib.suppress(ssl.SSLError):
-            # Refused behind the other side's end, when nothing more can be read anyway.
+            # This fails after EOF, when nothing more can be read anyway.
             self._incoming.write(held)
         with contextlib.suppress(OSError):
             await self._flush()
@@ -226,7 +226,7 @@ class SecureStream(Stream):
 
 
 async def connect(address: str, context: ssl.SSLContext | None) -> Stream:
-    """Return a connection to `unix://PATH` or `tcp://HOST:PORT`, the latter with TLS if told how. Raises: OSError."""
+    """Connect to `unix://PATH` or `tcp://HOST:PORT`, the latter with TLS if there is a `context`. Raises: OSError."""
     connection = await connected(address)
     if context is None or not address.startswith("tcp://"):
         return Stream(connection)

@@ -1,9 +1,9 @@
-"""Tells a user's own settings of a container from those that the proxy has added. Pure functions.
+"""Separates a container's user-defined settings from those that the proxy added. Pure functions.
 
-Watchtower, Portainer and their like create a container from the description of an old one. So `hide` takes our settings
-out of a description, and `strip_from_request` out of a request that brings them along all the same. The shim and its
-mount are recognised by their paths. `mark` records all other changes in one label, as `{MEMBER: [BEFORE, AFTER]}`. A
-member that no longer has our value is the user's.
+Tools such as Watchtower and Portainer recreate a container from its inspect result. `hide` therefore removes our
+settings from inspect results, and `strip_from_request` from create requests that still contain them. The shim and its
+mount are recognised by their paths. `mark` records all other changes in one label, as `{FIELD: [BEFORE, AFTER]}`. A
+field that no longer has our value belongs to the user.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ PROGRAM, NAMES, RESOLVER = ("Entrypoint", "Cmd"), ("Hostname", "Domainname"), ("
 _BIND = re.compile(f".*/({'|'.join(SHIM_KINDS)}):{MOUNT}(:.*)?")
 
 
-def members_of(config: JsonEdit, host: JsonEdit) -> dict[str, Any]:  # whatever JSON there is
-    """Return the members that the proxy may change."""
+def members_of(config: JsonEdit, host: JsonEdit) -> dict[str, Any]:  # arbitrary JSON
+    """Return the fields that the proxy may change."""
     return {name: (host if name in RESOLVER else config).get(name) for name in (*PROGRAM, *NAMES, *RESOLVER)}
 
 
@@ -32,7 +32,7 @@ def mark(config: JsonEdit, host: JsonEdit, before: Mapping[str, Any]) -> None:
     """Record what has changed since `members_of` returned `before`. Raises: DocumentError."""
     changes = {name: [before[name], now] for name, now in members_of(config, host).items() if now != before[name]}
     if before["Entrypoint"]:
-        # The user's words may hold secrets, and labels go to logs and monitoring.
+        # The user's entrypoint may contain secrets, and labels end up in logs and monitoring.
         changes.pop("Entrypoint", None)
     labels = config.part("Labels")
     labels.set(CHANGES, json.dumps(changes, separators=(",", ":")))
@@ -40,19 +40,19 @@ def mark(config: JsonEdit, host: JsonEdit, before: Mapping[str, Any]) -> None:
 
 
 def strip_from_request(request: JsonEdit, domain: str) -> None:
-    """Take our settings out of a request to create a container. Raises: DocumentError."""
+    """Remove our settings from a container create request. Raises: DocumentError."""
     host = request.part("HostConfig")
     if _undo(request, host, domain, (*PROGRAM, *NAMES, *RESOLVER)):
         request.set("HostConfig", host)
         if _has_shim(request):
-            # An empty word keeps the image's entrypoint away.
+            # An empty string keeps Docker from applying the image's entrypoint.
             request.set("Entrypoint", request.get("Entrypoint")[1:] or [""])
 
 
 def hide(description: JsonEdit, domain: str) -> None:
-    """Make the daemon's description of a container what it would be without the proxy. Raises: DocumentError."""
+    """Rewrite a container's inspect result to what it would be without the proxy. Raises: DocumentError."""
     config, host = description.part("Config"), description.part("HostConfig")
-    # The daemon, too, copies the image's program into the description.
+    # Entrypoint and Cmd are not reverted, because the daemon also copies them from the image.
     if not _has_shim(config) or not _undo(config, host, domain, (*NAMES, *RESOLVER)):
         return
     config.set("Entrypoint", config.get("Entrypoint")[1:] or None)
@@ -70,15 +70,15 @@ def hide(description: JsonEdit, domain: str) -> None:
         description.set(name, value)
 
 
-def own_resolver(found: Mapping[str, Any], domain: str) -> tuple[list[str], list[str]]:
-    """Return the name servers and search domains that the user gave a container."""
-    config, host = (JsonEdit(json.dumps(found[name])) for name in ("Config", "HostConfig"))
+def own_resolver(inspected: Mapping[str, Any], domain: str) -> tuple[list[str], list[str]]:
+    """Return the DNS servers and search domains that the user set for a container."""
+    config, host = (JsonEdit(json.dumps(inspected[name])) for name in ("Config", "HostConfig"))
     _undo(config, host, domain, RESOLVER)
     return _list(host, "Dns"), _list(host, "DnsSearch")
 
 
 def _undo(config: JsonEdit, host: JsonEdit, domain: str, names: tuple[str, ...]) -> bool:
-    """Remove our mount and labels, and restore some members; return whether the proxy had made these settings."""
+    """Remove our mount and labels, and revert the named fields; return whether the proxy had changed anything."""
     labels = json.loads(str(config.part("Labels")))
     binds = [bind for bind in _list(host, "Binds") if not _BIND.fullmatch(str(bind))]
     if binds != _list(host, "Binds"):
@@ -88,7 +88,7 @@ def _undo(config: JsonEdit, host: JsonEdit, domain: str, names: tuple[str, ...])
     changes = _recorded(labels[CHANGES]) if CHANGES in labels else _unrecorded(host, labels.get(MARK), domain)
     for name in filter(changes.get, names):
         part, (before, after) = host if name in RESOLVER else config, changes[name]
-        # Behind an entrypoint of the user's, Docker would not put the image's command.
+        # With a user-defined entrypoint, Docker would not fall back to the image's command.
         if part.get(name) == after and not (name == "Cmd" and config.get("Entrypoint")):
             part.set(name, before)
     config.set("Labels", {key: value for key, value in labels.items() if key not in (MARK, CHANGES)})
@@ -96,7 +96,7 @@ def _undo(config: JsonEdit, host: JsonEdit, domain: str, names: tuple[str, ...])
 
 
 def _recorded(label: object) -> dict[str, list[Any]]:
-    """Return the changes in our label; none if somebody has garbled it."""
+    """Return the changes recorded in our label; none if it is malformed."""
     try:
         return {name: [before, after] for name, (before, after) in json.loads(str(label)).items()}
     except (ValueError, TypeError, AttributeError, RecursionError):
@@ -104,7 +104,7 @@ def _recorded(label: object) -> dict[str, list[Any]]:
 
 
 def _unrecorded(host: JsonEdit, hostname: object, domain: str) -> dict[str, list[Any]]:
-    """Return the changes that versions up to 0.4.0 make, which write no label. They append the name server."""
+    """Infer the changes made by versions up to 0.4.0, which wrote no label and appended their DNS server."""
     changes: dict[str, list[Any]] = {}
     if hostname:
         changes |= {"Hostname": ["", hostname], "Domainname": ["", domain.removesuffix(".")]}

@@ -1,6 +1,6 @@
-"""The proxy's watcher: attaches containers that start without the proxy, and tells the agent of those that end.
+"""The proxy's event watcher: attaches containers that were started without the proxy, and reports exits.
 
-An event costs a few requests about its own container, however many containers there are.
+Each event causes a few requests about its own container only, regardless of the number of containers.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ class Watch(EventWatcher):
     ACTIONS = ("create", "start", "die", "destroy", "rename", "connect")
 
     def __init__(
-        self, docker: Docker, agent: Agent, attacher: Attacher, named: StaticAddresses, note: WriteLog
+        self, docker: Docker, agent: Agent, attacher: Attacher, static_addresses: StaticAddresses, note: WriteLog
     ) -> None:
         super().__init__(docker, note)
         self._agent = agent
         self._attacher = attacher
-        self._named = named
-        self._is_answering = False
-        self._works: dict[str, Work] = {
+        self._static_addresses = static_addresses
+        self._is_docker_up = False
+        self._jobs: dict[str, Work] = {
             "start": self._started,
             "die": attacher.ended,
             "destroy": attacher.ended,
@@ -43,60 +43,60 @@ class Watch(EventWatcher):
         }
 
     async def run(self) -> None:
-        """Watch until cancelled. Docker counts as away until it answers: at boot it takes connections long before."""
-        self.begin(self._tell_agent)
+        """Watch until cancelled. Docker counts as down until it responds; at boot, it accepts connections earlier."""
+        self.begin(self._report_to_agent)
         await super().run()
 
     async def look(self) -> None:
-        """Begin to make up for whatever was missed. Raises: RequestError."""
+        """Start a full resync, to make up for missed events. Raises: RequestError."""
         running = dict.fromkeys(await self._docker.running())
-        self._is_answering = True
-        self.begin(self._tell_agent)
-        self.begin(self._read_named)
+        self._is_docker_up = True
+        self.begin(self._report_to_agent)
+        self.begin(self._refresh_static_addresses)
         for container in running:
-            self.begin(self._attach_patiently, container)
+            self.begin(self._attach_with_retries, container)
         missing = [name for name in await self._agent.holders() if DOCKER_ID.fullmatch(name) and name not in running]
-        # Another runtime's containers have ids of the same form, and Docker knows nothing of them.
+        # Containers of other runtimes have IDs of the same form, but are unknown to Docker.
         groups = "\n".join(await asyncio.to_thread(control_groups)) if missing else ""
         for container in missing:
             if container not in groups:
                 self.begin(self._attacher.ended, container)
 
     def on_event(self, event: DockerEvent) -> None:
-        """Begin the work that belongs to an event."""
+        """Schedule the jobs for an event."""
         if event.kind == "network":
             container = event.attributes.get("container", "")
-            # Every start connects one of Docker's own networks, and the attachment that follows covers that.
+            # Every start connects a predefined network, and the attach that follows handles that.
             is_at_start = event.attributes.get("name") in BUILTIN_NETWORKS and not self._attacher.is_attached(container)
             if event.action == "connect" and not is_at_start:
                 self.begin(self._attacher.connected, container)
             return
-        work = self._works.get(event.action)
-        if work is not None:
-            self.begin(work, event.identity)
+        job = self._jobs.get(event.action)
+        if job is not None:
+            self.begin(job, event.identity)
         if event.action in ("create", "destroy"):
-            self.begin(self._read_named, event.identity)
+            self.begin(self._refresh_static_addresses, event.identity)
 
     def on_docker_down(self) -> None:
-        """Have the agent keep the addresses of Docker's containers."""
-        if self._is_answering:
-            self._is_answering = False
-            self.begin(self._tell_agent)
+        """Tell the agent that Docker is down, so that it keeps the addresses of Docker's containers."""
+        if self._is_docker_up:
+            self._is_docker_up = False
+            self.begin(self._report_to_agent)
 
     def begin_anew(self) -> None:
-        """Look at all containers again: there is another agent, which may not know all that the former one did."""
+        """Resync all containers, because a new agent may lack some of the previous one's state."""
         self._attacher.forget()
-        self.begin(self._tell_agent)
-        self.begin(self._look_again)
+        self.begin(self._report_to_agent)
+        self.begin(self._resync)
 
-    async def _tell_agent(self, _: str) -> None:
-        await self._agent.docker_seen(self._named.all(), is_answering=self._is_answering)
+    async def _report_to_agent(self, _: str) -> None:
+        await self._agent.docker_seen(self._static_addresses.all(), is_answering=self._is_docker_up)
 
-    async def _read_named(self, container: str) -> None:
-        if await self._named.read(container):
-            self.begin(self._tell_agent)
+    async def _refresh_static_addresses(self, container: str) -> None:
+        if await self._static_addresses.read(container):
+            self.begin(self._report_to_agent)
 
-    async def _look_again(self, _: str) -> None:
+    async def _resync(self, _: str) -> None:
         await self.look()
 
     async def _started(self, container: str) -> None:
@@ -104,15 +104,15 @@ class Watch(EventWatcher):
             await self._attacher.ensure(container)
         except AttachError as error:
             if not has_shim(await self._docker.container(container)):
-                # Its program runs already.
-                self.begin(self._attach_patiently, container)
+                # Without the shim, its application is already running, so it is not killed.
+                self.begin(self._attach_with_retries, container)
                 return
             self._note(LogLevel.WARNING, f"killing container {container[:12]}, because it cannot be attached: {error}")
             await self._attacher.tell(container, f"killing this container, because it cannot be attached: {error}")
             await self._attacher.kill(container)
 
-    async def _attach_patiently(self, container: str) -> None:
-        """Attach a container that is not killed if this fails, such as one that ran before the proxy did."""
+    async def _attach_with_retries(self, container: str) -> None:
+        """Attach a container with retries instead of killing it, for example one that predates the proxy."""
         pause_s = RETRY_FIRST_S
         while True:
             try:

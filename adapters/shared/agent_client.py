@@ -1,7 +1,7 @@
-"""Sends requests to the agent of this host through its control socket (`adapters/agent/http/`).
+"""The client for the local agent's HTTP API on its control socket (`adapters/agent/http/`).
 
-Commands use `ask`, which blocks. Daemons use an `Agent`, which does not: the Docker proxy, and the plugin for Docker's
-networks. Each command loads this module, so it imports asyncio and json only in the functions that need them.
+The CLI uses the blocking `ask`. The Docker proxy and the Docker plugin use the asynchronous `Agent`. Every CLI command
+imports this module, so asyncio and json are imported only in the functions that need them.
 """
 
 from __future__ import annotations
@@ -22,86 +22,86 @@ IFNAME = "ethwe"
 """Name of the interface in a container. Docker appends a number to it on its own networks."""
 VERSION, VERSION_IN_REPORT = "/version", "/report?format=%7B%7B.Version%7D%7D"
 WITH_FALLBACK = (VERSION, VERSION_IN_REPORT, "/peers", "/waiting")
-"""Routes whose absence is not explained, because the caller falls back to the report."""
+"""Routes for which a 404 needs no version hint, because the caller falls back to the report."""
 UNKNOWN_ROUTE = ("404: Not Found", "405: Method Not Allowed")
-"""What aiohttp answers by itself."""
+"""The bodies of aiohttp's own responses for an unknown route."""
 AWAY = 503
-AWAY_POLL_S = 0.1
+RETRY_INTERVAL_S = 0.1
 RESTART_WAIT_S = 15.0
 """How long a command waits for an agent that is just starting."""
 FORM = "application/x-www-form-urlencoded"
 
 
 class AgentError(RequestError):
-    """The agent refused a request, or did not answer."""
+    """The agent rejected a request, or did not respond."""
 
 
 class NotRunning(AgentError):
-    """There is no agent to talk to."""
+    """No agent is reachable."""
 
     def __init__(self, message: str) -> None:
         super().__init__(AWAY, message)
 
 
 class PermissionDenied(NotRunning):
-    """There may be an agent, but this user may not talk to it."""
+    """This user may not use the control socket."""
 
 
 class Refused(AgentError):
-    """The agent refused; the text is its own."""
+    """The agent rejected a request; the message is the agent's."""
 
 
 class RouteNotFound(Refused):
-    """The agent does not know that path."""
+    """The agent responded with 404."""
 
 
 class AgentTimeouts(NamedTuple):
     """How long a daemon waits for the agent, in seconds."""
 
     away_s: float
-    """While there is no agent, because it is replaced or started again."""
+    """While the agent is down for a restart or an upgrade."""
     answer_s: float
     address_s: float | None
-    """For an address or an interface, which other hosts may have to agree to; None for no limit."""
+    """For allocations and attachments, which may depend on other hosts; None for no limit."""
 
 
 class Lease(NamedTuple):
-    """An address that is assigned to a holder without an interface."""
+    """An allocated address whose holder has no interface."""
 
     holder: str
-    """The name under which it was assigned."""
+    """The name under which it was allocated."""
     address: str
     """Without prefix length."""
     since_s: float
-    """When it was assigned, on the wall clock."""
+    """When it was allocated, as Unix time."""
 
 
 class SavedAttachment(NamedTuple):
-    """Addresses and names that `weave attach` and `dns-add` gave a container before its last end."""
+    """What `weave attach` and `weave dns-add` configured for a container before it last exited."""
 
     mac: str
-    """Of its interface; empty for one that the agent makes."""
+    """The interface's MAC address; empty if the agent generates it."""
     multicast: bool
-    """Multicast goes by the network."""
+    """Whether the container had a multicast route."""
     addresses: tuple[str, ...]
     """CIDRs; none if there are only names."""
 
 
 def ask(
-    path: Path | str, method: str, what: str, form: Sequence[tuple[str, str]] = (), *, timeout_s: float | None = None
+    path: Path | str, method: str, route: str, form: Sequence[tuple[str, str]] = (), *, timeout_s: float | None = None
 ) -> str:
-    """Return the agent's response. Without a timeout, only Control-C ends the wait.
+    """Return the agent's response. Without a timeout, only Ctrl-C ends the wait.
 
-    An agent that is just starting is waited for, unless the timeout is shorter than that wait, or the request is to
-    stop it. Raises: NotRunning, PermissionDenied, Refused, RouteNotFound.
+    This waits for an agent that is starting, unless the timeout is shorter than that wait, or the request is `/stop`.
+    Raises: NotRunning, PermissionDenied, Refused, RouteNotFound.
     """
     try:
-        return _ask_once(path, method, what, form, timeout_s)
+        return _request_once(path, method, route, form, timeout_s)
     except NotRunning as error:
-        # A request that changes something is repeated only if it cannot have arrived.
+        # A mutating request is retried only if it cannot have been received.
         repeatable = (FileNotFoundError, ConnectionRefusedError, *([ConnectionError] if method == "GET" else []))
-        is_patient = what != "/stop" and (timeout_s is None or timeout_s >= RESTART_WAIT_S)
-        if not is_patient or not isinstance(error.__cause__, repeatable):
+        may_wait = route != "/stop" and (timeout_s is None or timeout_s >= RESTART_WAIT_S)
+        if not may_wait or not isinstance(error.__cause__, repeatable):
             raise
         from pathlib import Path
 
@@ -109,7 +109,7 @@ def ask(
 
         if not wait_for_start(Path(path), RESTART_WAIT_S):
             raise
-    return _ask_once(path, method, what, form, timeout_s)
+    return _request_once(path, method, route, form, timeout_s)
 
 
 def fetch_version(path: Path | str, *, timeout_s: float | None = None) -> str:
@@ -120,50 +120,50 @@ def fetch_version(path: Path | str, *, timeout_s: float | None = None) -> str:
         return ask(path, "GET", VERSION_IN_REPORT, timeout_s=timeout_s)
 
 
-def _ask_once(
-    path: Path | str, method: str, what: str, form: Sequence[tuple[str, str]], timeout_s: float | None
+def _request_once(
+    path: Path | str, method: str, route: str, form: Sequence[tuple[str, str]], timeout_s: float | None
 ) -> str:
     try:
-        return _text_of(exchange(f"unix://{path}", method, what, *_body_of(form), timeout_s=timeout_s))
+        return _text_of(exchange(f"unix://{path}", method, route, *_body_of(form), timeout_s=timeout_s))
     except Refused as error:
-        why = _why_too_old(path) if str(error) in UNKNOWN_ROUTE and what not in WITH_FALLBACK else ""
+        why = _version_hint(path) if str(error) in UNKNOWN_ROUTE and route not in WITH_FALLBACK else ""
         if why:
             raise RouteNotFound(NOT_FOUND, why) from error
         raise
     except PermissionError as error:
         raise PermissionDenied(f"weave must be run as 'root': {path} is for root only") from error
     except OSError as error:
-        if not os.path.exists(path) or isinstance(error, ConnectionRefusedError) or _has_ended(path, error):
+        if not os.path.exists(path) or isinstance(error, ConnectionRefusedError) or _has_exited(path, error):
             raise NotRunning("weave is not running. Have you launched it?") from error
         raise NotRunning(f"cannot reach the weave agent at {path}: {error}") from error
 
 
 class Agent:
-    """The agent of this host, as daemons ask it. While it is away, requests wait for the next one.
+    """An asynchronous client for the local agent. While the agent is down, requests are retried.
 
-    A request may be sent twice, which does no harm: the answer to the first would have been the same. Each method
-    raises `AgentError`. A cancelled request closes its connection, and the agent then cancels it, too.
+    All requests are idempotent, so a retry is harmless. Each method raises `AgentError`. Cancelling a request closes
+    its connection, which cancels it in the agent too.
     """
 
-    def __init__(self, path: str, patience: AgentTimeouts) -> None:
+    def __init__(self, path: str, timeouts: AgentTimeouts) -> None:
         """`path` is the control socket of the agent."""
         self._address = f"unix://{path}"
-        self._patience = patience
+        self._timeouts = timeouts
 
     # Addresses.
 
     async def allocate(self, holder: str, subnet: str = "") -> tuple[str, ...]:
         """Return the holder's addresses in a subnet, or in the default ones if that is empty, as CIDRs."""
         path = f"/ip/{quoted(holder)}/{subnet}" if subnet else f"/ip/{quoted(holder)}"
-        return tuple((await self._ask("POST", path, needs_address=True)).split())
+        return tuple((await self._request("POST", path, needs_address=True)).split())
 
     async def claim(self, holder: str, cidr: str) -> None:
-        """Assign a given address."""
-        await self._ask("PUT", f"/ip/{holder}/{cidr}", needs_address=True)
+        """Allocate a specific address."""
+        await self._request("PUT", f"/ip/{holder}/{cidr}", needs_address=True)
 
     async def free(self, holder: str, address: str = "") -> None:
-        """Free an address of a holder, or all that it has."""
-        await self._ask("DELETE", f"/ip/{holder}/{address}" if address else f"/ip/{holder}")
+        """Release one address of a holder, or all of them."""
+        await self._request("DELETE", f"/ip/{holder}/{address}" if address else f"/ip/{holder}")
 
     async def leases(self) -> tuple[Lease, ...]:
         """Return all addresses of holders without an interface."""
@@ -171,20 +171,20 @@ class Agent:
 
         return tuple(
             Lease(str(entry["Ident"]), str(cidr).partition("/")[0], int(entry["SinceMS"]) / 1000)
-            for entry in json.loads(await self._ask("GET", "/ipam/idle"))
+            for entry in json.loads(await self._request("GET", "/ipam/idle"))
             for cidr in entry["CIDRs"]
         )
 
     async def docker_seen(self, named: Iterable[str], *, is_answering: bool) -> None:
-        """Say whether Docker answers, and which bare addresses its containers ask for."""
-        await self._ask("POST", "/ipam/docker", [("answering", _flag(is_answering)), ("named", " ".join(named))])
+        """Report whether Docker is responding, and the static addresses of its containers."""
+        await self._request("POST", "/ipam/docker", [("answering", _flag(is_answering)), ("named", " ".join(named))])
 
     async def alarms(self) -> list[str]:
         """Return the alarms that `weave status` shows."""
         return await self._excerpt("/alarms", "Alarms")
 
     async def why_waiting(self, holder: str) -> tuple[Obstacle, str]:
-        """Return what a holder waits for, and that in words; both are empty if it does not wait."""
+        """Return what blocks a holder's allocation, and a description; both are empty if nothing is pending."""
         from core.ipam.obstacles import obstacle_of
 
         reasons = await self._excerpt("/waiting", "PendingReasons")
@@ -207,96 +207,96 @@ class Agent:
     ) -> str:
         """Connect a container to the network; return its addresses.
 
-        `netns` is empty for an interface that Docker will move into the container. `is_by_hand`: this repeats a
-        `weave attach`. `workload` says what policies have to know, see `adapters.shared.docker.workload`.
+        `netns` is empty for an interface that Docker will move into the container. `is_by_hand` marks the replay of a
+        `weave attach`. `workload` is the identity for network policy (`adapters.shared.docker.workload`).
         """
         form = [("container", container), ("ifname", IFNAME), ("netns", netns), ("mac", mac)]
         form += [("multicast", _flag(multicast)), ("hand", _flag(is_by_hand))]
         form += [*(("address", address) for address in addresses), *(("name", name) for name in names), *workload]
-        return await self._ask("POST", "/attach", form, needs_address=True)
+        return await self._request("POST", "/attach", form, needs_address=True)
 
     async def label(self, containers: Iterable[str], workload: Iterable[tuple[str, str]]) -> None:
-        """Publish what policies have to know of containers, as far as they are on the network."""
+        """Publish the network policy identity of those containers that are attached."""
         try:
-            await self._ask("POST", "/labels", [*(("container", one) for one in containers), *workload])
+            await self._request("POST", "/labels", [*(("container", one) for one in containers), *workload])
         except RouteNotFound:
             # An agent of 0.1.0 has no policies.
             return
 
     async def gone(self, container: str, *, is_removed: bool = False) -> None:
-        """Report that a container has ended. `is_removed`: it never comes back."""
-        await self._ask("POST", "/container-gone", [("container", container), ("removed", _flag(is_removed))])
+        """Report that a container has exited. `is_removed` means that it cannot be restarted."""
+        await self._request("POST", "/container-gone", [("container", container), ("removed", _flag(is_removed))])
 
     async def attached(self) -> dict[str, tuple[str, ...]]:
         """Return the containers on the network, each with its MAC and its CIDRs."""
-        lines = (line.split() for line in (await self._ask("GET", "/ps")).splitlines())
+        lines = (line.split() for line in (await self._request("GET", "/ps")).splitlines())
         return {name: tuple(rest) for name, *rest in lines}
 
     async def holders(self) -> tuple[str, ...]:
-        """Return all on this host that have an interface, an address or a name."""
-        return tuple((await self._ask("GET", "/holders")).splitlines())
+        """Return the identifiers of everything on this host that has an interface, an address or a DNS name."""
+        return tuple((await self._request("GET", "/holders")).splitlines())
 
     async def kept(self, container: str, netns: str) -> SavedAttachment | None:
-        """Return what a container has not got back of what people gave it; None for nothing."""
+        """Return a container's saved manual attachment that is not restored yet; None if there is none."""
         try:
-            words = (await self._ask("GET", f"/kept/{quoted(container)}?netns={quoted(netns)}")).split()
+            fields = (await self._request("GET", f"/kept/{quoted(container)}?netns={quoted(netns)}")).split()
         except RouteNotFound:
-            # An agent of 0.1.0 keeps nothing.
+            # An agent of 0.1.0 saves no attachments.
             return None
-        if not words:
+        if not fields:
             return None
-        mac, multicast, *addresses = words
+        mac, multicast, *addresses = fields
         return SavedAttachment("" if mac == "-" else mac, multicast == "true", tuple(addresses))
 
-    # Names.
+    # DNS.
 
     async def names_back(self, container: str, addresses: Iterable[str]) -> None:
-        """Let a container have the names that people gave it; `addresses` are Docker's own."""
-        await self._ask("POST", f"/kept/{quoted(container)}", [("address", address) for address in addresses])
+        """Restore a container's manually added DNS names; `addresses` are those that Docker has assigned."""
+        await self._request("POST", f"/kept/{quoted(container)}", [("address", address) for address in addresses])
 
     async def name(self, container: str, names: Iterable[str]) -> None:
-        """Have a container's interfaces answer to these names only, and to those given by hand."""
-        await self._ask("POST", f"/names/{quoted(container)}", [("name", name) for name in names])
+        """Replace a container's automatic DNS names. Manually added names are kept."""
+        await self._request("POST", f"/names/{quoted(container)}", [("name", name) for name in names])
 
     async def name_server(self) -> str:
-        """Return where attached containers reach the name server; empty if there is none."""
+        """Return the DNS server address for attached containers; empty if DNS is disabled."""
         try:
-            return (await self._ask("GET", "/dns-address-attached")).strip()
+            return (await self._request("GET", "/dns-address-attached")).strip()
         except RouteNotFound:
             return ""
 
     async def wait_for_dns(self) -> None:
         """Wait until the DNS server answers queries. The agent limits the wait; an older one does not wait at all."""
         try:
-            await self._ask("GET", "/dns-ready", needs_address=True)
+            await self._request("GET", "/dns-ready", needs_address=True)
         except RouteNotFound:
             return
 
     async def connect(self, peer: str) -> None:
         """Connect to another host."""
-        await self._ask("POST", "/connect", [("peer", peer)])
+        await self._request("POST", "/connect", [("peer", peer)])
 
-    async def _excerpt(self, route: str, field: str) -> list[Any]:  # JSON of any kind
+    async def _excerpt(self, route: str, field: str) -> list[Any]:  # arbitrary JSON
         """Return a list from an excerpt of the report (`agent_queries.py`); an older agent sends the whole report."""
         import json
 
         try:
-            text = await self._ask("GET", route)
+            text = await self._request("GET", route)
         except RouteNotFound:
-            text = await self._ask("GET", "/report")
+            text = await self._request("GET", "/report")
         try:
             return list(json.loads(text)["Weavenet"][field] or ())
         except (ValueError, LookupError, TypeError) as error:
             raise AgentError(0, f"the agent's response to {route} has no {field}") from error
 
-    async def _ask(
+    async def _request(
         self, method: str, path: str, form: Sequence[tuple[str, str]] = (), *, needs_address: bool = False
     ) -> str:
         import asyncio
         import time
 
-        limit_s = self._patience.address_s if needs_address else self._patience.answer_s
-        away_since_s = 0.0
+        limit_s = self._timeouts.address_s if needs_address else self._timeouts.answer_s
+        down_since_s = 0.0
         while True:
             try:
                 return _text_of(await exchange_async(self._address, method, path, *_body_of(form), timeout_s=limit_s))
@@ -304,15 +304,15 @@ class Agent:
                 text = f"the weave agent did not respond within {limit_s:g} s"
                 raise AgentError(AWAY, f"{text}; see 'weave status ipam' for pending requests") from error
             except OSError as error:
-                away_since_s = away_since_s or time.monotonic()
-                if time.monotonic() - away_since_s >= self._patience.away_s:
-                    raise NotRunning(self._why_away()) from error
-            await asyncio.sleep(AWAY_POLL_S)
+                down_since_s = down_since_s or time.monotonic()
+                if time.monotonic() - down_since_s >= self._timeouts.away_s:
+                    raise NotRunning(self._unreachable_message()) from error
+            await asyncio.sleep(RETRY_INTERVAL_S)
 
-    def _why_away(self) -> str:
-        if not self._patience.away_s:
+    def _unreachable_message(self) -> str:
+        if not self._timeouts.away_s:
             return "the weave agent is not running; start it with 'weave launch'"
-        away = f"the weave agent has been unreachable for {self._patience.away_s:g} s"
+        away = f"the weave agent has been unreachable for {self._timeouts.away_s:g} s"
         return f"{away}: see 'weave status', or start it with 'weave launch'"
 
 
@@ -322,9 +322,9 @@ def _body_of(form: Sequence[tuple[str, str]]) -> tuple[bytes, str]:
     return fields.replace("%20", "+").encode("ascii"), FORM if form else ""
 
 
-def _text_of(answer: Answer) -> str:
-    """Return the text of a good answer. Raises: Refused, RouteNotFound."""
-    status, body = answer
+def _text_of(response: Answer) -> str:
+    """Return the text of a successful response. Raises: Refused, RouteNotFound."""
+    status, body = response
     text = body.decode("utf-8", "replace")
     if status < BAD:
         return text
@@ -333,19 +333,23 @@ def _text_of(answer: Answer) -> str:
     raise Refused(status, text.strip())
 
 
-def _why_too_old(path: Path | str) -> str:
-    """Say that the agent is of another version than the one that is installed; empty if that is not known."""
+def _version_hint(path: Path | str) -> str:
+    """Return a hint that the agent's version differs from the installed one; empty if it does not, or is unknown."""
     from core.version import VERSION
 
     try:
-        there = fetch_version(path, timeout_s=5)
+        agent_version = fetch_version(path, timeout_s=5)
     except AgentError:
         return ""
-    return "" if there == VERSION else f"the agent is still {there}: run 'weave upgrade' to replace it with {VERSION}"
+    return (
+        ""
+        if agent_version == VERSION
+        else f"the agent is still {agent_version}: run 'weave upgrade' to replace it with {VERSION}"
+    )
 
 
-def _has_ended(path: Path | str, error: OSError) -> bool:
-    """Say whether the agent has ended while a request waited for it."""
+def _has_exited(path: Path | str, error: OSError) -> bool:
+    """Return whether the agent exited while a request was pending."""
     if isinstance(error, ConnectionResetError):
         try:
             connected(f"unix://{path}").close()

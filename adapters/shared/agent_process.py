@@ -1,7 +1,7 @@
-"""Which agent runs on this host, with which options, and how it is ended: what the agent and the command agree on.
+"""The agent's PID file, saved options, internal flags and shutdown procedure, shared by the agent and the CLI.
 
-The pid file contains the process id and its start time, because another process may have got the same id. An agent that
-was killed leaves its socket and pid file behind; both are recognised as stale and replaced.
+The PID file contains the PID and the process start time, to guard against PID reuse. An agent that was killed leaves
+its socket and PID file behind; both are recognised as stale and replaced.
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ STOP_TIMEOUT_S = 20.0
 """The journal may have to finish a commit on a slow disk."""
 POLL_S = 0.02
 READY_FD, READY_FILE = "--ready-fd", "--ready-file"
-"""Internal options: where the agent says that it works, or why it does not."""
+"""Internal options: where the agent reports readiness or a startup error."""
 EXIT_RUNNING = 3
 """Exit status when another agent runs on this host."""
 ALREADY_RUNNING = "weave is already running; you can stop it with 'weave stop'."
 REPLACES = "--replaces"
-"""Internal option: the pid of the agent that the new one follows."""
+"""Internal option: the PID of the agent that the new one replaces."""
 LOG = "weave.log"
 PID = "weave.pid"
 OPTIONS = "weave.options"
 MARKER = "weave.container"
-"""File that says which of Docker's containers is the agent."""
+"""The file that identifies the agent's Docker container."""
 MARKER_VARIABLE = "WEAVE_CONTAINER"
-"""Its text, for the agent in that container."""
+"""Passes the content of that file to the containerised agent."""
 
 
 class LaunchError(Exception):
-    """The agent did not start; the text is its own."""
+    """The agent failed to start; the message is the agent's."""
 
 
 def running_pid(runtime: Path, name: str = PID) -> int | None:
-    """Return the pid of the agent, or of whoever else has a file there, if it runs; None when there is none."""
+    """Return the PID in a PID file, by default the agent's, if that process is running; otherwise None."""
     try:
         pid, started = (runtime / name).read_text().split()
     except (OSError, ValueError):
@@ -45,14 +45,14 @@ def running_pid(runtime: Path, name: str = PID) -> int | None:
 
 
 def write_pid(runtime: Path, name: str = PID, pid: int | None = None) -> None:
-    """Write pid and start time of a process to a pid file; by default those of this process to the agent's."""
+    """Write a process's PID and start time to a PID file; by default this process's, to the agent's file."""
     number = os.getpid() if pid is None else pid
     (runtime / name).write_text(f"{number} {_start_time(number)}\n")
 
 
-def write_options(runtime: Path, words: Sequence[str]) -> None:
-    """Remember the options of this run, for `weave reset`."""
-    (runtime / OPTIONS).write_text("\0".join(words))
+def write_options(runtime: Path, args: Sequence[str]) -> None:
+    """Save the options of this run, for later commands."""
+    (runtime / OPTIONS).write_text("\0".join(args))
 
 
 def last_options(runtime: Path) -> list[str]:
@@ -65,19 +65,19 @@ def last_options(runtime: Path) -> list[str]:
 
 
 def remove_pid(runtime: Path) -> None:
-    """Say that there is no agent any more."""
+    """Remove the agent's PID file."""
     (runtime / PID).unlink(missing_ok=True)
 
 
 def end(pid: int, *, is_replaced: bool = False) -> None:
-    """End an agent that was asked to stop: wait, then SIGTERM, then SIGKILL.
+    """Wait for an agent that was asked to stop, escalating to SIGTERM and then SIGKILL.
 
-    One that is only replaced was not asked. SIGTERM tells it to leave to the next one what outlives an agent.
+    An agent that is being replaced gets SIGTERM at once, which makes it leave its helper processes running.
     """
-    for number in (signal.SIGTERM, signal.SIGKILL) if is_replaced else (None, signal.SIGTERM, signal.SIGKILL):
+    for signal_number in (signal.SIGTERM, signal.SIGKILL) if is_replaced else (None, signal.SIGTERM, signal.SIGKILL):
         try:
-            if number is not None:
-                os.kill(pid, number)
+            if signal_number is not None:
+                os.kill(pid, signal_number)
         except ProcessLookupError:
             return
         deadline = time.monotonic() + STOP_TIMEOUT_S
@@ -88,13 +88,13 @@ def end(pid: int, *, is_replaced: bool = False) -> None:
 
 
 def is_alive(pid: int) -> bool:
-    """Say whether a process runs."""
+    """Return whether a process is running."""
     started = _start_time(pid)
     return started != "" and _state(pid) != "Z"
 
 
 def _start_time(pid: int) -> str:
-    """Return when a process started, in the kernel's own units; empty when there is none."""
+    """Return a process's start time in clock ticks; empty if it does not exist."""
     fields = _stat(pid)
     return fields[19] if len(fields) > 19 else ""
 
@@ -109,5 +109,5 @@ def _stat(pid: int) -> list[str]:
         text = Path(f"/proc/{pid}/stat").read_text()
     except OSError:
         return []
-    # The name, in parentheses, may itself hold blanks and parentheses.
+    # The command name, in parentheses, may itself contain spaces and parentheses.
     return text.rpartition(")")[2].split()

@@ -90,20 +90,20 @@ class Waiting(TypedDict):
     Attachments: list[Attachment]
 
 
-def fetch_peers(control: Path | str, *, timeout_s: float | None = None) -> Peers:
+def fetch_peers(socket_path: Path | str, *, timeout_s: float | None = None) -> Peers:
     """Return this host's connections and the peers that it knows. Raises: AgentError."""
-    peers: Peers = _excerpt(control, "/peers", timeout_s)
+    peers: Peers = _excerpt(socket_path, "/peers", timeout_s)
     return peers
 
 
-def fetch_waiting(control: Path | str) -> Waiting:
+def fetch_waiting(socket_path: Path | str) -> Waiting:
     """Return everything that can keep a request waiting. Raises: AgentError."""
-    waiting: Waiting = _excerpt(control, "/waiting", None)["Weavenet"]
+    waiting: Waiting = _excerpt(socket_path, "/waiting", None)["Weavenet"]
     return waiting
 
 
-def _excerpt(control: Path | str, route: str, timeout_s: float | None) -> Any:  # the caller knows the JSON's type
+def _excerpt(socket_path: Path | str, route: str, timeout_s: float | None) -> Any:  # the caller knows the JSON's type
     try:
-        return json.loads(ask(control, "GET", route, timeout_s=timeout_s))
+        return json.loads(ask(socket_path, "GET", route, timeout_s=timeout_s))
     except RouteNotFound:
-        return json.loads(ask(control, "GET", "/report", timeout_s=timeout_s))
+        return json.loads(ask(socket_path, "GET", "/report", timeout_s=timeout_s))

@@ -25,10 +25,10 @@ NOT_READY = 503
 
 def wait_for_start(control: Path, limit_s: float) -> bool:
     """Wait until a starting agent is ready, for at most `limit_s`; return whether it accepts connections."""
-    runtime, began_s = control.parent, monotonic()
+    runtime, started_s = control.parent, monotonic()
     grace_s = BETWEEN_RUNS_S if os.path.exists(runtime / MARKER) else 0.0
-    seen_starting_s = began_s
-    while (status := _readiness(control)) in (None, NOT_READY) and monotonic() - began_s < limit_s:
+    seen_starting_s = started_s
+    while (status := _readiness(control)) in (None, NOT_READY) and monotonic() - started_s < limit_s:
         if status is not None or _is_starting(runtime):
             seen_starting_s = monotonic()
         elif monotonic() - seen_starting_s >= grace_s:

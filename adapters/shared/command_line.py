@@ -1,6 +1,6 @@
-"""How the two programs begin and end that `weave VERB` runs: the command, and the agent's for what needs its code.
+"""Process setup, error handling and terminal output for the CLI, and for the commands that run in the agent's program.
 
-Each command loads this module, so it imports nothing that takes long to load.
+Every command imports this module, so it avoids slow imports.
 """
 
 from __future__ import annotations
@@ -13,29 +13,29 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NoReturn
 
 COMMAND, AGENT = "adapters.command.cli", "adapters.agent"
-"""The modules that are these programs."""
+"""The entry modules of the two programs."""
 EXIT_INTERRUPTED = 130
 
 
 class Failure(Exception):
-    """The message that the user gets before the command ends with status 1."""
+    """An error that is printed before the command exits with status 1."""
 
 
 def run_program(action: Callable[[], int]) -> int:
-    """Run a program that prints for people and scripts; return the exit status.
+    """Run a command's main function; return the exit status.
 
-    Lines end in LF, also on a terminal. A reader that has ended and a full disk are no bugs.
+    Output is UTF-8 with LF line endings. A broken pipe or a full disk causes no traceback.
     """
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            # Scripts read the same bytes whatever the language of their environment.
+            # Scripts get the same bytes in every locale.
             stream.reconfigure(encoding="utf-8", errors="backslashreplace", newline="\n")
     try:
         status = action()
         if sys.stdout is not None:
             sys.stdout.flush()
     except BrokenPipeError:
-        # The program that read our output has ended, as `head` does.
+        # The reader has exited, as `head` does.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         return 0
     except KeyboardInterrupt:
@@ -43,38 +43,38 @@ def run_program(action: Callable[[], int]) -> int:
     except OSError as error:
         if error.errno != errno.ENOSPC:
             raise
-        # Python would try to write the rest of the buffer once more at its end.
+        # Otherwise Python would try to flush the buffer again at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         print(f"weave: {error.filename or 'standard output'}: no space left", file=sys.stderr)
         return 1
     return status
 
 
-def exec_program(module: str, words: Sequence[str], env: Mapping[str, str] | None = None) -> NoReturn:
-    """Go on as another program, with the same process id."""
+def exec_program(module: str, args: Sequence[str], env: Mapping[str, str] | None = None) -> NoReturn:
+    """Replace this process with another of our programs, keeping the PID."""
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.flush()
-    os.execve(sys.executable, (sys.executable, "-P", "-m", module, *words), os.environ if env is None else env)
+    os.execve(sys.executable, (sys.executable, "-P", "-m", module, *args), os.environ if env is None else env)
 
 
 def sanitize_for_terminal(text: str) -> str:
-    """Return a text as a terminal may have it: `?` for signs that would do something there; tabs and line ends stay.
+    """Replace control characters with `?`, except tabs and newlines.
 
-    Names may come from anybody who is on the network.
+    Names are untrusted, because any host on the network can set them.
     """
     if text.replace("\n", "").replace("\t", "").isprintable():
         return text
-    return "".join(sign if sign in "\n\t" or sign.isprintable() else "?" for sign in text)
+    return "".join(char if char in "\n\t" or char.isprintable() else "?" for char in text)
 
 
 def is_terminal() -> bool:
-    """Say whether a person reads the output. Scripts get no messages that they do not know."""
+    """Return whether the output goes to a terminal. Scripts must not get messages that they do not expect."""
     return all(stream is not None and stream.isatty() for stream in (sys.stdout, sys.stderr))
 
 
 def sudo() -> str:
-    """Return what this user types before a command that needs root."""
+    """Return the prefix that this user needs for commands that require root."""
     return "sudo " if os.environ.get("SUDO_USER") else ""
 
 
@@ -101,5 +101,5 @@ def ensure_root() -> None:
 
 
 def protect_files() -> None:
-    """Let nobody else change the files that this process makes, whatever its umask: root acts on what they say."""
+    """Make new files writable only by their owner, whatever the umask, because root trusts their content."""
     os.umask(os.umask(0o022) | 0o022)

@@ -13,4 +13,4 @@ ENDPOINT = "endpoint-"
 
 def with_short_ids(text: str) -> str:
     """Replace every full container ID in a text with its short ID."""
-    return DOCKER_ID.sub(lambda found: found[0][:SHORT_ID_SIZE], text)
+    return DOCKER_ID.sub(lambda match: match[0][:SHORT_ID_SIZE], text)

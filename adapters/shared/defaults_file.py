@@ -48,7 +48,7 @@ class Defaults:
 
     @property
     def arguments(self) -> list[str]:
-        """The words that `$WEAVE_ARGS` expands to."""
+        """The arguments that `$WEAVE_ARGS` expands to."""
         value = self.variables.get(ARGUMENTS, "")
         try:
             return shlex.split(value)
@@ -59,7 +59,7 @@ class Defaults:
     def has_password(self) -> bool:
         """Whether the agent gets a password from the file."""
         variables = self.variables
-        options = (re.match("--?(password|join)(=|$)", word) or FORM.fullmatch(word) for word in self.arguments)
+        options = (re.match("--?(password|join)(=|$)", arg) or FORM.fullmatch(arg) for arg in self.arguments)
         return any(variables.get(name) for name in SECRETS) or any(options)
 
     def problems(self) -> list[str]:
@@ -72,22 +72,22 @@ class Defaults:
                 problems.append(f"{FILE}, line {number}: systemd ignores this {name} {self._why_skipped(line, name)}")
         if not self.variables.get(JOIN, "unset").strip():
             problems.append(f"{FILE}: {JOIN} is empty; set it to the token, or remove the line")
-        words = self.arguments
-        pairs = zip(("", *words), words, strict=False)
-        if any(_is_damaged_token(word) for before, word in pairs if "-password" not in f"{before} {word}"):
+        args = self.arguments
+        pairs = zip(("", *args), args, strict=False)
+        if any(_is_damaged_token(arg) for before, arg in pairs if "-password" not in f"{before} {arg}"):
             problems.append(f"{FILE}: the token in {ARGUMENTS} is incomplete or has other characters around it")
         return problems
 
-    def without_comment(self, words: Sequence[str], value_options: Collection[str]) -> list[str]:
+    def without_comment(self, args: Sequence[str], value_options: Collection[str]) -> list[str]:
         """Return the words of `$WEAVE_ARGS` without a trailing comment, which systemd treats as part of the value."""
         quoted = _COMMENT_AFTER_QUOTE.search(self.text)
-        for index, word in enumerate(words):
+        for index, arg in enumerate(args):
             # systemd joins a comment to the last word before a closing quote.
-            if quoted and quoted[2] and word.startswith(f"{quoted[2]}#"):
-                return [*words[:index], quoted[2]]
-            if word.startswith("#") and not (index and f"--{words[index - 1].lstrip('-')}" in value_options):
-                return list(words[:index])
-        return list(words)
+            if quoted and quoted[2] and arg.startswith(f"{quoted[2]}#"):
+                return [*args[:index], quoted[2]]
+            if arg.startswith("#") and not (index and f"--{args[index - 1].lstrip('-')}" in value_options):
+                return list(args[:index])
+        return list(args)
 
     def _assignments(self) -> Iterator[tuple[int, str, str]]:
         """Yield the line number, name and value of each assignment that systemd accepts."""
@@ -129,5 +129,5 @@ def _unquoted(text: str) -> str:
     return inside if text[0] == "'" else re.sub(r'\\(?:\n|(["\\`$]))', r"\1", inside)
 
 
-def _is_damaged_token(word: str) -> bool:
-    return resembles_token(word) and not FORM.fullmatch(re.sub("^--?join=", "", word))
+def _is_damaged_token(arg: str) -> bool:
+    return resembles_token(arg) and not FORM.fullmatch(re.sub("^--?join=", "", arg))

@@ -35,26 +35,26 @@ def exchange(
     method: str,
     path: str,
     body: bytes | IO[bytes] = b"",
-    kind: str = "",
+    content_type: str = "",
     *,
     timeout_s: float | None = None,
     context: ssl.SSLContext | None = None,
 ) -> Answer:
-    """Send a request and return the response; `kind` is the media type of the body, which may be a file.
+    """Send a request and return the response; `content_type` is the media type of the body, which may be a file.
 
     Without a timeout, this waits indefinitely, until Ctrl-C. Raises: OSError.
     """
     size = len(body) if isinstance(body, bytes) else os.fstat(body.fileno()).st_size
     with connected(address, timeout_s, context) as connection:
-        head = head_of(method, path, size, kind)
+        head = head_of(method, path, size, content_type)
         if isinstance(body, bytes):
             connection.sendall(head + body)
         else:
             connection.sendall(head)
             connection.sendfile(body)
         raw = bytearray()
-        while len(raw) <= http_message.ANSWER_SIZE_MAX and (piece := connection.recv(PIECE_SIZE)):
-            raw += piece
+        while len(raw) <= http_message.ANSWER_SIZE_MAX and (chunk := connection.recv(PIECE_SIZE)):
+            raw += chunk
         return parse_response(bytes(raw), method)
 
 
@@ -63,7 +63,7 @@ async def exchange_async(
     method: str,
     path: str,
     body: bytes = b"",
-    kind: str = "",
+    content_type: str = "",
     *,
     timeout_s: float | None = None,
     context: ssl.SSLContext | None = None,
@@ -72,10 +72,10 @@ async def exchange_async(
     import asyncio
 
     async with asyncio.timeout(timeout_s):
-        reader, writer = await _opened(address, context)
+        reader, writer = await _open(address, context)
         try:
-            writer.write(head_of(method, path, len(body), kind) + body)
-            return parse_response(await _rest(reader), method)
+            writer.write(head_of(method, path, len(body), content_type) + body)
+            return parse_response(await _read_to_end(reader), method)
         finally:
             writer.transport.abort()
 
@@ -84,12 +84,12 @@ async def lines(address: str, path: str, *, context: ssl.SSLContext | None = Non
     """Yield the lines of a streaming response. Raises: OSError; RequestError with the body of an error response."""
     import asyncio
 
-    reader, writer = await _opened(address, context)
+    reader, writer = await _open(address, context)
     try:
         writer.write(head_of("GET", path, 0, ""))
         status = read_response(await reader.readuntil(b"\r\n\r\n"), "GET").status
         if status >= BAD:
-            raise RequestError(status, (await _rest(reader)).decode("utf-8", "replace"))
+            raise RequestError(status, (await _read_to_end(reader)).decode("utf-8", "replace"))
         while line := await reader.readline():
             yield line
     except asyncio.IncompleteReadError as error:
@@ -126,7 +126,7 @@ def connected(address: str, timeout_s: float | None = None, context: ssl.SSLCont
     return connection
 
 
-async def _opened(address: str, context: ssl.SSLContext | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+async def _open(address: str, context: ssl.SSLContext | None) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     import asyncio
 
     if address.startswith("unix://"):
@@ -135,8 +135,8 @@ async def _opened(address: str, context: ssl.SSLContext | None) -> tuple[asyncio
     return await asyncio.open_connection(host, port, limit=LINE_SIZE_MAX, ssl=context)
 
 
-async def _rest(reader: asyncio.StreamReader) -> bytes:
+async def _read_to_end(reader: asyncio.StreamReader) -> bytes:
     raw = bytearray()
-    while len(raw) <= http_message.ANSWER_SIZE_MAX and (piece := await reader.read(PIECE_SIZE)):
-        raw += piece
+    while len(raw) <= http_message.ANSWER_SIZE_MAX and (chunk := await reader.read(PIECE_SIZE)):
+        raw += chunk
     return bytes(raw)

@@ -184,20 +184,20 @@ def head_end(data: bytes | bytearray) -> int:
 def read_request(raw: bytes) -> Request:
     """Parse the head of a request. Raises: HeadError."""
     head = _head(raw)
-    found = REQUEST_LINE.fullmatch(head.line)
-    if found is None:
+    match = REQUEST_LINE.fullmatch(head.line)
+    if match is None:
         raise HeadError("the request line is malformed")
     length = _length(head)
-    return Request(head, found[1].decode("ascii"), found[2].decode("latin-1"), 0 if length == CLOSE else length)
+    return Request(head, match[1].decode("ascii"), match[2].decode("latin-1"), 0 if length == CLOSE else length)
 
 
 def read_response(raw: bytes, method: str) -> Response:
     """Parse the head of a response to a request with that method. Raises: HeadError."""
     head = _head(raw)
-    found = STATUS_LINE.fullmatch(head.line)
-    if found is None:
+    match = STATUS_LINE.fullmatch(head.line)
+    if match is None:
         raise HeadError("the status line is malformed")
-    status = int(found[2])
+    status = int(match[2])
     length = _length(head)
     if status == 101:
         return Response(head, status, 0, True)

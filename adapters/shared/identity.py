@@ -54,9 +54,9 @@ def derived_peer_name(data: Path, host: Path = Path("/")) -> PeerName:
     if identity:
         return _name_from_octets(hashlib.sha256(f"weavenet-{identity}".encode()).digest()[:NAME_SIZE])
     file = data / NAME_FILE
-    kept = _read(file)
-    if kept:
-        return peer_name(kept)
+    stored = _read(file)
+    if stored:
+        return peer_name(stored)
     name = _name_from_octets(secrets.token_bytes(NAME_SIZE))
     try:
         data.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -101,11 +101,11 @@ def delete_peer_name(data: Path) -> None:
 
 def rename_warning(data: Path, name: str) -> str:
     """Return a warning if a launch changes the peer name of this host; empty if it does not."""
-    earlier = stored_peer_name(data)
-    if earlier in ("", name):
+    previous = stored_peer_name(data)
+    if previous in ("", name):
         return ""
     return (
-        f"the peer name changes from {earlier} to {name}, so this host's containers lose their addresses. If this "
+        f"the peer name changes from {previous} to {name}, so this host's containers lose their addresses. If this "
         "machine is a clone, that is expected; otherwise 'weave status ipam' shows what the old name still owns"
     )
 

@@ -23,32 +23,32 @@ SAVED_VARIABLES = (
 """The variables that a launch reads, in addition to those that start with `WEAVE_`."""
 
 
-def settings_of(words: Sequence[str], env: Mapping[str, str] | None = None) -> Settings:
+def settings_of(args: Sequence[str], env: Mapping[str, str] | None = None) -> Settings:
     """Parse the options of an agent, by default in the environment of this process. Raises: Failure."""
     try:
-        return parse(words, os.environ if env is None else env)
+        return parse(args, os.environ if env is None else env)
     except SettingsError as error:
         raise Failure(f"weave launch: {error}; see 'weave launch --help'") from error
 
 
 def last_settings() -> Settings:
     """Return the settings of the agent that is running or ran last, even before a reboot. Raises: Failure."""
-    words, data = last_options(runtime_directory(os.environ)), data_directory(os.environ)
+    args, data = last_options(runtime_directory(os.environ)), data_directory(os.environ)
     launch = saved_config.load(data).launch if saved_config.exists(data) else None
     variables = launch.variables if launch is not None else {}
     env = {name: value for name, value in variables.items() if name.startswith("WEAVE_")} | dict(os.environ)
-    words = words or (launch.words if launch is not None else [])
+    args = args or (launch.words if launch is not None else [])
     # The last value of an option counts, and a relative path would depend on the working directory of the launch.
-    end = words.index("--") if "--" in words else len(words)
-    return settings_of([*words[:end], f"--data-dir={data}", *words[end:]], env)
+    end = args.index("--") if "--" in args else len(args)
+    return settings_of([*args[:end], f"--data-dir={data}", *args[end:]], env)
 
 
 def data_directory(env: Mapping[str, str]) -> Path:
     """Return the data directory of the last launch."""
     default = Path(env.get("WEAVE_DATA_DIR") or DATA_DIRECTORY)
-    pointed = default if env.get("WEAVE_RUNTIME_DIR") else saved_config.pointed_to(default)
-    if pointed != default:
-        return pointed
+    recorded = default if env.get("WEAVE_RUNTIME_DIR") else saved_config.pointed_to(default)
+    if recorded != default:
+        return recorded
     return Path(option_value(last_options(runtime_directory(env)), "data-dir") or default)
 
 
@@ -58,27 +58,27 @@ def record_data_directory(data: Path | None, env: Mapping[str, str]) -> None:
         saved_config.point_to(Path(DATA_DIRECTORY), data)
 
 
-def option_value(words: Sequence[str], name: str) -> str | None:
+def option_value(args: Sequence[str], name: str) -> str | None:
     """Return the last value of an option, whose name has no dashes; None if it is not set."""
     value = None
-    for word, following in pairwise((*words, "")):
-        option, equals, attached = word.partition("=")
+    for arg, following in pairwise((*args, "")):
+        option, equals, attached = arg.partition("=")
         if option in (f"-{name}", f"--{name}"):
             value = attached if equals else following
     return value
 
 
-def is_resume(word: str) -> bool:
-    """Return whether a word is the option `--resume`, in any of its spellings."""
-    return re.fullmatch("--?resume(=.*)?", word) is not None
+def is_resume(arg: str) -> bool:
+    """Return whether an argument is the option `--resume`, in any of its spellings."""
+    return re.fullmatch("--?resume(=.*)?", arg) is not None
 
 
-def describe(settings: Settings, words: Sequence[str], env: Mapping[str, str]) -> Launch:
-    """Return what is saved of a launch whose words and environment resulted in `settings`."""
+def describe(settings: Settings, args: Sequence[str], env: Mapping[str, str]) -> Launch:
+    """Return the record to save for a launch whose arguments and environment resulted in `settings`."""
     detected = ["--proxy=true"] if settings.proxy is not None else []
-    detected += [word for feature in settings.features for word in feature.boot_args()]
+    detected += [arg for feature in settings.features for arg in feature.boot_args()]
     return Launch(
-        words=[word for word in words if not is_resume(word)],
+        words=[arg for arg in args if not is_resume(arg)],
         found=detected,
         variables={name: value for name, value in env.items() if is_saved_variable(name)},
         folder=os.getcwd(),

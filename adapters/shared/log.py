@@ -118,7 +118,7 @@ class Log:
     def _print(self, level: LogLevel, text: str) -> None:
         if not text.isprintable():
             # Names come from other hosts; an embedded newline could forge a log line.
-            text = "".join(sign if sign.isprintable() else ascii(sign)[1:-1] for sign in text)
+            text = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text)
         with contextlib.suppress(OSError):
             # The disk is full or the pipe is broken. That must not stop the agent, and cannot be reported.
             print(f"{level}: {datetime.now(UTC):%Y/%m/%d %H:%M:%S.%f} {text}", file=self._out, flush=True)

@@ -1,11 +1,10 @@
-"""Passes the password of the network to the agent, without leaving it where others can read it.
+"""Passes the network's password to the agent without exposing it to other users, and derives the key from it.
 
-All users can read the command line of a process, and its owner can read the environment. So a process that finds the
-password in one of them restarts itself at once (`begin_anew`), with the same process id and the password in a pipe.
-`weave launch` passes the password on to the agent in the same way.
+Every user can read a process's command line, and its owner can read its environment. A process that finds the password
+in either one therefore re-executes itself at once (`begin_anew`), with the password in a pipe. `weave launch` passes
+the password to the agent in the same way.
 
-The agent keeps only the key that is derived from the password. It writes no core file, and other users can neither
-attach a debugger nor read its memory through `/proc`. Root always can.
+The agent keeps only the derived key. It writes no core dumps, and only root can trace it or read its memory.
 """
 
 from __future__ import annotations
@@ -25,9 +24,9 @@ OPTION = "--password"
 OLD_VARIABLE = "WEAVE_OLD_PASSWORD"
 OLD_OPTION = "--old-password"
 NONE = "none"
-"""As one of two passwords, this word stands for no password."""
+"""During a rotation, this word stands for no password."""
 SEPARATOR = "\0"
-"""Stands between two passwords. No option or variable can contain it."""
+"""Separates two passwords. No option or variable can contain it."""
 FD_OPTION = "--password-fd"
 """Internal option: the descriptor of the pipe that contains the password."""
 KEY_FD_OPTION = "--key-fd"
@@ -36,67 +35,66 @@ KEY_FILE_OPTION = "--key-file"
 """Internal option: a file with the derived key, for agents that Docker starts."""
 KEY_SIZE = 32
 NO_KEY = bytes(KEY_SIZE)
-"""Stands for no password beside another key."""
+"""Represents no password during a rotation."""
 SIZE_MAX = 4096
-"""Bytes. A pipe takes as many before anybody reads (PIPE_BUF)."""
+"""Bytes. A pipe accepts this many without a reader (PIPE_BUF)."""
 SALT = b"weavenet control"
 """16 bytes. It is the same everywhere, because all hosts must derive the same key before they have communicated."""
 NEWLINE_MARKER = b"\n"
-"""Follows the key of a password that ends with a line end, so that the agent can name this cause of refusals."""
-LINE_ENDS = {"\r\n": "CRLF", "\n": "LF", "\r": "CR, the carriage return of a file from Windows"}
-"""They are part of a password. If they were stripped, hosts of older versions that have them would refuse this one."""
+"""Appended to the key of a password with a trailing newline, so that the agent can report this cause."""
+NEWLINES = {"\r\n": "CRLF", "\n": "LF", "\r": "CR, the carriage return of a file from Windows"}
+"""A trailing newline is part of the password. Stripping it would lock out hosts of older versions that keep it."""
 PR_SET_DUMPABLE = 4
 
 
 class PasswordError(Exception):
-    """The password cannot be used; the text says why, without the password."""
+    """The password cannot be used; the message explains why, without the password."""
 
 
 def warnings_about(password: str) -> list[str]:
-    """Return what is probably a mistake in a result of `split`, one line each."""
+    """Return a warning for each likely mistake in a result of `split`."""
     if password == NONE:
         return [f"the password is the word '{NONE}', which is easy to guess; for no password, unset {VARIABLE}"]
     if resembles_token(password.partition(SEPARATOR)[0]):
         return ["the password looks like a join token, and is used literally; to join with it, pass it to --join"]
-    ends = zip(("password", "old password"), map(_line_end, password.split(SEPARATOR)), strict=False)
+    ends = zip(("password", "old password"), map(_trailing_newline, password.split(SEPARATOR)), strict=False)
     text = "the {} ends with a newline ({}), which is part of it: hosts without the newline will reject this one"
     return [text.format(which, end) for which, end in ends if end]
 
 
 def stretched(password: str) -> bytes:
-    """Return what an agent keeps of a result of `split`: the key of each password, and `NEWLINE_MARKER` if one has
-    that."""
-    each = password.split(SEPARATOR)
-    return b"".join(_key(one) if one else NO_KEY for one in each) + NEWLINE_MARKER * any(map(_line_end, each))
+    """Derive the key of each password in a result of `split`, followed by `NEWLINE_MARKER` if one has a newline."""
+    passwords = password.split(SEPARATOR)
+    keys = b"".join(_key(one) if one else NO_KEY for one in passwords)
+    return keys + NEWLINE_MARKER * any(map(_trailing_newline, passwords))
 
 
-def keys_of(kept: bytes | None) -> tuple[bytes | None, ...]:
+def keys_of(key_material: bytes | None) -> tuple[bytes | None, ...]:
     """Return the keys in a result of `stretched`, the new one first; None for no password."""
-    kept = kept or NO_KEY
-    keys = (kept[end - KEY_SIZE : end] for end in range(KEY_SIZE, len(kept) + 1, KEY_SIZE))
+    key_material = key_material or NO_KEY
+    keys = (key_material[end - KEY_SIZE : end] for end in range(KEY_SIZE, len(key_material) + 1, KEY_SIZE))
     return tuple(None if key == NO_KEY else key for key in keys)
 
 
-def fingerprints(kept: bytes | None) -> list[str]:
+def fingerprints(key_material: bytes | None) -> list[str]:
     """Return a one-way hash of each key in a result of `stretched`, to compare keys without revealing them."""
-    return [hashlib.blake2s(key, person=b"weavekey").hexdigest() if key else "" for key in keys_of(kept)]
+    return [hashlib.blake2s(key, person=b"weavekey").hexdigest() if key else "" for key in keys_of(key_material)]
 
 
-def has_trailing_newline(kept: bytes) -> bool:
-    """Say whether a result of `stretched` is that of a password with a line end."""
-    return len(kept) % KEY_SIZE == len(NEWLINE_MARKER) and kept.endswith(NEWLINE_MARKER)
+def has_trailing_newline(key_material: bytes) -> bool:
+    """Return whether a result of `stretched` comes from a password with a trailing newline."""
+    return len(key_material) % KEY_SIZE == len(NEWLINE_MARKER) and key_material.endswith(NEWLINE_MARKER)
 
 
-def _line_end(password: str) -> str:
-    return next((name for end, name in LINE_ENDS.items() if password.endswith(end)), "")
+def _trailing_newline(password: str) -> str:
+    return next((name for end, name in NEWLINES.items() if password.endswith(end)), "")
 
 
 def _key(password: str) -> bytes:
     """Derive the key (32 bytes) from a password. Takes 0.1 s and 64 MiB; needed once per start.
 
-    The handshake reveals nothing with which guesses could be tested. The slow derivation is a second defence: against
-    somebody who has read the key from an agent's memory, or can compute discrete logarithms one day. Source: Argon2id
-    (RFC 9106).
+    The handshake allows no offline guessing. The slow derivation is a second line of defence, against an attacker who
+    has read the key from an agent's memory or can one day compute discrete logarithms. Source: Argon2id (RFC 9106).
     """
     from nacl.pwhash import argon2id
 
@@ -111,42 +109,42 @@ def _key(password: str) -> bytes:
     )
 
 
-def split(words: Sequence[str], env: Mapping[str, str]) -> tuple[str, list[str]]:
+def split(args: Sequence[str], env: Mapping[str, str]) -> tuple[str, list[str]]:
     """Return the password of a command line or environment, empty for none, and the command line without it.
 
-    An old password follows the new one after `SEPARATOR`; of these two, one may be empty. If an option is missing or
-    empty, the environment counts, as in Weave Net. Raises: PasswordError.
+    An old password follows the new one after `SEPARATOR`; one of the two may be empty. A missing or empty option falls
+    back to the environment, as in Weave Net. Raises: PasswordError.
     """
-    new, rest = _take(OPTION, words)
+    new, rest = _take(OPTION, args)
     old, rest = _take(OLD_OPTION, rest)
     new, old = new or env.get(VARIABLE, ""), old or env.get(OLD_VARIABLE, "")
     if not old:
         return new, rest
     both = ["" if one.strip() == NONE else one for one in (new, old)]
     if not new or not any(both):
-        # A file that could not be read must not open the network.
+        # An unreadable password file must not turn encryption off.
         text = f"{OLD_VARIABLE} or {OLD_OPTION} is set, but there is no new password"
         raise PasswordError(f"{text}: set {VARIABLE} to it, or to '{NONE}' to stop using the old one")
     return SEPARATOR.join(dict.fromkeys(both)), rest
 
 
-def _take(option: str, words: Sequence[str]) -> tuple[str, list[str]]:
-    """Return the last value of an option, which may have one dash only, and the other words. Raises: PasswordError."""
-    found, rest, spellings = "", [], (option, option[1:])
-    remaining = iter(words)
-    for word in remaining:
-        if word == "--":
-            rest += [word, *remaining]
-        elif word in spellings:
+def _take(option: str, args: Sequence[str]) -> tuple[str, list[str]]:
+    """Return the last value of an option, with one or two dashes, and the other arguments. Raises: PasswordError."""
+    last_value, rest, spellings = "", [], (option, option[1:])
+    remaining = iter(args)
+    for arg in remaining:
+        if arg == "--":
+            rest += [arg, *remaining]
+        elif arg in spellings:
             value = next(remaining, None)
             if value is None:
                 raise PasswordError(f"argument {option}: expected one argument")
-            found = value
-        elif word.partition("=")[0] in spellings:
-            found = word.partition("=")[2]
+            last_value = value
+        elif arg.partition("=")[0] in spellings:
+            last_value = arg.partition("=")[2]
         else:
-            rest.append(word)
-    return found, rest
+            rest.append(arg)
+    return last_value, rest
 
 
 def without_passwords(env: Mapping[str, str]) -> dict[str, str]:
@@ -159,10 +157,10 @@ def to_pipe(secret: str | bytes) -> int:
     data = secret if isinstance(secret, bytes) else secret.encode("utf-8", "surrogateescape")
     if len(data) > SIZE_MAX:
         raise PasswordError(f"the password has {len(data)} bytes; the limit is {SIZE_MAX}")
-    reading, writing = os.pipe()
-    os.write(writing, data)
-    os.close(writing)
-    return reading
+    read_fd, write_fd = os.pipe()
+    os.write(write_fd, data)
+    os.close(write_fd)
+    return read_fd
 
 
 def from_pipe(fd: int) -> str:
@@ -189,11 +187,11 @@ def from_key_file(path: str) -> bytes:
     return key
 
 
-def begin_anew(module: str, verb: str, words: Sequence[str], password: str) -> NoReturn:
-    """Go on as a program of ours, with the password in a pipe. Raises: PasswordError."""
+def begin_anew(module: str, verb: str, args: Sequence[str], password: str) -> NoReturn:
+    """Execute one of our programs, passing it the password in a pipe. Raises: PasswordError."""
     fd = to_pipe(password)
     os.set_inheritable(fd, True)
-    exec_program(module, (verb, FD_OPTION, str(fd), *words), without_passwords(os.environ))
+    exec_program(module, (verb, FD_OPTION, str(fd), *args), without_passwords(os.environ))
 
 
 def protect_process() -> None:

@@ -15,28 +15,28 @@ PATIENCE_S = 2.0
 """The total timeout for all lookups. An unresponsive resolver would take much longer to fail."""
 
 
-def parse_target(target: str, port_unless_given: int = PORT) -> tuple[str, int]:
+def parse_target(target: str, default_port: int = PORT) -> tuple[str, int]:
     """Split `host[:port]`, with IPv6 as in `host_port_of`. Raises: ValueError with the same message as Weave Net."""
-    found = host_port_of(target, port_unless_given)
-    return found.host, found.port
+    address = host_port_of(target, default_port)
+    return address.host, address.port
 
 
 def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
     """Start resolving peers in parallel. Return a function that waits and returns the failures, with their reasons."""
-    answers = dict.fromkeys(targets, "the DNS lookup timed out")
+    errors = dict.fromkeys(targets, "the DNS lookup timed out")
 
     def look_up(target: str) -> None:
         try:
             host, port = parse_target(target)
             socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            answers[target] = ""
+            errors[target] = ""
         except UnicodeError:
-            answers[target] = "invalid host name"
+            errors[target] = "invalid host name"
         except (OSError, ValueError) as error:
-            answers[target] = getattr(error, "strerror", None) or str(error)
+            errors[target] = getattr(error, "strerror", None) or str(error)
 
     # Daemon threads, so that a pending lookup does not keep the process from exiting.
-    threads = [threading.Thread(target=look_up, args=(target,), daemon=True) for target in answers]
+    threads = [threading.Thread(target=look_up, args=(target,), daemon=True) for target in errors]
     for thread in threads:
         thread.start()
 
@@ -44,6 +44,6 @@ def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
         end_s = time.monotonic() + PATIENCE_S
         for thread in threads:
             thread.join(max(0.0, end_s - time.monotonic()))
-        return {target: why for target, why in tuple(answers.items()) if why}
+        return {target: why for target, why in tuple(errors.items()) if why}
 
     return failures

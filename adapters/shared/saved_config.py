@@ -353,11 +353,11 @@ def _unit_files(*directories: Path) -> list[Path]:
 
 @contextmanager
 def _rollback(files: Sequence[Path]) -> Iterator[None]:
-    before = {file: _read_bytes(file) for file in reversed(files)}
+    previous = {file: _read_bytes(file) for file in reversed(files)}
     try:
         yield
     except BaseException:
-        _replace_files(before)
+        _replace_files(previous)
         raise
 
 

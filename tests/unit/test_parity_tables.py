@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from adapters.command import cli
-from adapters.command.attach import _read
+from adapters.command.attach import _parse_args
 from adapters.command.help import usage_of
 from adapters.shared.options.go_flags import REFUSED_FLAGS, REFUSED_VALUES
 from adapters.shared.options.settings import parse
@@ -43,7 +43,7 @@ def test_options_of_commands_are_taken_where_the_table_says_so() -> None:
     listed = [name.split() for names, _ in rows("Options of commands") for name in names]
     flags = [words[1] for words in listed if words[0] == "attach"]
     for flag in flags:
-        _read([flag, *(["a:10.0.0.1"] if flag == "--add-host" else []), "container"])
+        _parse_args([flag, *(["a:10.0.0.1"] if flag == "--add-host" else []), "container"])
     for verb, option in (words for words in listed if words[1].startswith("-")):
         assert f"[{option}" in usage_of(verb), (verb, option)
 

@@ -33,13 +33,13 @@ EXIT_NOT_FOUND = 127
 def main(argv: Sequence[str]) -> int:
     """Run `weave lab` with these arguments; return the exit status."""
     try:
-        asked = _parser().parse_args(argv)
+        parsed = _parser().parse_args(argv)
         # Commands run inside a lab default to that lab, but `up` uses another name only with an explicit `--lab`.
-        asked.lab = asked.name or os.environ.get("WEAVE_LAB")
+        parsed.lab = parsed.name or os.environ.get("WEAVE_LAB")
     except SystemExit as end:
         return EXIT_ERROR if end.code else 0
     try:
-        return _VERBS[asked.verb](asked)
+        return _VERBS[parsed.verb](parsed)
     except LabError as error:
         print(f"weave lab: {error}", file=sys.stderr)
         return EXIT_ERROR
@@ -48,65 +48,65 @@ def main(argv: Sequence[str]) -> int:
         return EXIT_ERROR
 
 
-def _up(asked: argparse.Namespace) -> int:
-    file, text = load(Path(asked.file))
-    Lab(called(file, asked.name) if asked.name else file, text=text).up()
+def _up(parsed: argparse.Namespace) -> int:
+    file, text = load(Path(parsed.file))
+    Lab(called(file, parsed.name) if parsed.name else file, text=text).up()
     return 0
 
 
-def _down(asked: argparse.Namespace) -> int:
-    word = asked.which
-    if word is None:
-        word = _only_lab(asked.lab)
-    elif word.endswith(".toml") or "/" in word:
-        word = asked.name or load(Path(word))[0].name
-    remove(word)
+def _down(parsed: argparse.Namespace) -> int:
+    arg = parsed.which
+    if arg is None:
+        arg = _only_lab(parsed.lab)
+    elif arg.endswith(".toml") or "/" in arg:
+        arg = parsed.name or load(Path(arg))[0].name
+    remove(arg)
     return 0
 
 
-def _exec(asked: argparse.Namespace) -> int:
+def _exec(parsed: argparse.Namespace) -> int:
     require_root()
-    namespace = find_host(_only_lab(asked.lab), asked.host)
-    asked_for = asked.command[1:] if asked.command[:1] == ["--"] else asked.command
-    words = command(namespace, tuple(asked_for) or (os.environ.get("SHELL", "/bin/sh"),))
+    namespace = find_host(_only_lab(parsed.lab), parsed.host)
+    requested = parsed.command[1:] if parsed.command[:1] == ["--"] else parsed.command
+    args = command(namespace, tuple(requested) or (os.environ.get("SHELL", "/bin/sh"),))
     try:
-        os.execvpe(words[0], words, environment(namespace))
+        os.execvpe(args[0], args, environment(namespace))
     except FileNotFoundError:
         print("weave lab: nsenter is not installed; on Debian: apt-get install util-linux", file=sys.stderr)
         return EXIT_NOT_FOUND
 
 
-def _launch(asked: argparse.Namespace) -> int:
+def _launch(parsed: argparse.Namespace) -> int:
     require_root()
-    name = _only_lab(asked.lab)
-    find_host(name, asked.host)
+    name = _only_lab(parsed.lab)
+    find_host(name, parsed.host)
     try:
         file, _ = load(kernel.directory(name) / COPY_NAME)
     except LabError as error:
         raise LabError(f"{error}; run 'weave lab down {name}', then up again") from error
-    Lab(called(file, name)).launch(asked.host)
+    Lab(called(file, name)).launch(parsed.host)
     return 0
 
 
-def _cut(asked: argparse.Namespace) -> int:
-    set_link(_only_lab(asked.lab), asked.a, asked.b, up=False)
-    print(f"link {asked.a} – {asked.b} is cut")
+def _cut(parsed: argparse.Namespace) -> int:
+    set_link(_only_lab(parsed.lab), parsed.a, parsed.b, up=False)
+    print(f"link {parsed.a} – {parsed.b} is cut")
     return 0
 
 
-def _heal(asked: argparse.Namespace) -> int:
-    set_link(_only_lab(asked.lab), asked.a, asked.b, up=True)
-    print(f"link {asked.a} – {asked.b} is up again")
+def _heal(parsed: argparse.Namespace) -> int:
+    set_link(_only_lab(parsed.lab), parsed.a, parsed.b, up=True)
+    print(f"link {parsed.a} – {parsed.b} is up again")
     return 0
 
 
-def _status(asked: argparse.Namespace) -> int:
+def _status(parsed: argparse.Namespace) -> int:
     require_root()
-    name = asked.lab and _only_lab(asked.lab)
-    found = [namespace for namespace in kernel.namespaces() if not name or namespace.lab == name]
-    if not found:
+    name = parsed.lab and _only_lab(parsed.lab)
+    namespaces = [namespace for namespace in kernel.namespaces() if not name or namespace.lab == name]
+    if not namespaces:
         print("no lab is up; start one with 'weave lab up FILE'")
-    for namespace in found:
+    for namespace in namespaces:
         if namespace.container is None:
             state = "agent running" if kernel.processes([namespace]) else "no process"
             print(f"lab {namespace.lab}  host {namespace.host}  {state}")
@@ -118,7 +118,7 @@ def _status(asked: argparse.Namespace) -> int:
 
 
 def _only_lab(name: str | None) -> str:
-    running = sorted({found.lab for found in kernel.namespaces()})
+    running = sorted({namespace.lab for namespace in kernel.namespaces()})
     if name is not None:
         if name not in running:
             raise LabError(f"no lab {name} is up; running: {', '.join(running) or 'none'}")
@@ -152,9 +152,9 @@ def _parser() -> argparse.ArgumentParser:
     launch = verbs.add_parser("launch", help="restart a host's agent")
     launch.add_argument("host", metavar="HOST")
     for verb, text in (("cut", "disconnect two hosts"), ("heal", "reconnect two hosts")):
-        cable = verbs.add_parser(verb, help=text)
-        cable.add_argument("a", metavar="A")
-        cable.add_argument("b", metavar="B")
+        link_parser = verbs.add_parser(verb, help=text)
+        link_parser.add_argument("a", metavar="A")
+        link_parser.add_argument("b", metavar="B")
     verbs.add_parser("status", help="list hosts, links and containers")
     return parser
 

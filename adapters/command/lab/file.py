@@ -151,11 +151,11 @@ def parse(text: str) -> LabFile:
         document = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
         raise LabError(f"not valid TOML: {error}") from error
-    _only(document, "the file", ("lab", "host", "link", "container"))
+    _check_keys(document, "the file", ("lab", "host", "link", "container"))
     head = document.get("lab", {})
     if not isinstance(head, dict):
         raise LabError("[lab] must be a table")
-    _only(head, "[lab]", ("name", "launch", "names"))
+    _check_keys(head, "[lab]", ("name", "launch", "names"))
     name = _text(head, "[lab]", "name", LAB_PATTERN, LAB_NAME)
     common = _launch(head, "[lab]") or ()
     links = tuple(_link(row, f"[[link]] {n}") for n, row in enumerate(_rows(document, "link", LINKS_MAX), start=1))
@@ -173,9 +173,9 @@ def parse(text: str) -> LabFile:
 def _check(lab: LabFile) -> None:
     if not lab.hosts:
         raise LabError("a lab needs at least one [[host]] with a name")
-    _no_twins([host.name for host in lab.hosts], "host")
-    _no_twins([" – ".join(sorted((link.a, link.b))) for link in lab.links], "link")
-    _no_twins([f"{container.host}.{container.name}" for container in lab.containers], "container")
+    _check_unique([host.name for host in lab.hosts], "host")
+    _check_unique([" – ".join(sorted((link.a, link.b))) for link in lab.links], "link")
+    _check_unique([f"{container.host}.{container.name}" for container in lab.containers], "container")
     for link in lab.links:
         lab.host(link.a)
         lab.host(link.b)
@@ -194,24 +194,24 @@ def _check(lab: LabFile) -> None:
             )
 
 
-def _no_twins(names: list[str], what: str) -> None:
+def _check_unique(names: list[str], what: str) -> None:
     for index, name in enumerate(names):
         if name in names[:index]:
             raise LabError(f"{what} {name} is defined twice; names must be unique")
 
 
 def _host(row: dict[str, object], where: str, common: tuple[str, ...], links: tuple[Link, ...]) -> Host:
-    _only(row, where, ("name", "launch", "peers", "setup"))
+    _check_keys(row, where, ("name", "launch", "peers", "setup"))
     name = _text(row, where, "name", HOST_PATTERN, "1 to 12 letters and digits")
     own = _launch(row, where)
-    peers = _words(row, where, "peers")
+    peers = _strings(row, where, "peers")
     if "peers" not in row:
         peers = tuple(link.b if link.a == name else link.a for link in links if name in (link.a, link.b))
-    return Host(name, None if own is None else common + own, peers, _words(row, where, "setup"))
+    return Host(name, None if own is None else common + own, peers, _strings(row, where, "setup"))
 
 
 def _link(row: dict[str, object], where: str) -> Link:
-    _only(row, where, ("a", "b", "delay", "rate", "loss"))
+    _check_keys(row, where, ("a", "b", "delay", "rate", "loss"))
     return Link(
         a=_text(row, where, "a", HOST_PATTERN, "a host's name"),
         b=_text(row, where, "b", HOST_PATTERN, "a host's name"),
@@ -222,11 +222,11 @@ def _link(row: dict[str, object], where: str) -> Link:
 
 
 def _container(row: dict[str, object], where: str) -> Container:
-    _only(row, where, ("host", "name", "addresses", "attach"))
+    _check_keys(row, where, ("host", "name", "addresses", "attach"))
     return Container(
         host=_text(row, where, "host", HOST_PATTERN, "a host's name"),
         name=_text(row, where, "name", CONTAINER_PATTERN, "letters, digits, hyphens, at most 32"),
-        addresses=_words(row, where, "addresses"),
+        addresses=_strings(row, where, "addresses"),
         attach=_flag(row, where, "attach"),
     )
 
@@ -247,7 +247,7 @@ def _rows(document: dict[str, object], key: str, count_max: int) -> list[dict[st
     return rows
 
 
-def _only(row: dict[str, object], where: str, allowed: tuple[str, ...]) -> None:
+def _check_keys(row: dict[str, object], where: str, allowed: tuple[str, ...]) -> None:
     for key in row:
         if key not in allowed:
             raise LabError(f"{where}: unknown key {key}; valid keys are {', '.join(allowed)}")
@@ -264,9 +264,9 @@ def _quantity(row: dict[str, object], where: str, key: str, pattern: re.Pattern[
     return None if key not in row else _text(row, where, key, pattern, f"a string such as {example}")
 
 
-def _words(row: dict[str, object], where: str, key: str) -> tuple[str, ...]:
+def _strings(row: dict[str, object], where: str, key: str) -> tuple[str, ...]:
     value = row.get(key, [])
-    if not isinstance(value, list) or not all(isinstance(word, str) and word for word in value):
+    if not isinstance(value, list) or not all(isinstance(arg, str) and arg for arg in value):
         raise LabError(f"{where}: {key} is {value!r}; it must be a list of strings")
     return tuple(value)
 
@@ -274,4 +274,4 @@ def _words(row: dict[str, object], where: str, key: str) -> tuple[str, ...]:
 def _launch(row: dict[str, object], where: str) -> tuple[str, ...] | None:
     if row.get("launch") is False:
         return None
-    return _words(row, where, "launch")
+    return _strings(row, where, "launch")

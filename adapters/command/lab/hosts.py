@@ -93,10 +93,10 @@ class Lab:
         remove(self.file.name, self._say)
 
     def _require_fresh(self) -> None:
-        there = [found for found in kernel.namespaces() if found.lab == self.file.name]
-        if not there and not kernel.directory(self.file.name).exists():
+        existing = [namespace for namespace in kernel.namespaces() if namespace.lab == self.file.name]
+        if not existing and not kernel.directory(self.file.name).exists():
             return
-        hosts = [found.host for found in there if found.container is None]
+        hosts = [namespace.host for namespace in existing if namespace.container is None]
         missing = [host.name for host in self.file.hosts if host.name not in hosts]
         state = f"partly up (missing: {', '.join(missing)})" if missing else "already up"
         raise LabError(f"lab {self.file.name} is {state}; run 'weave lab down {self.file.name}' first")
@@ -111,8 +111,8 @@ class Lab:
         for member in members:
             kernel.batch(["link set lo up"], member)
         for host in self.file.hosts:
-            for folder in ("run", "data"):
-                (kernel.directory(self.file.name, host.name) / folder).mkdir(parents=True, mode=0o700)
+            for directory in ("run", "data"):
+                (kernel.directory(self.file.name, host.name) / directory).mkdir(parents=True, mode=0o700)
 
     def _make_links(self) -> None:
         kernel.batch(
@@ -124,18 +124,18 @@ class Lab:
             lines = [line for link in self.file.links for line in self._address_lines(link, host.name)]
             kernel.batch(lines, self.namespace(host.name))
         for link in self.file.links:
-            wishes = [f"{word} {value}" for word in ("delay", "rate", "loss") if (value := getattr(link, word))]
-            self._say(f"  link {link.a} – {link.b} {' '.join(wishes)}".rstrip())
+            impairments = [f"{arg} {value}" for arg in ("delay", "rate", "loss") if (value := getattr(link, arg))]
+            self._say(f"  link {link.a} – {link.b} {' '.join(impairments)}".rstrip())
             ends = ((self.namespace(link.a), f"to-{link.b}"), (self.namespace(link.b), f"to-{link.a}"))
-            for lack in kernel.shape(ends, link):
-                self._say(f"  WARNING: {lack}")
+            for warning in kernel.shape(ends, link):
+                self._say(f"  WARNING: {warning}")
 
     def _set_up_hosts(self) -> None:
         for host in self.file.hosts:
             for line in host.setup:
-                done = self.run(host.name, "sh", "-c", line, timeout_s=SETUP_TIMEOUT_S)
-                if done.returncode:
-                    raise LabError(f"host {host.name}: setup '{line}' failed: {done.stderr.strip()}")
+                result = self.run(host.name, "sh", "-c", line, timeout_s=SETUP_TIMEOUT_S)
+                if result.returncode:
+                    raise LabError(f"host {host.name}: setup '{line}' failed: {result.stderr.strip()}")
 
     def _address_lines(self, link: Link, host: str) -> list[str]:
         if host not in (link.a, link.b):
@@ -156,32 +156,32 @@ class Lab:
     def launch(self, host: str) -> None:
         """Start a host's agent with its configured options, and wait for it. Raises: LabError with the launch
         output."""
-        found = self.file.host(host)
-        if found.launch is None:
+        spec = self.file.host(host)
+        if spec.launch is None:
             raise LabError(f"host {host} has launch = false in its lab file")
-        self._finish_launch(found, self._start(found))
+        self._finish_launch(spec, self._start(spec))
 
     def launch_command(self, host: str) -> tuple[str, ...]:
         """Return the full `weave launch` of a host: name, nickname, options, addresses of its peers."""
-        found = self.file.host(host)
-        peers = tuple(self.address(peer, host) for peer in found.peers)
+        spec = self.file.host(host)
+        peers = tuple(self.address(peer, host) for peer in spec.peers)
         name = peer_name(self.file.name, host)
         # Lab hosts do not use this machine's Docker daemon, unless the file enables it.
         own = ("--proxy=false", "--plugin=false", "--docker-api=", "--name", name, "--nickname", host)
-        return ("weave", "launch", *own, *(found.launch or ()), *peers)
+        return ("weave", "launch", *own, *(spec.launch or ()), *peers)
 
     def attach(self, host: str, container: str, *addresses: str) -> str:
         """Attach a container of the lab; return what `weave attach` printed (addresses). Raises: LabError."""
-        found = self._container(host, container)
-        wanted = addresses or found.addresses
+        spec = self._container(host, container)
+        wanted = addresses or spec.addresses
         path = str(self.namespace(host, container).path)
-        done = self.run(host, "weave", "attach", *wanted, path, timeout_s=ATTACH_TIMEOUT_S)
-        if done.returncode:
-            raise LabError(f"weave attach of {host}.{container} failed: {done.stderr.strip()}")
+        result = self.run(host, "weave", "attach", *wanted, path, timeout_s=ATTACH_TIMEOUT_S)
+        if result.returncode:
+            raise LabError(f"weave attach of {host}.{container} failed: {result.stderr.strip()}")
         if self.file.names:
             self._weave(host, "dns-add", path, "-h", f"{container}.{DOMAIN}")
-        self._say(f"  container {host}.{container} has {done.stdout.strip()}")
-        return done.stdout.strip()
+        self._say(f"  container {host}.{container} has {result.stdout.strip()}")
+        return result.stdout.strip()
 
     def _serve_names(self) -> None:
         """Expose each host, and point its containers at its DNS server."""
@@ -191,11 +191,11 @@ class Lab:
                 resolver = kernel.directory(self.file.name, host.name) / RESOLVER_NAME
                 resolver.write_text(f"nameserver {NAME_SERVER}\nsearch {DOMAIN}\n")
 
-    def _weave(self, host: str, *words: str) -> str:
-        done = self.run(host, "weave", *words, timeout_s=ATTACH_TIMEOUT_S)
-        if done.returncode:
-            raise LabError(f"weave {words[0]} on {host} failed: {done.stderr.strip()}")
-        return done.stdout.strip()
+    def _weave(self, host: str, *args: str) -> str:
+        result = self.run(host, "weave", *args, timeout_s=ATTACH_TIMEOUT_S)
+        if result.returncode:
+            raise LabError(f"weave {args[0]} on {host} failed: {result.stderr.strip()}")
+        return result.stdout.strip()
 
     def add_container(self, host: str, name: str) -> None:
         """Create another container namespace on a host of the running lab. Use `attach` to attach it."""
@@ -266,19 +266,19 @@ class Lab:
         """Return the namespace of a host, or of a container on it."""
         return Namespace(self.file.name, host, container)
 
-    def command(self, place: str, *words: str) -> tuple[str, ...]:
+    def command(self, place: str, *args: str) -> tuple[str, ...]:
         """Return the argument list that runs a command in `HOST` or `HOST.CONTAINER`."""
         host, _, container = place.partition(".")
-        return command(self.namespace(host, container or None), words)
+        return command(self.namespace(host, container or None), args)
 
     def environment(self, place: str) -> dict[str, str]:
         """Return the environment in which `weave` talks to that host's agent."""
         return environment(self.namespace(place.partition(".")[0]))
 
-    def run(self, place: str, *words: str, timeout_s: float | None = None) -> subprocess.CompletedProcess[str]:
+    def run(self, place: str, *args: str, timeout_s: float | None = None) -> subprocess.CompletedProcess[str]:
         """Run a command at a host or container and wait for it; never raises for its exit status."""
         return subprocess.run(
-            self.command(place, *words),
+            self.command(place, *args),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -287,10 +287,10 @@ class Lab:
             env=self.environment(place),
         )
 
-    def start(self, place: str, *words: str) -> subprocess.Popen[str]:
+    def start(self, place: str, *args: str) -> subprocess.Popen[str]:
         """Start a command in a host or container, with piped output. It is killed when the lab is removed."""
         return subprocess.Popen(
-            self.command(place, *words),
+            self.command(place, *args),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -328,22 +328,24 @@ def set_link(lab: str, one: str, other: str, *, up: bool) -> None:
 def link_names(host: Namespace) -> dict[str, bool]:
     """Return the hosts that this host is linked to, and whether the local end of each link is up."""
     lines = kernel.ip("-brief", "link", "show", "type", "veth", namespace=host).splitlines()
-    found = (line.split() for line in lines if line.startswith("to-"))
+    rows = (line.split() for line in lines if line.startswith("to-"))
     # The interface flags include UP unless the link was cut.
-    return {words[0].partition("@")[0].removeprefix("to-"): "UP" in words[3].strip("<>").split(",") for words in found}
+    return {
+        fields[0].partition("@")[0].removeprefix("to-"): "UP" in fields[3].strip("<>").split(",") for fields in rows
+    }
 
 
 def find_host(lab: str, place: str) -> Namespace:
     """Return the namespace of `HOST` or `HOST.CONTAINER` of a running lab. Raises: LabError that lists them."""
-    there = [found for found in kernel.namespaces() if found.lab == lab]
-    for found in there:
-        if place == (found.host if found.container is None else f"{found.host}.{found.container}"):
-            return found
-    hosts = ", ".join(found.host for found in there if found.container is None)
+    existing = [namespace for namespace in kernel.namespaces() if namespace.lab == lab]
+    for namespace in existing:
+        if place == (namespace.host if namespace.container is None else f"{namespace.host}.{namespace.container}"):
+            return namespace
+    hosts = ", ".join(namespace.host for namespace in existing if namespace.container is None)
     raise LabError(f"lab {lab} has no host {place}; its hosts are {hosts or 'none'}")
 
 
-def command(namespace: Namespace, words: tuple[str, ...]) -> tuple[str, ...]:
+def command(namespace: Namespace, args: tuple[str, ...]) -> tuple[str, ...]:
     """Return the argument list that runs a command in a namespace.
 
     This uses nsenter because `ip netns exec` creates a mount namespace per command, and an agent's pinned eBPF maps
@@ -352,8 +354,8 @@ def command(namespace: Namespace, words: tuple[str, ...]) -> tuple[str, ...]:
     enter = ("nsenter", f"--net={namespace.path}", "--")
     resolver = kernel.directory(namespace.lab, namespace.host) / RESOLVER_NAME
     if namespace.container is None or not resolver.exists():
-        return (*enter, *words)
-    return (*enter, "unshare", "--mount", "sh", "-c", WITH_RESOLVER, str(resolver), *words)
+        return (*enter, *args)
+    return (*enter, "unshare", "--mount", "sh", "-c", WITH_RESOLVER, str(resolver), *args)
 
 
 def environment(namespace: Namespace) -> dict[str, str]:
@@ -376,8 +378,8 @@ def peer_name(lab: str, host: str) -> str:
 
 
 def _program_directory() -> Path:
-    beside = Path(sys.executable).parent
-    if (beside / "weave").exists():
-        return beside
-    found = shutil.which("weave")
-    return Path(found).parent if found else beside
+    bin_directory = Path(sys.executable).parent
+    if (bin_directory / "weave").exists():
+        return bin_directory
+    executable = shutil.which("weave")
+    return Path(executable).parent if executable else bin_directory

@@ -60,8 +60,8 @@ def namespaces() -> list[Namespace]:
     """Return every lab's namespaces, by name."""
     if not NETNS_DIRECTORY.is_dir():
         return []
-    found = (parse_name(name) for name in sorted(os.listdir(NETNS_DIRECTORY)))
-    return [namespace for namespace in found if namespace is not None]
+    parsed = (parse_name(name) for name in sorted(os.listdir(NETNS_DIRECTORY)))
+    return [namespace for namespace in parsed if namespace is not None]
 
 
 def parse_name(name: str) -> Namespace | None:
@@ -80,10 +80,10 @@ def directory(lab: str, host: str | None = None) -> Path:
     return LABS_DIRECTORY / lab if host is None else LABS_DIRECTORY / lab / host
 
 
-def ip(*words: str, namespace: Namespace | None = None, text: str | None = None) -> str:
+def ip(*args: str, namespace: Namespace | None = None, text: str | None = None) -> str:
     """Run `ip`, with `text` as its batch input. Raises: LabError with the error output."""
     inside = ("-n", namespace.name) if namespace else ()
-    return _tool(("ip", *inside, *words), text)
+    return _run_tool(("ip", *inside, *args), text)
 
 
 def batch(lines: Iterable[str], namespace: Namespace | None = None) -> None:
@@ -99,27 +99,27 @@ def shape(ends: Iterable[tuple[Namespace, str]], link: Link) -> list[str]:
     if link.delay is None and link.rate is None and link.loss is None:
         return []
     netem = "netem"
-    for word, value in (("delay", link.delay), ("loss", link.loss), ("rate", link.rate)):
-        netem += f" {word} {value}" if value else ""
+    for arg, value in (("delay", link.delay), ("loss", link.loss), ("rate", link.rate)):
+        netem += f" {arg} {value}" if value else ""
     ends = tuple(ends)
-    if _queue(ends, netem):
+    if _set_qdisc(ends, netem):
         return []
     where = f"link {link.a} – {link.b}"
     missing = [
-        f"{where} runs without its {word} of {value}: this kernel has no netem (CONFIG_NET_SCH_NETEM)"
-        for word, value in (("delay", link.delay), ("loss", link.loss))
+        f"{where} runs without its {arg} of {value}: this kernel has no netem (CONFIG_NET_SCH_NETEM)"
+        for arg, value in (("delay", link.delay), ("loss", link.loss))
         if value
     ]
-    if link.rate and not _queue(ends, f"tbf rate {link.rate} burst {burst_bytes(link.rate)} latency {QUEUE_MS}ms"):
+    if link.rate and not _set_qdisc(ends, f"tbf rate {link.rate} burst {burst_bytes(link.rate)} latency {QUEUE_MS}ms"):
         missing.append(f"{where} runs without its rate of {link.rate}: this kernel has neither netem nor tbf")
     return missing
 
 
 def burst_bytes(rate: str) -> int:
     """Return the token bucket's depth for a rate such as `100mbit`."""
-    found = RATE_PATTERN.fullmatch(rate)
-    assert found, rate
-    bits_per_second = float(found[1]) * RATE_UNIT_BITS[found[2]]
+    match = RATE_PATTERN.fullmatch(rate)
+    assert match, rate
+    bits_per_second = float(match[1]) * RATE_UNIT_BITS[match[2]]
     return max(BURST_MIN_BYTES, int(bits_per_second * BURST_S / 8))
 
 
@@ -146,7 +146,7 @@ def remove(lab: str) -> bool:
     for namespace in members:
         ip("netns", "del", namespace.name)
     for mount in sorted(_mounts_below(home), reverse=True):
-        _tool(("umount", "--lazy", mount))
+        _run_tool(("umount", "--lazy", mount))
     left = _mounts_below(home)
     if left:
         raise LabError(f"lab {lab}: cannot unmount {', '.join(left)}; do it manually, then run 'weave lab down' again")
@@ -184,16 +184,16 @@ def _kill_one(pid: int, wanted: list[tuple[int, int]]) -> None:
 
 
 def _identities(members: Iterable[Namespace]) -> list[tuple[int, int]]:
-    found = (_identity(member.path) for member in members)
-    return [identity for identity in found if identity]
+    identities = (_identity(member.path) for member in members)
+    return [identity for identity in identities if identity]
 
 
 def _identity(path: Path) -> tuple[int, int] | None:
     try:
-        found = path.stat()
+        status = path.stat()
     except OSError:  # gone in the meantime, or a kernel thread
         return None
-    return found.st_dev, found.st_ino
+    return status.st_dev, status.st_ino
 
 
 def _mounts_below(home: Path) -> list[str]:
@@ -201,19 +201,19 @@ def _mounts_below(home: Path) -> list[str]:
     return [point for point in points if point == str(home) or point.startswith(f"{home}/")]
 
 
-def _queue(ends: tuple[tuple[Namespace, str], ...], words: str) -> bool:
+def _set_qdisc(ends: tuple[tuple[Namespace, str], ...], args: str) -> bool:
     for namespace, device in ends:
-        command = ("tc", "-n", namespace.name, "qdisc", "replace", "dev", device, "root", *words.split())
+        command = ("tc", "-n", namespace.name, "qdisc", "replace", "dev", device, "root", *args.split())
         if subprocess.run(command, capture_output=True, check=False).returncode:
             return False
     return True
 
 
-def _tool(command: tuple[str, ...], text: str | None = None) -> str:
+def _run_tool(command: tuple[str, ...], text: str | None = None) -> str:
     try:
-        done = subprocess.run(command, input=text or "", capture_output=True, text=True, check=False)
+        result = subprocess.run(command, input=text or "", capture_output=True, text=True, check=False)
     except FileNotFoundError as error:
         raise LabError(f"{command[0]} is not installed; on Debian: apt-get install iproute2 util-linux") from error
-    if done.returncode:
-        raise LabError(f"'{' '.join(command)}' failed: {done.stderr.strip() or done.stdout.strip()}")
-    return done.stdout
+    if result.returncode:
+        raise LabError(f"'{' '.join(command)}' failed: {result.stderr.strip() or result.stdout.strip()}")
+    return result.stdout

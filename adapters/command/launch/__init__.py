@@ -1,1 +1,1 @@
-"""How an agent starts, as a process or in a container, and gives way to another version."""
+"""Starts the agent as a daemon, a systemd unit or a container, and replaces it for upgrades and password changes."""

@@ -1,13 +1,13 @@
-"""The agent as a Docker container: `weave launch --container`, and its end. Standard library only.
+"""Runs the agent in a Docker container (`weave launch --container`), and stops it. Uses only the standard library.
 
-The container shares the host's network and process ids, so that every verb talks to it as to any other agent: through
-the socket in the runtime directory, which is mounted where it is on the host. It is not privileged: it has the
-capabilities below. A file in the runtime directory says that there is a container, and which Docker has it; the agent
-writes it anew after a reboot. Docker is asked for all else, each time.
+The container shares the host's network and PID namespaces, and the runtime directory is mounted at the same path, so
+commands use the control socket as with any other agent. It is not privileged, but has the capabilities below. A marker
+file in the runtime directory names the container and its Docker daemon; the agent recreates it after a reboot. All
+other state is queried from Docker each time.
 
-The password is not among the container's options or environment, which `docker inspect` shows. The agent reads the
-derived key from the saved configuration, also when Docker restarts the container after a reboot. If the key is missing,
-the agent does not start.
+The password is not in the container's arguments or environment, which `docker inspect` shows. The agent reads the
+derived key from the saved configuration, also when Docker restarts it after a reboot. Without the key, it does not
+start.
 """
 
 from __future__ import annotations
@@ -46,43 +46,43 @@ HOST = Path("/host")
 CAPABILITIES = (
     "NET_ADMIN",         # links, routes, eBPF on interfaces, nftables, XFRM
     "NET_RAW",           # address probes and announcements
-    "NET_BIND_SERVICE",  # the name server's port 53
+    "NET_BIND_SERVICE",  # the DNS server's port 53
     "SYS_ADMIN",         # enter namespaces of containers, load eBPF
     "SYS_PTRACE",        # see the namespaces of containers' processes
-    "CHOWN",             # the proxy's socket belongs to whom Docker's belongs to
+    "CHOWN",             # give the proxy's socket the owner of Docker's
     "DAC_OVERRIDE",      # hosts files, in directories of other users
-    "SETUID", "SETGID",  # the name server and the sleeve give up root's rights
-    "KILL",              # end them afterwards
-    "SYS_NICE",          # the sleeve goes before other processes
+    "SETUID", "SETGID",  # drop root in the DNS server and the sleeve
+    "KILL",              # signal them afterwards
+    "SYS_NICE",          # raise the sleeve's scheduling priority
 )
 # fmt: on
 TUN = "/dev/net/tun"
 CONTAINER_ENVIRONMENT = ("DOCKER_HOST", "ORIG_DOCKER_HOST", "DOCKER_BRIDGE", "DOCKER_TLS_VERIFY")
-"""Passed on, beside all that begins with `WEAVE_`."""
+"""Passed to the container, in addition to all variables that start with `WEAVE_`."""
 IN_USE = ("created", "running", "paused", "restarting")
-"""States of a container that is an agent, or will be."""
+"""The states in which the container is running an agent, or is about to."""
 GONE = "gone"
 LABEL = "weavenet.peer"
-"""Containers that have it are ours."""
+"""This label identifies our container."""
 POLL_S = 0.05
 LOG_LINES = 10
 PASSING = (409, 500)
-"""Docker's answers while a container is being started again or removed; a moment later the request may succeed."""
+"""Docker's statuses while a container is being restarted or removed; a retry may succeed."""
 
 
 class Found(NamedTuple):
-    """A container that was launched here."""
+    """The agent's container, as recorded in the marker file."""
 
     docker: str
-    """Path of its Docker's socket."""
+    """The path of the Docker daemon's socket."""
     name: str
     """Its name."""
     key: str
-    """Path of the file with the key that was made of the password; there is none without a password."""
+    """The path of the derived key, which exists only if there is a password."""
 
     @property
     def address(self) -> str:
-        """Where its Docker is asked."""
+        """The address of the Docker daemon."""
         return f"unix://{self.docker}"
 
 
@@ -103,97 +103,104 @@ def find(runtime: Path) -> Found | None:
 
 
 def clear(runtime: Path) -> None:
-    """Remove the remains of a container that has ended. Raises: LaunchError when it has not, DockerError."""
-    found = find(runtime)
-    if found is None:
+    """Remove the agent's container if it has exited. Raises: LaunchError if it is still running, DockerError."""
+    agent_container = find(runtime)
+    if agent_container is None:
         return
-    state = _state(found)
+    state = _state(agent_container)
     if state in IN_USE:
-        text = f"Container {found.name} is {state}; you can stop it with 'weave stop' and then launch again."
+        text = f"Container {agent_container.name} is {state}; you can stop it with 'weave stop' and then launch again."
         raise LaunchError(text)
-    _remove(found, runtime)
+    _remove(agent_container, runtime)
 
 
 def end(runtime: Path) -> bool:
-    """End the agent and remove its container; nothing of the network changes. False if it is none.
+    """Stop the agent and remove its container, leaving the network intact. Return False if there is no container.
 
     Raises: Failure.
     """
     try:
-        found = find(runtime)
-        if found is None:
+        agent_container = find(runtime)
+        if agent_container is None:
             return False
-        if _state(found) in IN_USE:
-            _end_agent(found)
-        _remove(found, runtime)
+        if _state(agent_container) in IN_USE:
+            _stop_agent(agent_container)
+        _remove(agent_container, runtime)
     except (LaunchError, DockerError) as error:
         raise Failure(str(error)) from error
     return True
 
 
-def launch(settings: Settings, words: Sequence[str], env: Mapping[str, str], key: bytes | None) -> str:
-    """Start the agent in a container and wait until it works; return the container's id.
+def launch(settings: Settings, args: Sequence[str], env: Mapping[str, str], key: bytes | None) -> str:
+    """Start the agent in a container and wait until it is ready; return the container's ID.
 
-    `words` are the options of `weave launch`; `key` is the stretched password, None for none. Raises: LaunchError,
+    `args` are the options of `weave launch`; `key` is the stretched password, None for none. Raises: LaunchError,
     DockerError, OSError.
     """
     docker = _docker(settings, env)
     for directory in (settings.runtime, settings.data):
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     with saved_config.container_key(settings.data, settings.runtime, key) as key_file:
-        found = Found(docker, env.get("WEAVE_CONTAINER_NAME") or NAME, str(key_file))
-        return _run(settings, words, env, found, has_key=key is not None)
+        agent_container = Found(docker, env.get("WEAVE_CONTAINER_NAME") or NAME, str(key_file))
+        return _run(settings, args, env, agent_container, has_key=key is not None)
 
 
-def typed_options(words: Sequence[str]) -> list[str]:
+def typed_options(args: Sequence[str]) -> list[str]:
     """Return the launch arguments that resulted in these arguments of an agent, which may be in a container."""
-    is_ours = list(words[:6:2]) == ["--name", "--nickname", "--resolv-conf"] and words[5].startswith(f"{HOST}/")
-    return [OPTION, *words[6:]] if is_ours else list(words)
+    is_ours = list(args[:6:2]) == ["--name", "--nickname", "--resolv-conf"] and args[5].startswith(f"{HOST}/")
+    return [OPTION, *args[6:]] if is_ours else list(args)
 
 
-def _run(settings: Settings, words: Sequence[str], env: Mapping[str, str], found: Found, *, has_key: bool) -> str:
+def _run(
+    settings: Settings, args: Sequence[str], env: Mapping[str, str], agent_container: Found, *, has_key: bool
+) -> str:
     """Create and start the container, and remove it if the agent does not start. Raises: as `launch`."""
     ready = settings.runtime / READY
     ready.unlink(missing_ok=True)
-    information = ask(found.address, "GET", "/info")
-    body = description(settings, words, env, found, str(information["DockerRootDir"]), has_key=has_key)
+    info = ask(agent_container.address, "GET", "/info")
+    body = description(settings, args, env, agent_container, str(info["DockerRootDir"]), has_key=has_key)
     # Done first, because a failure below may leave a container behind.
-    (settings.runtime / MARKER).write_text(json.dumps(found._asdict()))
+    (settings.runtime / MARKER).write_text(json.dumps(agent_container._asdict()))
     try:
-        container = _create(found, body)
-        ask(found.address, "POST", f"/containers/{container}/start")
-        _await(found.address, container, ready)
+        container = _create(agent_container, body)
+        ask(agent_container.address, "POST", f"/containers/{container}/start")
+        _wait_until_ready(agent_container.address, container, ready)
     except BaseException:
         with contextlib.suppress(LaunchError, DockerError):
-            _remove(found, settings.runtime)
+            _remove(agent_container, settings.runtime)
         raise
     return container
 
 
 def description(
-    settings: Settings, words: Sequence[str], env: Mapping[str, str], found: Found, root: str, *, has_key: bool
+    settings: Settings, args: Sequence[str], env: Mapping[str, str], agent_container: Found, root: str, *, has_key: bool
 ) -> dict[str, Any]:
-    """Return the container, as Docker's API wants it described."""
-    told = [READY_FILE, str(settings.runtime / READY)]
+    """Return the body of the container create request."""
+    internal_args = [READY_FILE, str(settings.runtime / READY)]
     if has_key:
-        told += [KEY_FILE_OPTION, found.key]
-    # Within the container, machine and host name could not be told, nor resolv.conf be seen to change.
+        internal_args += [KEY_FILE_OPTION, agent_container.key]
+    # Inside the container, the machine ID and hostname are unavailable, and changes to resolv.conf are invisible.
     resolv_conf = os.path.realpath(settings.name_server.resolv_conf)
-    told += ["--name", settings.config.peer, "--nickname", settings.config.nickname]
-    told += ["--resolv-conf", f"{HOST}{resolv_conf}"]
-    passed = {name: value for name, value in env.items() if name.startswith("WEAVE_") or name in CONTAINER_ENVIRONMENT}
-    passed |= {"WEAVE_RUNTIME_DIR": str(settings.runtime.absolute()), "WEAVE_DATA_DIR": str(settings.data.absolute())}
-    passed[MARKER_VARIABLE] = json.dumps(found._asdict())
-    passed.pop(VARIABLE, None)
-    mounts = [_mount(path) for path in sorted(set(_directories(settings, found.docker, root)))]
+    internal_args += ["--name", settings.config.peer, "--nickname", settings.config.nickname]
+    internal_args += ["--resolv-conf", f"{HOST}{resolv_conf}"]
+    variables = {
+        name: value for name, value in env.items() if name.startswith("WEAVE_") or name in CONTAINER_ENVIRONMENT
+    }
+    variables |= {
+        "WEAVE_RUNTIME_DIR": str(settings.runtime.absolute()),
+        "WEAVE_DATA_DIR": str(settings.data.absolute()),
+    }
+    variables[MARKER_VARIABLE] = json.dumps(agent_container._asdict())
+    variables.pop(VARIABLE, None)
+    mounts = [_mount(path) for path in sorted(set(_directories(settings, agent_container.docker, root)))]
     mounts.append(_mount(os.path.dirname(resolv_conf), HOST, is_read_only=True))
     if settings.proxy is not None and settings.proxy.tls is not None:
         mounts += [_mount(file, is_read_only=True) for file in settings.proxy.tls if file]
     devices = [{"PathOnHost": TUN, "PathInContainer": TUN, "CgroupPermissions": "rwm"}] if os.path.exists(TUN) else []
     return {
         "Image": image(env),
-        "Cmd": ["agent", *told, *words],
-        "Env": [f"{name}={value}" for name, value in sorted(passed.items())],
+        "Cmd": ["agent", *internal_args, *args],
+        "Env": [f"{name}={value}" for name, value in sorted(variables.items())],
         "Labels": {LABEL: settings.config.peer},
         "WorkingDir": os.getcwd(),
         "HostConfig": {
@@ -210,7 +217,7 @@ def description(
             "Devices": devices,
             "Ulimits": limits(os.uname().release),
             "Mounts": mounts,
-            "RestartPolicy": {"Name": "no" if "--no-restart" in words else "always"},
+            "RestartPolicy": {"Name": "no" if "--no-restart" in args else "always"},
         },
     }
 
@@ -234,10 +241,10 @@ def _docker(settings: Settings, env: Mapping[str, str]) -> str:
 
 
 def _directories(settings: Settings, docker: str, root: str) -> Iterator[str]:
-    """Yield the directories that the container has where the host has them."""
+    """Yield the directories that are mounted at the same path in the container."""
     yield str(settings.runtime.absolute())
     yield str(settings.data.absolute())
-    # Of sockets the directory: a daemon that starts again makes another socket.
+    # Mount a socket's directory, because a restarted daemon creates a new socket.
     yield os.path.dirname(os.path.realpath(docker))
     yield os.path.join(root, "containers")
     if os.path.isdir("/run/netns"):
@@ -250,10 +257,10 @@ def _directories(settings: Settings, docker: str, root: str) -> Iterator[str]:
 
 
 def _mount(path: str, below: Path | None = None, *, is_read_only: bool = False) -> dict[str, Any]:
-    """Return a bind mount of a host's path, at the same path or that below another.
+    """Return a bind mount of a host path, at the same path or under the prefix `below`.
 
-    What is mounted below it on the host comes and goes in the container, too, where the host's mounts are shared;
-    elsewhere it is left out: the container would keep namespaces and file systems that have ended on the host.
+    Submounts propagate into the container if the host's mount is shared. Otherwise they are excluded, because the
+    container would keep namespaces and file systems alive after the host has unmounted them.
     """
     options = {"Propagation": "rslave"} if _is_shared(path) else {"NonRecursive": True}
     target = path if below is None else f"{below}{path}"
@@ -271,41 +278,45 @@ def _is_shared(path: str) -> bool:
     return is_shared
 
 
-def _path(found: Found) -> str:
-    return f"/containers/{quote(found.name, safe='')}"
+def _path(agent_container: Found) -> str:
+    return f"/containers/{quote(agent_container.name, safe='')}"
 
 
-def _state(found: Found) -> str:
-    """Return Docker's word for the state of a container; GONE if there is none, or only somebody else's of that name.
+def _state(agent_container: Found) -> str:
+    """Return the container's status; GONE if it does not exist, or an unrelated container has its name.
 
     Raises: DockerError.
     """
     try:
-        there = ask(found.address, "GET", f"{_path(found)}/json")
+        inspected = ask(agent_container.address, "GET", f"{_path(agent_container)}/json")
     except Missing:
         return GONE
-    return str(there["State"]["Status"]) if LABEL in (there["Config"]["Labels"] or {}) else GONE
+    return str(inspected["State"]["Status"]) if LABEL in (inspected["Config"]["Labels"] or {}) else GONE
 
 
-def _end_agent(found: Found) -> None:
-    """Have the agent end by itself, if Docker allows it and there is time. Raises: DockerError if Docker is silent."""
+def _stop_agent(agent_container: Found) -> None:
+    """Stop the agent gracefully, if Docker allows it in time. Raises: DockerError if Docker does not respond."""
     try:
         # Otherwise Docker would start it again.
-        _insist(lambda: ask(found.address, "POST", f"{_path(found)}/update", {"RestartPolicy": {"Name": "no"}}))
+        _retry(
+            lambda: ask(
+                agent_container.address, "POST", f"{_path(agent_container)}/update", {"RestartPolicy": {"Name": "no"}}
+            )
+        )
     except DockerError as error:
         if not error.status:
             raise
         return
-    until, is_told = time.monotonic() + STOP_TIMEOUT_S, False
-    while time.monotonic() < until and _state(found) == "running":
-        is_told = is_told or _tell_agent()
+    deadline, is_stopping = time.monotonic() + STOP_TIMEOUT_S, False
+    while time.monotonic() < deadline and _state(agent_container) == "running":
+        is_stopping = is_stopping or _request_stop()
         time.sleep(POLL_S)
 
 
-def _tell_agent() -> bool:
-    """Tell the agent that it is over, and not only another one coming: the plugin then takes Docker's network away.
+def _request_stop() -> bool:
+    """Request a full stop rather than a restart, so that the plugin removes the default Docker network.
 
-    False if the agent has only just started, and does not listen yet.
+    Return False if the agent has only just started and is not listening yet.
     """
     try:
         ask_agent("POST", "/stop")
@@ -316,68 +327,70 @@ def _tell_agent() -> bool:
     return True
 
 
-def _remove(found: Found, runtime: Path) -> None:
+def _remove(agent_container: Found, runtime: Path) -> None:
     """Stop and remove a container. Raises: DockerError."""
-    if _state(found) != GONE:
-        # Somebody else may remove it at the same time.
+    if _state(agent_container) != GONE:
+        # Another process may remove it at the same time.
         with contextlib.suppress(Missing):
-            _insist(lambda: ask(found.address, "POST", f"{_path(found)}/stop?t={STOP_TIMEOUT_S:.0f}"))
-            _insist(lambda: ask(found.address, "DELETE", f"{_path(found)}?force=true&v=true"))
+            _retry(
+                lambda: ask(agent_container.address, "POST", f"{_path(agent_container)}/stop?t={STOP_TIMEOUT_S:.0f}")
+            )
+            _retry(lambda: ask(agent_container.address, "DELETE", f"{_path(agent_container)}?force=true&v=true"))
     (runtime / MARKER).unlink(missing_ok=True)
 
 
-def _insist(request: Callable[[], object]) -> None:
-    """Send a request again as long as Docker refuses it for the moment only. Raises: Missing, DockerError."""
-    until = time.monotonic() + STOP_TIMEOUT_S
+def _retry(request: Callable[[], object]) -> None:
+    """Retry a request while Docker returns transient errors. Raises: Missing, DockerError."""
+    deadline = time.monotonic() + STOP_TIMEOUT_S
     while True:
         try:
             request()
             return
         except DockerError as error:
-            if error.status not in PASSING or time.monotonic() > until:
+            if error.status not in PASSING or time.monotonic() > deadline:
                 raise
         time.sleep(POLL_S)
 
 
-def _create(found: Found, body: Mapping[str, Any]) -> str:
-    what = (found.address, "POST", f"/containers/create?name={quote(found.name, safe='')}", body)
+def _create(agent_container: Found, body: Mapping[str, Any]) -> str:
+    request = (agent_container.address, "POST", f"/containers/create?name={quote(agent_container.name, safe='')}", body)
     name = str(body["Image"])
     try:
-        return str(ask(*what)["Id"])
+        return str(ask(*request)["Id"])
     except Missing:
-        _load(found, name)
+        _load(agent_container, name)
     try:
-        return str(ask(*what)["Id"])
+        return str(ask(*request)["Id"])
     except Missing as error:
-        raise LaunchError(_no_image(found, name)) from error
+        raise LaunchError(_no_image(agent_container, name)) from error
 
 
-def _load(found: Found, name: str) -> None:
-    """Give Docker the image that was made here. Raises: LaunchError when there is none, DockerError, OSError."""
+def _load(agent_container: Found, name: str) -> None:
+    """Load the locally built image into Docker. Raises: LaunchError when there is none, DockerError, OSError."""
     file = BUILD / f"weave-{name.rpartition(':')[2]}.tar"
     if not file.exists():
-        raise LaunchError(_no_image(found, name))
+        raise LaunchError(_no_image(agent_container, name))
     print(f"weave: Docker has no image {name} yet; loading {file}", file=sys.stderr, flush=True)
-    load(found.address, file)
+    load(agent_container.address, file)
 
 
-def _no_image(found: Found, name: str) -> str:
-    text = f"there is no image {name} at {found.docker}: build it with 'make image'"
+def _no_image(agent_container: Found, name: str) -> str:
+    text = f"there is no image {name} at {agent_container.docker}: build it with 'make image'"
     return f"{text}, or load one with 'docker load -i', or launch without --container"
 
 
-def _await(docker: str, container: str, ready: Path) -> None:
-    """Wait until the agent says that it works. Raises: LaunchError with what it said instead, DockerError."""
-    until, progress = time.monotonic() + READY_TIMEOUT_S, Progress(lambda: _log(docker, container, lines=1))
-    while time.monotonic() < until:
+def _wait_until_ready(docker: str, container: str, ready: Path) -> None:
+    """Wait until the agent reports that it is ready. Raises: LaunchError with its error, DockerError."""
+    deadline, progress = time.monotonic() + READY_TIMEOUT_S, Progress(lambda: _log(docker, container, lines=1))
+    while time.monotonic() < deadline:
         progress.report_if_slow()
         # The state is read before the message: if the container has ended by then, its message is complete.
         state = ask(docker, "GET", f"/containers/{container}/json")["State"]
-        said = ready.read_text() if ready.exists() else ""
-        if said.endswith("\n") and is_ready(said):
+        report = ready.read_text() if ready.exists() else ""
+        if report.endswith("\n") and is_ready(report):
             return
-        if said.endswith("\n"):
-            raise LaunchError(said.strip())
+        if report.endswith("\n"):
+            raise LaunchError(report.strip())
         if state["Status"] != "running":
             raise LaunchError(
                 "The weave container has died. Consult the container logs for further details: "
@@ -389,10 +402,10 @@ def _await(docker: str, container: str, ready: Path) -> None:
 
 def _log(docker: str, container: str, lines: int = LOG_LINES) -> str:
     raw = ask_raw(docker, "GET", f"/containers/{container}/logs?stdout=1&stderr=1&tail={lines}")
-    found = []
+    messages = []
     while len(raw) >= 8:
-        # Each piece has a head of eight bytes, four of them its size. Source: Docker's raw stream.
+        # Each frame has an eight-byte header, which ends with the payload size. Source: Docker's raw stream.
         size = int.from_bytes(raw[4:8], "big")
-        found.append(raw[8 : 8 + size].decode("utf-8", "replace").strip())
+        messages.append(raw[8 : 8 + size].decode("utf-8", "replace").strip())
         raw = raw[8 + size :]
-    return "\n".join(found)
+    return "\n".join(messages)

@@ -15,7 +15,7 @@ ADVICE = "set DOCKER_TLS_VERIFY and DOCKER_CERT_PATH so that 'docker version' wo
 
 
 def check_tls(options: ProxyOptions | None) -> None:
-    """Raise Failure if the daemon answers, but the two do not agree on TLS."""
+    """Raise Failure if the daemon is reachable, but its TLS settings do not match the proxy's."""
     if options is None or not options.listen or not options.docker.startswith("tcp://"):
         return
     try:

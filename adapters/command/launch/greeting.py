@@ -1,4 +1,4 @@
-"""What `weave launch` tells a person at a terminal: whether the host is connected, and what to type next."""
+"""The summary that `weave launch` prints at a terminal: whether the host is connected, and the next steps."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ CONNECT_S = 4.0
 """How long to wait for a first connection. The kernel takes three seconds to find that a neighbour is down."""
 POLL_S = 0.1
 SHOWN_MAX = 5
-"""Hosts, and troubles, that are named."""
+"""The maximum number of hosts, and of problems, that are listed."""
 
 
 def greeting(settings: Settings, password: str, join_line: str) -> str:
-    """Return the text for the running agent, whose settings these are.
+    """Return the summary for the running agent with these settings.
 
     `password` is that of the host's token. `join_line` is the command for the next host; empty without `--secure`.
     """
@@ -49,7 +49,7 @@ def greeting(settings: Settings, password: str, join_line: str) -> str:
 
 
 def _connections(settings: Settings, password: str) -> Iterator[str]:
-    """Yield to whom this host is connected, or why it is not. Raises: AgentError."""
+    """Yield the peers that this host is connected to, or why it is not connected. Raises: AgentError."""
     end_s = time.monotonic() + CONNECT_S
     while True:
         report = fetch_peers(settings.socket, timeout_s=TIMEOUT_S)
@@ -62,20 +62,22 @@ def _connections(settings: Settings, password: str) -> Iterator[str]:
     if names:
         more = f" and {len(names) - SHOWN_MAX} more" if names[SHOWN_MAX:] else ""
         yield f"It is connected to {', '.join(names[:SHOWN_MAX])}{more}."
-    # A password that a person has chosen is never shown; one of a token is on the screen already.
-    found = fetch_problems(settings.socket, shown_password=password if token.GENERATED.fullmatch(password) else "")
-    found = [one for one in found if one.verdict == WRONG or (one.what == "peers" and not names)]
-    if found:
-        is_waiting = not names and any(one.what in ("peers", "peer name") for one in found)
+    # A user-chosen password is never shown. A generated one is already on the screen, in the token.
+    problems = fetch_problems(settings.socket, shown_password=password if token.GENERATED.fullmatch(password) else "")
+    problems = [one for one in problems if one.verdict == WRONG or (one.what == "peers" and not names)]
+    if problems:
+        is_waiting = not names and any(one.what in ("peers", "peer name") for one in problems)
         yield "It is not connected yet, and keeps retrying:" if is_waiting else "Problems:"
-    for one in found[:SHOWN_MAX]:
+    for one in problems[:SHOWN_MAX]:
         yield f"  {one.result}" + (f"\n  → {one.advice}" if one.advice else "")
 
 
 def _neighbours(report: Peers) -> list[str]:
-    """Return the hosts that have let this one in, and pass its packets."""
+    """Return the peers with which this host has an established connection."""
     router = report["Router"]
-    # The facts of links outlive a restart, so the connections of this agent decide.
-    open_to = [one["Address"] for one in router["Connections"] if one["State"] == "established"]
+    # Link facts survive a restart, so only links with a current connection count.
+    established = [one["Address"] for one in router["Connections"] if one["State"] == "established"]
     links = router["Peers"][0]["Connections"] if report["Weavenet"]["InSync"] else ()
-    return [link["NickName"] or link["Name"] for link in links if link["Established"] and link["Address"] in open_to]
+    return [
+        link["NickName"] or link["Name"] for link in links if link["Established"] and link["Address"] in established
+    ]

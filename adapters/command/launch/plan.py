@@ -56,33 +56,33 @@ class Plan:
     requires_encryption: bool
 
 
-def plan_launch(words: list[str], secret: str, env: MutableMapping[str, str]) -> Plan:
+def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> Plan:
     """Return the plan for a launch with a result of `password.split`, and enter a restored launch's environment.
 
     Raises: Failure, LaunchError.
     """
-    is_secure, has_joined = token.SECURE in words, token.JOINED in words
-    words = [word for word in words if word not in (token.SECURE, token.JOINED)]
-    typed = settings_of(words, env)
-    token.check_peers(typed.config.targets)
+    is_secure, has_joined = token.SECURE in args, token.JOINED in args
+    args = [arg for arg in args if arg not in (token.SECURE, token.JOINED)]
+    explicit = settings_of(args, env)
+    token.check_peers(explicit.config.targets)
     ensure_root()
     unit = systemd_unit.find(env)
-    has_unit, resumes = unit is not None and bool(unit.file), typed.config.resume
+    has_unit, resumes = unit is not None and bool(unit.file), explicit.config.resume
     defaults = defaults_file.read() if has_unit else Defaults()
-    data = _previous_data_directory(typed, words, defaults, env)
+    data = _previous_data_directory(explicit, args, defaults, env)
     previous = saved_config.load(data, is_unit=has_unit)
     detected: list[str] = []
-    if resumes and all(map(is_resume, words)):
-        detected, words = _restore(previous, data, defaults, env)
-    uses_unit = has_unit and not {systemd.NO_RESTART, container.OPTION} & set(words)
+    if resumes and all(map(is_resume, args)):
+        detected, args = _restore(previous, data, defaults, env)
+    uses_unit = has_unit and not {systemd.NO_RESTART, container.OPTION} & set(args)
     if not uses_unit and defaults.has_password:
         warn(f"the password in {defaults_file.FILE} is not used with {systemd.NO_RESTART} or {container.OPTION}")
     defaults = defaults if uses_unit else Defaults()
-    settings = _with_defaults(defaults, [*detected, *words], env)
+    settings = _with_defaults(defaults, [*detected, *args], env)
     settings = replace(settings, config=replace(settings.config, resume=resumes))
 
     if is_secure and not secret and not _keeps_key(previous, resumes=resumes):
-        secret = token.new_password(has_peers=bool(typed.config.targets) or resumes)
+        secret = token.new_password(has_peers=bool(explicit.config.targets) or resumes)
     key = password.stretched(secret) if secret else _saved_key(previous, data, defaults, is_asked=resumes or is_secure)
     if key is None and resumes and not defaults.has_password:
         _refuse_downgrade(previous, data, is_unit=uses_unit)
@@ -90,8 +90,8 @@ def plan_launch(words: list[str], secret: str, env: MutableMapping[str, str]) ->
     saved_peers = split_peers(previous.launch.words)[1] if resumes and previous.launch else []
     return Plan(
         settings=settings,
-        words=[*detected, *words],
-        launch=describe(settings, [*words, *saved_peers], env),
+        words=[*detected, *args],
+        launch=describe(settings, [*args, *saved_peers], env),
         previous=previous,
         unit=unit,
         uses_unit=uses_unit,
@@ -133,15 +133,15 @@ def split_defaults(defaults: Defaults) -> tuple[str, list[str]]:
 
 
 def _previous_data_directory(
-    typed: Settings, words: Sequence[str], defaults: Defaults, env: MutableMapping[str, str]
+    explicit: Settings, args: Sequence[str], defaults: Defaults, env: MutableMapping[str, str]
 ) -> Path:
     """Return the data directory whose saved configuration applies: the one that is set, or else the last one."""
-    chosen = option_value([*defaults.arguments, *words], "data-dir")
+    chosen = option_value([*defaults.arguments, *args], "data-dir")
     chosen = chosen or env.get("WEAVE_DATA_DIR") or defaults.variables.get("WEAVE_DATA_DIR")
     last = data_directory(env)
-    if chosen and not (typed.config.resume and all(map(is_resume, words)) and saved_config.exists(last)):
+    if chosen and not (explicit.config.resume and all(map(is_resume, args)) and saved_config.exists(last)):
         return Path(chosen)
-    return last if (last / JOURNAL_FILE).exists() else typed.data
+    return last if (last / JOURNAL_FILE).exists() else explicit.data
 
 
 def check_defaults(defaults: Defaults) -> None:
@@ -168,10 +168,10 @@ def unused_password_warning(key: bytes | None) -> str:
     return f"{text}; to use it, run 'weave stop', then launch without --resume and without a password"
 
 
-def _with_defaults(defaults: Defaults, words: Sequence[str], env: MutableMapping[str, str]) -> Settings:
+def _with_defaults(defaults: Defaults, args: Sequence[str], env: MutableMapping[str, str]) -> Settings:
     """Return the settings that the agent of the unit will have. Raises: Failure."""
-    words = [word for word in (*split_defaults(defaults)[1], *words) if not is_resume(word)]
-    return settings_of(words, password.without_passwords({**defaults.variables, **env}))
+    args = [arg for arg in (*split_defaults(defaults)[1], *args) if not is_resume(arg)]
+    return settings_of(args, password.without_passwords({**defaults.variables, **env}))
 
 
 def _restore(
@@ -184,11 +184,11 @@ def _restore(
     if launch is None:
         # Versions up to 0.6.0 kept the options only in the runtime directory.
         has_run = (data / JOURNAL_FILE).exists() and not defaults.arguments
-        words = last_options(runtime_directory(env)) if has_run else []
-        if has_run and not words and not saved_config.exists(data):
+        args = last_options(runtime_directory(env)) if has_run else []
+        if has_run and not args and not saved_config.exists(data):
             warn("this host has no saved options, so it resumes with the defaults")
-        options = container.typed_options(words)
-        return [], [*(word for word in split_peers(options)[0] if not is_resume(word)), "--resume"]
+        options = container.typed_options(args)
+        return [], [*(arg for arg in split_peers(options)[0] if not is_resume(arg)), "--resume"]
     # Docker's variables describe whatever this shell is working with; those of weave are meant for this launch.
     for name in [name for name in env if is_saved_variable(name) and not name.startswith("WEAVE_")]:
         del env[name]

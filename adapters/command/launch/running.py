@@ -83,5 +83,5 @@ def launch_of(runtime: Path, pid: int) -> Launch:
     """Return the launch of an agent that is not the unit's. Raises: Failure, LaunchError, OSError."""
     entries = os.fsdecode(Path(f"/proc/{pid}/environ").read_bytes()).split("\0")
     env = dict(entry.partition("=")[::2] for entry in entries if entry)
-    words = container.typed_options(last_options(runtime))
-    return describe(settings_of(words, env), words, env)._replace(folder=os.readlink(f"/proc/{pid}/cwd"))
+    args = container.typed_options(last_options(runtime))
+    return describe(settings_of(args, env), args, env)._replace(folder=os.readlink(f"/proc/{pid}/cwd"))

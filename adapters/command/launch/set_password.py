@@ -1,6 +1,6 @@
-"""The command `weave set-password`: gives this host another password, or two, without losing a packet.
+"""The command `weave set-password`, which sets or rotates this host's password without packet loss.
 
-Settings never change while an agent runs. So a new agent with the same options takes its place, as in `weave upgrade`.
+An agent's settings are immutable, so a new agent with the same options replaces it, as in `weave upgrade`.
 """
 
 from __future__ import annotations

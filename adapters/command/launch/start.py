@@ -37,10 +37,10 @@ NO_TOKEN = (
 )
 
 
-def launch(words: list[str], secret: str) -> int:
+def launch(args: list[str], secret: str) -> int:
     """Launch an agent with a result of `password.split`; return the exit status. Raises: Failure, LaunchError."""
     protect_files()
-    plan = plan_launch(words, secret, os.environ)
+    plan = plan_launch(args, secret, os.environ)
     is_starting = plan.unit is not None and plan.unit.is_starting
     if agent_process.running_pid(plan.settings.runtime) is not None or is_starting:
         started: int | str | None = systemd.restarted_pid(plan.words, os.environ, plan.key) if plan.uses_unit else None
@@ -51,12 +51,12 @@ def launch(words: list[str], secret: str) -> int:
         tell(agent_process.ALREADY_RUNNING + (" 'weave token' prints the join line." if has_token else ""))
         return agent_process.EXIT_RUNNING
     env = _agent_environment(os.environ, is_unit=plan.uses_unit)
-    words = agent_process.last_options(plan.settings.runtime)
+    args = agent_process.last_options(plan.settings.runtime)
     # The agent may have more options than these, from a drop-in file of the unit.
-    settings = settings_of(words, env) if plan.uses_unit else plan.settings
+    settings = settings_of(args, env) if plan.uses_unit else plan.settings
     join_token = token.token_for(settings, plan.token_password) if plan.token_password else ""
     save(plan, join_token)
-    line = token.join_line(join_token, words, env) if plan.prints_token and join_token else ""
+    line = token.join_line(join_token, args, env) if plan.prints_token and join_token else ""
     if plan.prints_token and not line:
         warn("the host uses its saved key, but has no join token, because its password has changed")
     if is_terminal():
@@ -79,13 +79,13 @@ def saved_join_line(address: str) -> str:
         password = password if actual is None or actual[0] == fingerprints(saved.key)[0] else ""
     if not password:
         raise Failure(NO_TOKEN)
-    words = agent_process.last_options(settings.runtime) or (saved.launch.words if saved.launch else [])
+    args = agent_process.last_options(settings.runtime) or (saved.launch.words if saved.launch else [])
     env = _agent_environment(saved.launch.variables if saved.launch else os.environ, is_unit=is_unit)
-    return token.join_line(token.token_for(settings, password, address), words, env)
+    return token.join_line(token.token_for(settings, password, address), args, env)
 
 
 def _start(plan: Plan, secret: str) -> int | str:
-    """Start the agent; return the id of its process or container. Raises: Failure, LaunchError."""
+    """Start the agent; return the ID of its process or container. Raises: Failure, LaunchError."""
     settings = plan.settings
     if plan.uses_unit:
         check_defaults(defaults_file.read())
@@ -98,8 +98,8 @@ def _start(plan: Plan, secret: str) -> int | str:
         docker_tls.check_tls(settings.proxy)
         container.clear(settings.runtime)
         if container.OPTION in plan.words:
-            words = [word for word in plan.words if word != container.OPTION]
-            started: int | str = container.launch(settings, words, os.environ, plan.key)
+            args = [arg for arg in plan.words if arg != container.OPTION]
+            started: int | str = container.launch(settings, args, os.environ, plan.key)
         elif plan.uses_unit:
             started = systemd.launch(plan.launch, plan.key)
         else:
@@ -119,10 +119,10 @@ def _start(plan: Plan, secret: str) -> int | str:
     return started
 
 
-def _warn_about_docker(settings: Settings, words: list[str]) -> None:
+def _warn_about_docker(settings: Settings, args: list[str]) -> None:
     if settings.proxy is None:
         return
-    if settings.of(PluginOptions) is None and not any("plugin" in word for word in words):
+    if settings.of(PluginOptions) is None and not any("plugin" in arg for arg in args):
         warn(NO_PLUGIN.format(settings.proxy.docker))
     for warning in warnings_of(settings.proxy):
         warn(warning)

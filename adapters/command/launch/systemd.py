@@ -25,14 +25,14 @@ from adapters.shared.saved_config import Launch
 
 NO_RESTART = "--no-restart"
 LAUNCHED = "launched.pid"
-"""Names the agent that a person has started; systemd has not started it since."""
-LOOK_S = 0.5
-"""How often systemd is asked whether an agent that says nothing still starts."""
+"""The PID file of the agent that `weave launch` started, to tell it from one that systemd has restarted."""
+POLL_S = 0.5
+"""How often the unit's state is polled while the agent has not reported yet."""
 LOG_LINES = 5
 
 
 def launch(launch: Launch, key: bytes | None) -> int:
-    """Start the unit's agent, and enable the unit once the agent works; return the agent's pid.
+    """Start the unit, and enable it once the agent is ready; return the agent's PID.
 
     If it does not start, everything is left as it was. Raises: LaunchError, OSError.
     """
@@ -48,120 +48,121 @@ def launch(launch: Launch, key: bytes | None) -> int:
         warn(unsaved)
         return pid
     try:
-        _must("enable", unit.UNIT)
+        _systemctl_or_fail("enable", unit.UNIT)
     except LaunchError as error:
         warn(f"the agent is running, but will not start at boot: {error}")
     return pid
 
 
-def restarted_pid(words: Sequence[str], env: Mapping[str, str], key: bytes | None) -> int | None:
-    """Return the agent that systemd has started again, if it has these options; waits until it works."""
+def restarted_pid(args: Sequence[str], env: Mapping[str, str], key: bytes | None) -> int | None:
+    """If systemd has restarted the agent with these options, wait until it is ready and return its PID."""
     try:
         launch = saved_config.unit_launch()
     except LaunchError:
         return None
-    if launch is None or not _is_same(launch, words, env, key) or unit.systemctl("start", unit.UNIT).returncode:
+    if launch is None or not _is_same(launch, args, env, key) or unit.systemctl("start", unit.UNIT).returncode:
         return None
-    found = unit.state()
-    if found is None or found.pid in (0, running_pid(unit.RUNTIME, LAUNCHED)):
+    state = unit.state()
+    if state is None or state.pid in (0, running_pid(unit.RUNTIME, LAUNCHED)):
         return None
-    return found.pid
+    return state.pid
 
 
 def leave(env: Mapping[str, str], *, keep_launch: bool = False) -> None:
-    """Stop and disable the unit, and remove its launch file. Does nothing where systemd is to be left alone."""
-    found = unit.find(env)
-    if found is None:
+    """Stop and disable the unit, and remove its launch file. Does nothing if the agent is not the unit's."""
+    state = unit.find(env)
+    if state is None:
         return
-    if found.file:
+    if state.file:
         unit.systemctl("disable", "--now", unit.UNIT)
     if not keep_launch:
         saved_config.remove_unit_launch()
 
 
 def is_installed(env: Mapping[str, str]) -> bool:
-    """Say whether the agent that this environment means can belong to the unit."""
-    found = unit.find(env)
-    return found is not None and bool(found.file)
+    """Return whether the unit is installed, and applies to the agent for this environment."""
+    state = unit.find(env)
+    return state is not None and bool(state.file)
 
 
 def restart(pid: int) -> None:
-    """Replace an agent that systemd has started by what is installed; return when it works. Raises: LaunchError."""
-    # People may have a unit of another name.
+    """Restart the unit of a running agent, and wait until the new one is ready. Raises: LaunchError."""
+    # The unit may have another name.
     group = next(
         (line for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines() if line.endswith(".service")), unit.UNIT
     )
-    _must("restart", group.rpartition("/")[2])
+    _systemctl_or_fail("restart", group.rpartition("/")[2])
 
 
 # Helpers.
 
 
 def _start() -> None:
-    """Start the unit, and wait until its agent works; stop it if it does not. Raises: LaunchError, OSError."""
+    """Start the unit and wait until its agent is ready; stop the unit if that fails. Raises: LaunchError, OSError."""
     pipe = unit.RUNTIME / unit.ANSWER
     pipe.unlink(missing_ok=True)
     os.mkfifo(pipe, 0o600)
-    reading = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+    read_fd = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
     try:
         # An interactive launch should not wait for the units that are needed only during boot.
-        _must("start", "--no-block", "--job-mode=ignore-requirements", unit.UNIT)
-        _await(reading)
+        _systemctl_or_fail("start", "--no-block", "--job-mode=ignore-requirements", unit.UNIT)
+        _wait_until_ready(read_fd)
     except BaseException:
         unit.systemctl("stop", unit.UNIT)
         raise
     finally:
-        os.close(reading)
+        os.close(read_fd)
         pipe.unlink(missing_ok=True)
 
 
-def _must(*words: str) -> None:
-    done = unit.systemctl(*words)
-    if done.returncode:
-        raise LaunchError(done.stderr.strip() or f"systemctl {words[0]} {unit.UNIT} has failed")
+def _systemctl_or_fail(*args: str) -> None:
+    result = unit.systemctl(*args)
+    if result.returncode:
+        raise LaunchError(result.stderr.strip() or f"systemctl {args[0]} {unit.UNIT} has failed")
 
 
-def _await(reading: int) -> None:
-    """Wait until the agent says that it works. Raises: LaunchError with what it said instead."""
-    answer, is_over = b"", False
+def _wait_until_ready(read_fd: int) -> None:
+    """Wait until the agent reports that it is ready. Raises: LaunchError with its error."""
+    received, is_over = b"", False
     begin_s, progress = time.monotonic(), Progress(lambda: _log(1))
-    look_s = begin_s + LOOK_S
+    next_poll_s = begin_s + POLL_S
     while time.monotonic() - begin_s < daemon.READY_TIMEOUT_S:
-        # What an agent has said before its end is still in the pipe.
-        if select.select([reading], [], [], 0 if is_over else 0.1)[0]:
-            data = os.read(reading, 65_536)
-            answer += data
+        # The report of an agent that has exited is still in the pipe.
+        if select.select([read_fd], [], [], 0 if is_over else 0.1)[0]:
+            data = os.read(read_fd, 65_536)
+            received += data
             if data:
                 continue
             is_over = True
         if is_over:
             break
-        if time.monotonic() > look_s:
-            found, look_s = unit.state(), time.monotonic() + LOOK_S
-            is_over = found is None or found.is_over
+        if time.monotonic() > next_poll_s:
+            state, next_poll_s = unit.state(), time.monotonic() + POLL_S
+            is_over = state is None or state.is_over
         progress.report_if_slow()
-    said = answer.decode(errors="replace").strip()
-    if is_over and is_ready(said):
+    report = received.decode(errors="replace").strip()
+    if is_over and is_ready(report):
         return
     if not is_over:
-        said = f"the agent was not ready within {daemon.READY_TIMEOUT_S:.0f} seconds"
+        report = f"the agent was not ready within {daemon.READY_TIMEOUT_S:.0f} seconds"
     raise LaunchError(
-        said or f"The weave agent has died. Consult its log for further details: journalctl -u weave\n{_log(LOG_LINES)}"
+        report
+        or f"The weave agent has died. Consult its log for further details: journalctl -u weave\n{_log(LOG_LINES)}"
     )
 
 
 def _log(lines: int) -> str:
-    words = ("journalctl", f"--unit={unit.UNIT}", f"--lines={lines}", "--output=cat", "--no-pager", "--quiet")
+    args = ("journalctl", f"--unit={unit.UNIT}", f"--lines={lines}", "--output=cat", "--no-pager", "--quiet")
     try:
-        return subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout.strip()
+        return subprocess.run(args, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout.strip()
     except OSError:
         return ""
 
 
-def _is_same(launch: Launch, words: Sequence[str], env: Mapping[str, str], key: bytes | None) -> bool:
+def _is_same(launch: Launch, args: Sequence[str], env: Mapping[str, str], key: bytes | None) -> bool:
     """Return whether a `weave launch` would start the same agent as the unit's launch."""
     try:
-        wanted = settings_of([*launch.found, *words], env)
+        wanted = settings_of([*launch.found, *args], env)
         current = settings_of([*launch.found, *launch.words], launch.variables)
         current_key = from_key_file(str(saved_config.unit_key_file())) if launch.has_key else None
     except (Failure, PasswordError):

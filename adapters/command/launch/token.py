@@ -41,9 +41,9 @@ FOR_CONTAINERS = ("lo", "docker", "br-", "weave", "podman", "cni", "virbr")
 
 
 def expanded(
-    words: Sequence[str], env: MutableMapping[str, str], *, with_peer: bool, is_strict: bool = True, mark: bool = False
+    args: Sequence[str], env: MutableMapping[str, str], *, with_peer: bool, is_strict: bool = True, mark: bool = False
 ) -> list[str]:
-    """Replace a token in the words or in `env` with a password and, if `with_peer`, its address.
+    """Replace a token in the arguments or in `env` with a password and, if `with_peer`, its address.
 
     `is_strict` also refuses the mistakes with which version 0.6.0 started. `mark` adds `JOINED` if there is a token.
     Raises: Failure.
@@ -51,15 +51,15 @@ def expanded(
     token = env.pop(VARIABLE, None)
     if FORM.fullmatch(env.get(OLD_VARIABLE, "").strip()):
         env[OLD_VARIABLE] = decode(env[OLD_VARIABLE])[0]
-    typed, rest = _take(words, is_strict=is_strict)
-    if typed is None and token is not None and not token.strip():
+    explicit, rest = _take(args, is_strict=is_strict)
+    if explicit is None and token is not None and not token.strip():
         if is_strict:
             raise Failure(f"{VARIABLE} is empty: set it to the token, or unset it")
         token = None
-    token = token if typed is None else typed
+    token = token if explicit is None else explicit
     if token is None:
         return rest
-    if any(_is_option(word, PASSWORD) for word in rest):
+    if any(_is_option(arg, PASSWORD) for arg in rest):
         raise Failure(f"a token contains the password: leave out {PASSWORD}")
     password, address = decode(token)
     if is_strict and not ADDRESS.fullmatch(address):
@@ -95,42 +95,42 @@ def token_for(settings: Settings, password: str, address: str = "") -> str:
     return encode(password, (f"[{host}]" if ":" in host else host) + (f":{port}" if has_port else ""))
 
 
-def join_line(token: str, words: Sequence[str], env: Mapping[str, str] = os.environ) -> str:
+def join_line(token: str, args: Sequence[str], env: Mapping[str, str] = os.environ) -> str:
     """Return the command for the next host, with those options of this one that must be the same on all hosts."""
     shared = {name: env.get(f"WEAVE_{name.upper()}") or None for name in ("port", "mtu")}
-    for word, following in zip(words, (*words[1:], ""), strict=False):
-        name, equals, value = word.lstrip("-").partition("=")
-        if word.startswith("-") and name in SAME_ON_ALL_HOSTS:
+    for arg, following in zip(args, (*args[1:], ""), strict=False):
+        name, equals, value = arg.lstrip("-").partition("=")
+        if arg.startswith("-") and name in SAME_ON_ALL_HOSTS:
             shared[name] = value if equals else following
     options = (f"--{name}={value}" for name, value in shared.items() if value not in (None, "observer"))
     return shlex.join(("weave", "launch", *options, OPTION, token))
 
 
-def _take(words: Sequence[str], *, is_strict: bool) -> tuple[str | None, list[str]]:
-    """Return the token in a command line, None if there is none, and the other words. Raises: Failure."""
+def _take(args: Sequence[str], *, is_strict: bool) -> tuple[str | None, list[str]]:
+    """Return the token in a command line, None if there is none, and the other arguments. Raises: Failure."""
     token, rest = None, list[str]()
-    remaining = iter(words)
-    for word in remaining:
-        _, equals, value = word.partition("=")
-        if _is_option(word, OPTION):
+    remaining = iter(args)
+    for arg in remaining:
+        _, equals, value = arg.partition("=")
+        if _is_option(arg, OPTION):
             token = value if equals else next(remaining, "")
-        elif _is_option(word, OLD_OPTION):
+        elif _is_option(arg, OLD_OPTION):
             old = value if equals else next(remaining, None)
-            rest += [word] if old is None else [OLD_OPTION, decode(old)[0] if FORM.fullmatch(old) else old]
-        elif _is_option(word, PASSWORD):
-            rest += [word] if equals else [word, *islice(remaining, 1)]
-        elif FORM.fullmatch(word.strip() if is_strict else word):
-            token = word
-        elif is_strict and resembles_token(word):
+            rest += [arg] if old is None else [OLD_OPTION, decode(old)[0] if FORM.fullmatch(old) else old]
+        elif _is_option(arg, PASSWORD):
+            rest += [arg] if equals else [arg, *islice(remaining, 1)]
+        elif FORM.fullmatch(arg.strip() if is_strict else arg):
+            token = arg
+        elif is_strict and resembles_token(arg):
             # As the name of a peer, it would be sent to a DNS server and shown to all users.
             raise Failure(DAMAGED)
         else:
-            rest.append(word)
+            rest.append(arg)
     return token, rest
 
 
-def _is_option(word: str, option: str) -> bool:
-    return word.partition("=")[0] in (option, option[1:])
+def _is_option(arg: str, option: str) -> bool:
+    return arg.partition("=")[0] in (option, option[1:])
 
 
 def _own_address(listening: str) -> str:

@@ -1,9 +1,8 @@
-"""The command `weave upgrade`: replaces the running agent by the installed version, without losing a packet.
+"""The command `weave upgrade`, which replaces the running agent with the installed version without packet loss.
 
-The hosts of a network can be upgraded in any order, one after the other, because neighbouring versions understand each
-other. On one host, the command checks that the new version accepts the options of the old one and starts it. The new
-agent ends the old one, while the kernel goes on forwarding, and takes its place. The command then waits until the
-connections are back.
+Hosts can be upgraded one at a time in any order, because adjacent versions are compatible. The command checks that the
+new version accepts the old agent's options, and starts it. The new agent stops the old one and takes over, while the
+kernel keeps forwarding. The command then waits for the connections to be re-established.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from core.types import PeerName
 from core.version import VERSION
 
 RECONNECT_TIMEOUT_S = 60.0
-"""Neighbours call again within some ten seconds; some may be gone for good."""
+"""Peers reconnect within about ten seconds, but some may be permanently down."""
 POLL_S = 0.2
 NOT_REPLACED = "the agent was not replaced"
 WRONG_PASSWORD = f"{NOT_REPLACED}: this is not its password; to change the password, use 'weave set-password'"
@@ -45,12 +44,12 @@ class Running:
     established: int
     """Connections that carry frames."""
     others: dict[str, str]
-    """Version of each other peer that can be reached, by how people call it."""
+    """The version of each other reachable peer, by display name."""
     pending: int = 0
     """Connections that do not carry frames yet."""
 
     def is_back(self, before: Running) -> bool:
-        """Say whether this agent is connected as well as the one before.
+        """Return whether this agent is as well connected as the previous one.
 
         In a large network, direct paths and links of older versions need not return. There, enough links will do.
         """
@@ -74,7 +73,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     before = fetch_agent_state()
     if before.version == VERSION and not force:
         print(f"this host already runs {VERSION}, the installed version")
-        print(_next(before.others, VERSION), end="")
+        print(_next_steps(before.others, VERSION), end="")
         return 0
     # This also checks that the installed version accepts the options.
     data = last_settings().data
@@ -82,7 +81,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
     key, is_verified = _checked_key(secret, saved, before, is_unit=daemon.is_started_by_systemd(pid))
     running.save(data, saved)
     warn(unused_password_warning(key) if systemd.is_installed(os.environ) else "")
-    _say(f"starting {VERSION} to replace {before.version}; the kernel keeps forwarding ...")
+    _progress(f"starting {VERSION} to replace {before.version}; the kernel keeps forwarding ...")
     _replace(runtime, pid, key, before)
     after = wait_for_reconnect(before)
     back = f"{after.established} of {before.established} connections are back"
@@ -93,7 +92,7 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
             text += f". The likely cause is a wrong password, which {before.version} could not check: "
             text += "run 'weave set-password' with the right one"
         raise Failure(text)
-    print(_next(after.others, VERSION), end="")
+    print(_next_steps(after.others, VERSION), end="")
     return 0
 
 
@@ -161,9 +160,9 @@ def wait_for_reconnect(before: Running) -> Running:
     """Wait until the connections are back, for at most `RECONNECT_TIMEOUT_S`. Raises: Failure."""
     deadline = time.monotonic() + RECONNECT_TIMEOUT_S
     while True:
-        found = fetch_agent_state()
-        if found.is_back(before) or time.monotonic() > deadline:
-            return found
+        state = fetch_agent_state()
+        if state.is_back(before) or time.monotonic() > deadline:
+            return state
         time.sleep(POLL_S)
 
 
@@ -174,18 +173,18 @@ def fetch_agent_state() -> Running:
     except AgentError as error:
         raise Failure(str(error)) from error
     router = report["Router"]
-    called = {peer["Name"]: f"{peer['Name']}({peer['NickName']})" for peer in router["Peers"]}
+    display_names = {peer["Name"]: f"{peer['Name']}({peer['NickName']})" for peer in router["Peers"]}
     versions = report["Weavenet"].get("Versions", {})
     return Running(
         report["Version"],
         router["Encryption"],
         sum(connection["State"] == "established" for connection in router["Connections"]),
-        {called.get(name, name): version for name, version in versions.items() if name != router["Name"]},
+        {display_names.get(name, name): version for name, version in versions.items() if name != router["Name"]},
         sum(connection["State"] == "pending" for connection in router["Connections"]),
     )
 
 
-def _next(others: dict[str, str], installed: str) -> str:
+def _next_steps(others: dict[str, str], installed: str) -> str:
     """Return a line for each other host that still has to be upgraded."""
     old = {peer: version for peer, version in sorted(others.items()) if version != installed}
     if not old:
@@ -194,5 +193,5 @@ def _next(others: dict[str, str], installed: str) -> str:
     return "".join(f"{line}\n" for line in [*lines, *(f"  {peer} runs {version}" for peer, version in old.items())])
 
 
-def _say(text: str) -> None:
+def _progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)

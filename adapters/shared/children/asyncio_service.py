@@ -41,7 +41,7 @@ class HelperService:
         """
         self._loop = asyncio.get_running_loop()
         self._control = ControlSocket(setup, sockets)
-        self._agent_came = agent_came
+        self._on_new_agent = agent_came
         self._agent: socket.socket | None = None
         self.leaving = asyncio.Event()
         """Set when this process must stop accepting clients, drain its requests and exit."""
@@ -69,11 +69,11 @@ class HelperService:
         self._control.close()
 
     def _read_control(self) -> None:
-        for command, caller in self._control.handle():
+        for command, connection in self._control.handle():
             if command == SERVE:
-                self._serve(caller)
+                self._serve(connection)
                 self._report_ready()
-                self._agent_came()
+                self._on_new_agent()
             elif command == LEAVE:
                 self._leave()
             elif command == END:
@@ -122,10 +122,10 @@ class HelperService:
             self._next_check = self._loop.call_later(CHECK_S, self._check_abandoned)
 
 
-async def first_of(*works: Coroutine[Any, Any, object]) -> None:
+async def first_of(*coroutines: Coroutine[Any, Any, object]) -> None:
     """Run coroutines until the first one finishes, then cancel the others. Propagates the first one's exception."""
     # Any: these are the types that a coroutine exchanges with asyncio. They do not matter here.
-    tasks = [asyncio.ensure_future(work) for work in works]
+    tasks = [asyncio.ensure_future(coroutine) for coroutine in coroutines]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:

@@ -34,7 +34,7 @@ READY = b"ready\n"
 """Sent to the agent when the process starts serving clients. The DNS server sends its own message instead."""
 SOCKETS_MAX = 250
 """Maximum sockets in a greeting; the kernel passes at most 253. The successor opens any others itself."""
-CALLERS_MAX = 16
+CLIENTS_MAX = 16
 """Maximum concurrent connections. There are usually one or two."""
 COMMAND_SIZE_MAX = 16
 BACKLOG = 16
@@ -72,10 +72,10 @@ def setup_of(text: str) -> Setup:
 def connection_of_parent() -> socket.socket:
     """Return the connection to the agent that started this process: its standard input. Call this only once."""
     connection = socket.socket(fileno=os.dup(0))
-    nothing = os.open(os.devnull, os.O_RDONLY)
+    devnull = os.open(os.devnull, os.O_RDONLY)
     # Standard input must not keep the connection open: otherwise the agent would not see when the process closes it.
-    os.dup2(nothing, 0)
-    os.close(nothing)
+    os.dup2(devnull, 0)
+    os.close(devnull)
     return connection
 
 
@@ -99,7 +99,7 @@ class ControlSocket:
         """An O_PATH descriptor of the socket file: after dropping privileges, the process cannot look up the path."""
         self._poll = select.epoll()
         self._poll.register(self._listener, select.EPOLLIN)
-        self._callers: dict[int, socket.socket] = {}
+        self._clients: dict[int, socket.socket] = {}
         self._alone_since_s: float | None = None
         self._next_check_s = 0.0
         self.state = STARTING
@@ -119,15 +119,15 @@ class ControlSocket:
             if fd == self._listener.fileno():
                 self._greet()
                 continue
-            caller = self._callers[fd]
-            command = _read_command(caller)
+            client = self._clients[fd]
+            command = _read_command(client)
             self._poll.unregister(fd)
             if command != END:
-                del self._callers[fd]
+                del self._clients[fd]
             if command in COMMANDS:
-                yield command, caller
+                yield command, client
             if command not in (SERVE, END):
-                caller.close()
+                client.close()
 
     def is_abandoned(self, *, has_agent: bool) -> bool:
         """Return whether the process should exit because no agent uses it. Call this periodically."""
@@ -155,24 +155,24 @@ class ControlSocket:
     def _greet(self) -> None:
         with contextlib.suppress(OSError):
             # A client that has disconnected, or does not read, gets no greeting.
-            caller, _ = self._listener.accept()
-            caller.setblocking(False)
-            if len(self._callers) >= CALLERS_MAX:
-                caller.close()
+            client, _ = self._listener.accept()
+            client.setblocking(False)
+            if len(self._clients) >= CLIENTS_MAX:
+                client.close()
                 return
             sockets = dict(tuple(self._sockets().items())[:SOCKETS_MAX]) if self.state != LEAVING else {}
             greeting = {"identity": self._setup.identity, "state": self.state, "sockets": tuple(sockets)}
-            numbers = [one.fileno() for one in sockets.values()]
-            socket.send_fds(caller, [json.dumps(greeting).encode() + b"\n"], numbers)
-            self._poll.register(caller, select.EPOLLIN)
-            self._callers[caller.fileno()] = caller
+            fds = [sock.fileno() for sock in sockets.values()]
+            socket.send_fds(client, [json.dumps(greeting).encode() + b"\n"], fds)
+            self._poll.register(client, select.EPOLLIN)
+            self._clients[client.fileno()] = client
 
 
-def _read_command(caller: socket.socket) -> str:
+def _read_command(client: socket.socket) -> str:
     """Read one command, which arrives in one piece; empty if the client has disconnected or sent something else."""
     try:
         # Only the command is read: the bytes after it belong to the next protocol.
-        end = caller.recv(COMMAND_SIZE_MAX, socket.MSG_PEEK).find(b"\n")
-        return caller.recv(end + 1)[:-1].decode("ascii", "replace") if end >= 0 else ""
+        end = client.recv(COMMAND_SIZE_MAX, socket.MSG_PEEK).find(b"\n")
+        return client.recv(end + 1)[:-1].decode("ascii", "replace") if end >= 0 else ""
     except OSError:
         return ""

@@ -30,7 +30,7 @@ def pointed(text: str, servers: Sequence[str], search: Sequence[str]) -> str:
 
 
 def restored(text: str) -> str:
-    """Return a file with Docker's lines in force. An empty block stays, for the next agent to fill."""
+    """Return a file with Docker's lines restored. An empty block remains, for the next agent to fill."""
     return BLOCK.sub(EMPTY_BLOCK, text).replace(REPLACED, "")
 
 
@@ -46,14 +46,14 @@ def uses_weave_dns(text: str) -> bool:
 
 def servers_of(text: str) -> list[str]:
     """Return the DNS servers in a file."""
-    return [words[1] for words in map(str.split, text.splitlines()) if words[:1] == ["nameserver"] and words[1:]]
+    return [fields[1] for fields in map(str.split, text.splitlines()) if fields[:1] == ["nameserver"] and fields[1:]]
 
 
 def search_of(text: str) -> tuple[str, ...]:
-    """Return the domains that a `resolv.conf` completes names with: of several lines the last one counts."""
-    found: tuple[str, ...] = ()
+    """Return the search domains in a `resolv.conf`. The last line wins."""
+    domains: tuple[str, ...] = ()
     for line in text.splitlines():
-        words = line.split()
-        if words and words[0] in ("search", "domain"):
-            found = tuple(word for word in words[1:] if word != ".")
-    return found
+        fields = line.split()
+        if fields and fields[0] in ("search", "domain"):
+            domains = tuple(field for field in fields[1:] if field != ".")
+    return domains

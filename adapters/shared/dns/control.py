@@ -1,12 +1,11 @@
-"""The messages between agent and name server: a stream of MessagePack arrays, `[type, …]`.
+"""The protocol between the agent and the DNS server: a stream of MessagePack arrays, `[type, …]`.
 
-The agent sends `sockets` with the names of all sockets, whose descriptors come along, and `upstreams`. It sends `names`
-with the rows of some names. To replace all names, it sends `begin`, then all `names`, then `end`, at which they take
-effect. Between `partial` and `complete`, records of other hosts may be missing.
+The agent sends `sockets` with all socket names and their descriptors, `upstreams` with the upstream servers, and
+`names` with the records of some names. For a full sync, it sends `begin`, all `names`, and `end`, at which the new
+table takes effect. Between `partial` and `complete`, records of other hosts may be missing.
 
-The name server sends `status`: whether it answers queries, and how many names it has no room for.
-
-Both ends belong to the same version, so an invalid message is a bug.
+The DNS server sends `status`: whether it is serving, and how many names it has dropped at its record limit. Both ends
+run the same version, so an invalid message is a bug.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ MESSAGE_SIZE_MAX = 64 * 1024 * 1024
 
 def send_sockets(connection: socket.socket, sockets: Mapping[str, socket.socket]) -> None:
     """Send the message `sockets`. It is short, so the kernel takes all of it or nothing. Raises: OSError."""
-    socket.send_fds(connection, [packed(["sockets", list(sockets)])], [one.fileno() for one in sockets.values()])
+    socket.send_fds(connection, [packed(["sockets", list(sockets)])], [sock.fileno() for sock in sockets.values()])
 
 
 def unpacker() -> msgpack.Unpacker:

@@ -52,12 +52,12 @@ class ResolvConf:
 
     def _read(self) -> None:
         try:
-            found = self._path.stat()
-            state = (found.st_mtime_ns, found.st_ino, found.st_size)
+            status = self._path.stat()
+            state = (status.st_mtime_ns, status.st_ino, status.st_size)
             if state == self._known:
                 return
             servers: tuple[tuple[str, int], ...] = ()
-            if stat.S_ISREG(found.st_mode):
+            if stat.S_ISREG(status.st_mode):
                 with self._path.open("rb") as file:
                     servers = servers_of(file.read(SIZE_MAX))
                 if not servers and self._servers and state != self._emptied:
@@ -77,19 +77,19 @@ def servers_of(content: bytes) -> tuple[tuple[str, int], ...]:
     except UnicodeDecodeError:
         # Comments may contain any bytes.
         text = content.decode("ascii", "replace")
-    found: dict[tuple[str, int], None] = {}
+    servers: dict[tuple[str, int], None] = {}
     for line in text.splitlines():
         match = _NAMESERVER.match(line)
         if match:
             try:
-                found[_server(match[1])] = None
+                servers[_server(match[1])] = None
             except (ValueError, OSError):
                 continue
-    return tuple(found)[:SERVERS_MAX]
+    return tuple(servers)[:SERVERS_MAX]
 
 
 def _server(text: str) -> tuple[str, int]:
-    """Read address and port of a server. Raises: ValueError, OSError."""
+    """Parse a server's address and port. Raises: ValueError, OSError."""
     host, port = text, DNS_PORT
     if text.startswith("["):
         host, _, digits = text[1:].partition("]:")

@@ -43,11 +43,11 @@ def open_sockets(address: SocketAddress, *, may_be_missing: bool = False) -> tup
         tcp = on_error.enter_context(socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK))
         udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER)
         tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        for made in (udp, tcp):
+        for sock in (udp, tcp):
             if family == socket.AF_INET6:
-                made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            made.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, may_be_missing)
-            made.bind(socket_address(address))
+                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            sock.setsockopt(socket.IPPROTO_IP, IP_FREEBIND, may_be_missing)
+            sock.bind(socket_address(address))
         tcp.listen(BACKLOG)
         on_error.pop_all()
     return udp, tcp

@@ -48,14 +48,14 @@ class DockerEvent(NamedTuple):
     action: str
     """The event's `Action`, such as `start` or `die`."""
     identity: str
-    """The id of that container or network."""
+    """The ID of that container or network."""
     attributes: Mapping[str, str]
-    """For example the `name`; for a network also the id of the `container` that was connected or disconnected."""
+    """For example the `name`; for a network also the ID of the `container` that was connected or disconnected."""
 
 
-def checked(path: str, answer: Answer) -> bytes:
+def checked(path: str, response: Answer) -> bytes:
     """Return the body of a successful response. Raises: Missing, or DockerError with the daemon's message."""
-    status, body = answer
+    status, body = response
     if status < BAD or status == NOT_MODIFIED:
         return body
     try:
@@ -87,25 +87,25 @@ class Docker:
         """The daemon's address, as given."""
         self._context = context
         self._timeout_s = timeout_s
-        self._inspecting = asyncio.Semaphore(INSPECTIONS_MAX)
+        self._inspect_slots = asyncio.Semaphore(INSPECTIONS_MAX)
         is_watched = only_if_running and address.startswith("unix://")
         self._holders = SocketHolders(address.removeprefix("unix://")) if is_watched else None
-        self._looking = asyncio.Lock()
+        self._scan_lock = asyncio.Lock()
         self._directory = ""
 
     # Containers and images.
 
     async def container(self, name: str) -> Mapping[str, Any]:
         """Inspect a container, by name or ID."""
-        async with self._inspecting:
+        async with self._inspect_slots:
             return await self._object(f"/containers/{quote(name, safe='')}/json")
 
     async def running(self) -> tuple[str, ...]:
         """Return the IDs of all running containers."""
-        return _identities(await self._ask("GET", "/containers/json"))
+        return _ids(await self._request("GET", "/containers/json"))
 
     async def existing(self) -> tuple[str, ...]:
-        """Return the ids of all containers."""
+        """Return the IDs of all containers."""
         return await self._containers({})
 
     async def exited(self) -> tuple[str, ...]:
@@ -113,29 +113,32 @@ class Docker:
         return await self._containers({"status": ["exited"]})
 
     async def identity(self, name: str) -> str:
-        """Return the id of the container with a name; empty if there is none. Docker answers this at any time."""
+        """Return the ID of the container with a name; empty if there is none.
+
+        This never blocks on a container's lock.
+        """
         return next(iter(await self._containers({"name": [f"^/{re.escape(name)}$"]})), "")
 
     async def stopped_on(self, network: str) -> tuple[str, ...]:
-        """Return the ids of stopped containers that belong to a network, which is given by name."""
+        """Return the IDs of stopped containers that belong to a network, which is given by name."""
         return await self._containers({"network": [network], "status": ["created", "exited"]})
 
     async def create(self, body: Mapping[str, Any], platform: str) -> str:
         """Create a container without starting it; return its ID."""
         path = f"/containers/create?platform={quote(platform)}" if platform else "/containers/create"
-        return str((await self._ask("POST", path, body))["Id"])
+        return str((await self._request("POST", path, body))["Id"])
 
     async def remove(self, container: str) -> None:
         """Force-remove a container and its anonymous volumes."""
-        await self._ask("DELETE", f"/containers/{container}?force=1&v=1")
+        await self._request("DELETE", f"/containers/{container}?force=1&v=1")
 
     async def start(self, container: str) -> None:
         """Start a container, unless it is already running."""
-        await self._ask("POST", f"/containers/{container}/start")
+        await self._request("POST", f"/containers/{container}/start")
 
     async def kill(self, container: str) -> None:
         """Kill a container."""
-        await self._ask("POST", f"/containers/{quote(container, safe='')}/kill")
+        await self._request("POST", f"/containers/{quote(container, safe='')}/kill")
 
     async def image(self, name: str, platform: Mapping[str, str] | None = None) -> Mapping[str, Any]:
         """Inspect an image; `platform` selects one variant of a multi-platform image."""
@@ -147,8 +150,8 @@ class Docker:
     async def networks(self) -> tuple[Mapping[str, Any], ...]:
         """Return all networks, each with the endpoints that are on this host."""
         # Docker includes the endpoints only in the details of a single network, not in the list.
-        found = [await self.network(identity) for identity in _identities(await self._ask("GET", "/networks"))]
-        return tuple(item for item in found if item is not None)
+        networks = [await self.network(identity) for identity in _ids(await self._request("GET", "/networks"))]
+        return tuple(item for item in networks if item is not None)
 
     async def network(self, name: str) -> Mapping[str, Any] | None:
         """Return the details of a network; None if it does not exist."""
@@ -166,17 +169,17 @@ class Docker:
             "IPAM": {"Driver": driver, "Config": [{"Subnet": subnet}]},
             "Options": dict(options),
         }
-        await self._ask("POST", "/networks/create", body)
+        await self._request("POST", "/networks/create", body)
 
     async def remove_network(self, name: str) -> None:
         """Remove a network."""
-        await self._ask("DELETE", f"/networks/{quote(name, safe='')}")
+        await self._request("DELETE", f"/networks/{quote(name, safe='')}")
 
     async def reconnect(self, container: str, network: str, settings: Mapping[str, Any]) -> None:
         """Reconnect a stopped container from a deleted network to the current one of the same name."""
         path = f"/networks/{quote(network, safe='')}"
-        await self._ask("POST", f"{path}/disconnect", {"Container": container, "Force": True})
-        await self._ask("POST", f"{path}/connect", {"Container": container, "EndpointConfig": dict(settings)})
+        await self._request("POST", f"{path}/disconnect", {"Container": container, "Force": True})
+        await self._request("POST", f"{path}/connect", {"Container": container, "EndpointConfig": dict(settings)})
 
     # The daemon itself.
 
@@ -195,11 +198,11 @@ class Docker:
         if swarm.get("LocalNodeState") != "active":
             return ()
         own = str(swarm.get("NodeAddr") or "")
-        found = [str(item["Addr"]).rpartition(":")[0] for item in swarm.get("RemoteManagers") or ()]
+        addresses = [str(item["Addr"]).rpartition(":")[0] for item in swarm.get("RemoteManagers") or ()]
         if swarm.get("ControlAvailable"):
-            nodes = await self._ask("GET", "/nodes")
-            found += [str((item.get("Status") or {}).get("Addr") or "") for item in nodes]
-        return tuple(dict.fromkeys(address for address in found if address and address not in (own, "0.0.0.0")))
+            nodes = await self._request("GET", "/nodes")
+            addresses += [str((item.get("Status") or {}).get("Addr") or "") for item in nodes]
+        return tuple(dict.fromkeys(address for address in addresses if address and address not in (own, "0.0.0.0")))
 
     async def events(self, kinds: tuple[str, ...], actions: tuple[str, ...]) -> AsyncIterator[DockerEvent]:
         """Yield events of these kinds of objects as they happen."""
@@ -209,31 +212,31 @@ class Docker:
             async for line in lines(self.address, f"/events?filters={query}", context=self._context):
                 yield _event(line)
         except OSError as error:
-            raise self._no_answer(error) from error
+            raise self._unreachable(error) from error
         except RequestError as error:
             raise DockerError(error.status, str(error)) from error
 
     async def _containers(self, filters: Mapping[str, Any]) -> tuple[str, ...]:
-        return _identities(await self._ask("GET", f"/containers/json?all=1&filters={quote(json.dumps(filters))}"))
+        return _ids(await self._request("GET", f"/containers/json?all=1&filters={quote(json.dumps(filters))}"))
 
     async def _object(self, path: str) -> Mapping[str, Any]:
-        found = await self._ask("GET", path)
-        if not isinstance(found, dict):
+        value = await self._request("GET", path)
+        if not isinstance(value, dict):
             # A name that contains dots and slashes may resolve to another API route.
             raise Missing(NOT_FOUND, f"not found: {path}")
-        return found
+        return value
 
-    async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
+    async def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:  # arbitrary JSON
         """Send a request and return the parsed response; None if it is empty."""
         data, kind = (b"", "") if body is None else (json.dumps(body).encode(), JSON)
         await self._check_running()
         try:
-            answer = await exchange_async(
+            response = await exchange_async(
                 self.address, method, path, data, kind, timeout_s=self._timeout_s, context=self._context
             )
         except OSError as error:
-            raise self._no_answer(error) from error
-        raw = checked(path, answer)
+            raise self._unreachable(error) from error
+        raw = checked(path, response)
         try:
             return json.loads(raw) if raw else None
         except ValueError as error:
@@ -246,18 +249,18 @@ class Docker:
         holders = self._holders
         if holders is None or holders.is_holder_unchanged():
             return
-        async with self._looking:
+        async with self._scan_lock:
             if not holders.is_holder_unchanged() and await asyncio.to_thread(holders.is_daemon_stopped):
                 text = f"the daemon at {self.address} is stopped; not connecting, to avoid socket activation"
                 raise DaemonStopped(0, text)
 
-    def _no_answer(self, error: OSError) -> DockerError:
+    def _unreachable(self, error: OSError) -> DockerError:
         return DockerError(0, f"{self.address} is not responding: {str(error) or 'timeout'}")
 
 
-def _identities(found: Any) -> tuple[str, ...]:  # arbitrary JSON
+def _ids(items: Any) -> tuple[str, ...]:  # arbitrary JSON
     try:
-        return tuple(str(item["Id"]) for item in found)
+        return tuple(str(item["Id"]) for item in items)
     except (KeyError, TypeError) as error:
         raise DockerError(0, f"malformed list from the Docker daemon: {error!r}") from error
 

@@ -15,7 +15,7 @@ FIRST_S, FACTOR, MAX_S = 1.0, 2.0, 10.0
 """The backoff between attempts while no file appears in the directory."""
 SETTLE_S = 0.1
 """The delay after a new file: a socket exists before it accepts connections, and files may appear in bursts."""
-_CREATED, _MOVED_HERE = 0x100, 0x80
+_IN_CREATE, _IN_MOVED_TO = 0x100, 0x80
 _FLAGS = os.O_NONBLOCK | os.O_CLOEXEC
 
 
@@ -25,7 +25,7 @@ class DaemonWait:
     def __init__(self, address: str) -> None:
         """`address` is `unix://PATH` or `tcp://HOST:PORT`."""
         path = address.removeprefix("unix://") if address.startswith("unix://") else ""
-        self._folder = os.path.dirname(os.path.realpath(path)) if path else ""
+        self._directory = os.path.dirname(os.path.realpath(path)) if path else ""
         self._watch = -1
         self._pause_s = FIRST_S
 
@@ -33,7 +33,7 @@ class DaemonWait:
         """Wait until it is time for another attempt."""
         if self._watch < 0:
             # A file created before the watch was added is found after the first delay, which is short.
-            self._watch = _watch(self._folder)
+            self._watch = _watch(self._directory)
         try:
             async with asyncio.timeout(self._pause_s):
                 await _readable(self._watch)
@@ -52,21 +52,21 @@ class DaemonWait:
 
 async def _readable(fd: int) -> None:
     """Wait until a descriptor is readable; forever if `fd` is negative."""
-    loop, found = asyncio.get_running_loop(), asyncio.Event()
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
     if fd >= 0:
-        loop.add_reader(fd, found.set)
+        loop.add_reader(fd, ready.set)
     try:
-        await found.wait()
+        await ready.wait()
     finally:
         if fd >= 0:
             loop.remove_reader(fd)
 
 
-def _watch(folder: str) -> int:
+def _watch(directory: str) -> int:
     """Return an inotify descriptor that reports new files in a directory; -1 if it cannot be watched."""
-    library = ctypes.CDLL(None)
-    fd = int(library.inotify_init1(_FLAGS)) if folder else -1
-    if fd >= 0 and library.inotify_add_watch(fd, os.fsencode(folder), _CREATED | _MOVED_HERE) < 0:
+    libc = ctypes.CDLL(None)
+    fd = int(libc.inotify_init1(_FLAGS)) if directory else -1
+    if fd >= 0 and libc.inotify_add_watch(fd, os.fsencode(directory), _IN_CREATE | _IN_MOVED_TO) < 0:
         os.close(fd)
         return -1
     return fd

@@ -4,7 +4,7 @@ It follows Docker's own networks, where a container is found by its name, hostna
 container whose domain is below ours, such as `shop.weave.local`, is in the group `shop`. Only its name is registered
 outside of the group, so that a lookup of `db` never falls through to another group's database.
 
-`container` is always the daemon's description of a container, and `domain` is our DNS domain.
+`container` is always a container's inspect result, and `domain` is our DNS domain.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SERVICE = "com.docker.compose.service"
 ONE_OFF = "com.docker.compose.oneoff"
 """Label of a container of `docker compose run`, which has the label of its service but does not serve."""
 GENERATED = re.compile("[0-9a-f]{12}")
-"""A hostname that Docker derived from an id. Tools that recreate a container copy it from the old one."""
+"""A hostname that Docker derived from an ID. Tools that recreate a container copy it from the old one."""
 
 Description = Mapping[str, Any]
 
@@ -58,7 +58,7 @@ def dns_names(
     # The runtimes add these to the aliases themselves.
     implied = (name, config.get("Hostname"), str(container.get("Id"))[:SHORT_ID_SIZE])
     names += [alias.rstrip(".") if "." in alias else f"{alias}.{group}" for alias in aliases if alias not in implied]
-    return tuple(dict.fromkeys(f"{one}." for one in names if _is_within(one, domain)))
+    return tuple(dict.fromkeys(f"{candidate}." for candidate in names if _is_within(candidate, domain)))
 
 
 def has_shared_hostname(container: Description, domain: str) -> bool:
@@ -76,9 +76,11 @@ def _user_hostname(container: Description, domain: str) -> str:
     """Return the hostname that the user has set; empty if it comes from Docker, the proxy or the host."""
     config = container.get("Config") or {}
     hostname = str(config.get("Hostname") or "")
-    is_of_host = (container.get("HostConfig") or {}).get("UTSMode") == "host"
+    uses_host_uts = (container.get("HostConfig") or {}).get("UTSMode") == "host"
     return (
-        "" if is_of_host or GENERATED.fullmatch(hostname) or _is_set_by_proxy(config, domain) else hostname.strip(".")
+        ""
+        if uses_host_uts or GENERATED.fullmatch(hostname) or _is_set_by_proxy(config, domain)
+        else hostname.strip(".")
     )
 
 

@@ -37,9 +37,9 @@ class EventWatcher:
 
     def __init__(self, docker: Docker, note: WriteLog) -> None:
         self._docker = docker
-        self._is_away = False
+        self._is_down = False
         self._note = note
-        self._wanted: dict[tuple[Work, str], asyncio.Event] = {}
+        self._pending: dict[tuple[Work, str], asyncio.Event] = {}
         """The jobs that are running or awaiting a retry. A job's event is set if it must run again."""
         self._tasks: dict[asyncio.Task[None], None] = {}
 
@@ -58,14 +58,14 @@ class EventWatcher:
         """Watch until cancelled. If Docker is not running, wait for it."""
         with contextlib.closing(DaemonWait(self._docker.address)) as daemon:
             while True:
-                why = await self._follow(daemon)
-                is_agent = isinstance(why, AgentError)
-                if not self._is_away:
-                    who = "the agent" if is_agent else "Docker"
+                cause = await self._follow(daemon)
+                is_agent = isinstance(cause, AgentError)
+                if not self._is_down:
+                    service = "the agent" if is_agent else "Docker"
                     self._note(
-                        LogLevel.WARNING, f"{who} is unreachable, will retry: {str(why) or 'event stream closed'}"
+                        LogLevel.WARNING, f"{service} is unreachable, will retry: {str(cause) or 'event stream closed'}"
                     )
-                self._is_away = True
+                self._is_down = True
                 if not is_agent:
                     self.on_docker_down()
                 await (asyncio.sleep(RECONNECT_S) if is_agent else daemon.next_attempt())
@@ -77,7 +77,7 @@ class EventWatcher:
         reading = asyncio.ensure_future(anext(events))
         try:
             await self.look()
-            self._is_away = False
+            self._is_down = False
             daemon.close()
             while True:
                 self.on_event(await reading)
@@ -89,15 +89,15 @@ class EventWatcher:
             await asyncio.gather(reading, return_exceptions=True)
             await events.aclose()  # type: ignore[attr-defined]  # it is a generator
 
-    def begin(self, work: Work, container: str = "") -> None:
+    def begin(self, job: Work, container: str = "") -> None:
         """Run a job in the background. If it is already running, run it once more afterwards."""
-        wanted = self._wanted.get((work, container))
-        if wanted is not None:
-            wanted.set()
+        pending = self._pending.get((job, container))
+        if pending is not None:
+            pending.set()
             return
-        wanted = self._wanted[work, container] = asyncio.Event()
-        wanted.set()
-        task = asyncio.ensure_future(self._repeat(work, container, wanted))
+        pending = self._pending[job, container] = asyncio.Event()
+        pending.set()
+        task = asyncio.ensure_future(self._repeat(job, container, pending))
         self._tasks[task] = None
         task.add_done_callback(lambda done: self._tasks.pop(done, None))
 
@@ -112,13 +112,13 @@ class EventWatcher:
             task.cancel()
         await self.settle()
 
-    async def _repeat(self, work: Work, container: str, wanted: asyncio.Event) -> None:
+    async def _repeat(self, job: Work, container: str, pending: asyncio.Event) -> None:
         pause_s = RETRY_FIRST_S
         try:
-            while wanted.is_set():
-                wanted.clear()
+            while pending.is_set():
+                pending.clear()
                 try:
-                    await work(container)
+                    await job(container)
                 except RequestError as error:
                     if error.status == NOT_FOUND:
                         # The container has been removed, which produces an event of its own.
@@ -128,8 +128,8 @@ class EventWatcher:
                         # A new event or a new agent cuts the backoff short. Up to Python 3.11, `asyncio.wait_for` would
                         # swallow a simultaneous cancellation, and `close` would hang.
                         async with asyncio.timeout(pause_s):
-                            await wanted.wait()
-                    wanted.set()
+                            await pending.wait()
+                    pending.set()
                     pause_s = min(pause_s * RETRY_FACTOR, RETRY_MAX_S)
         finally:
-            del self._wanted[work, container]
+            del self._pending[job, container]

@@ -1,14 +1,13 @@
-"""Writes a container's /etc/hosts, so that its own name resolves to its address on the network.
+"""Writes a container's /etc/hosts, so that its hostname resolves to its weavenet address.
 
-Docker keeps the file on the host and mounts it into the container. It goes on changing it, when links, `--add-host`
-names and names of other networks come and go. So we put a block of our own in front and keep Docker's lines, except for
-the line with the container's own name, which has its address on Docker's network. We write into the same file; with a
-new one the container would not see Docker's later changes. Docker recognises its lines by the tab in them, and ours
-have none. Source: libnetwork/etchosts of moby.
+Docker keeps the file on the host, bind-mounts it into the container, and keeps updating it for links, `--add-host` and
+other networks. We therefore prepend our own block and keep Docker's lines, except the one that maps the hostname to the
+address on Docker's network. The file is modified in place, because a bind mount does not follow a rename. Docker
+recognises its lines by their tab, so ours have none. Source: libnetwork/etchosts of moby.
 
-The file is written on the host, at the path that the daemon gives. Weave Net started another container for that, which
-is slow and needs an image. If the daemon runs in a mount namespace of its own and its files cannot be seen, they are
-not rewritten, and a warning says so: a path through /proc/PID/root would follow the container's symbolic links.
+The file is written on the host, at the path that the daemon reports, which avoids a helper container. If the daemon's
+mount namespace hides its files, they are left unchanged with a warning, because a path through /proc/PID/root would
+follow the container's symbolic links.
 """
 
 from __future__ import annotations
@@ -25,19 +24,19 @@ OWN_NAME = "# container hostname "
 LEFT_TO_DNS = "# resolved through DNS: "
 BLOCK = re.compile(f"^{BEGIN}\n(?:(?!{BEGIN}).*\n)*?{END}\n", re.MULTILINE)
 SIZE_MAX = 1024 * 1024
-"""Bytes; the container may write the file, too."""
+"""A size limit is needed, because the container can write the file too."""
 
 
 class HostsError(Exception):
-    """The file cannot be written; the text says which and why."""
+    """The file cannot be written; the message explains why."""
 
 
 def hosts_text(
     hostname: str, domain: str, addresses: Sequence[str], extra: Sequence[str] = (), *, is_left_to_dns: bool = False
 ) -> str:
-    """Return our block: `addresses` are bare, `extra` is `NAME:ADDRESS` as in `--add-host`.
+    """Return our block. `addresses` have no prefix length, and `extra` is `NAME:ADDRESS` as in `--add-host`.
 
-    `is_left_to_dns` comments out the container's own lines, so that its hostname resolves to all who share it.
+    `is_left_to_dns` comments out the container's own lines, so that a shared hostname resolves to all its containers.
     """
     full = f"{hostname}.{domain}" if domain else hostname
     names = " ".join(dict.fromkeys((full, hostname, full.partition(".")[0])))
@@ -46,12 +45,12 @@ def hosts_text(
     if extra:
         lines.append("# static names added with --add-host")
         lines += [f"{item.partition(':')[2]:<15} {item.partition(':')[0]}" for item in extra]
-    # Nothing that Docker lets into a name can begin a line of its own.
+    # A newline in a name must not inject a line.
     return "\n".join((*(line.replace("\n", " ") for line in lines), END, ""))
 
 
 def without_dns(text: str) -> str:
-    """Return a hosts file in which the container's own lines are in force, for when our DNS server is gone."""
+    """Uncomment the container's own lines in a hosts file, for when our DNS server has stopped."""
     return text.replace(f"\n{LEFT_TO_DNS}", "\n")
 
 
@@ -76,7 +75,7 @@ def change_file(path: str, container: str, name: str, change: Callable[[str], st
             after = change(before.decode("utf-8", "surrogateescape")).encode("utf-8", "surrogateescape")
             if after == before:
                 return
-            # Not emptied first: the container may be reading it.
+            # Write before truncating, because the container may be reading the file.
             os.pwrite(fd, after, 0)
             os.ftruncate(fd, len(after))
         finally:
@@ -86,13 +85,13 @@ def change_file(path: str, container: str, name: str, change: Callable[[str], st
 
 
 def merged(before: str, block: str) -> str:
-    """Return a hosts file with our block in front, without an earlier one and Docker's lines for that name."""
+    """Prepend our block to a hosts file, removing our previous block and Docker's lines for the same hostname."""
     rest = BLOCK.sub("", before)
     own = block.partition(OWN_NAME)[2].partition("\n")[0]
-    kept = [line for line in rest.splitlines(keepends=True) if not own or _name_of_docker_s(line) != own]
+    kept = [line for line in rest.splitlines(keepends=True) if not own or _docker_line_name(line) != own]
     return block + "".join(kept)
 
 
-def _name_of_docker_s(line: str) -> str:
-    """Return the first name in a line of Docker's; empty for other lines."""
+def _docker_line_name(line: str) -> str:
+    """Return the first name in a line that Docker wrote; empty for other lines."""
     return line.partition("\t")[2].strip("\n").partition(" ")[0]

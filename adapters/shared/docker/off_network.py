@@ -1,6 +1,7 @@
-"""Finds the containers that Docker runs off the network, and says why and what to type.
+"""Finds running Docker containers that are not attached, and explains why and how to attach them.
 
-`weave why`, `weave ls` and the doctor show them. Standard library only, because commands load this module.
+`weave why`, `weave ls` and `weave doctor` show them. This module uses only the standard library, because the CLI
+imports it.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ from adapters.shared.docker.client import Missing
 from adapters.shared.docker.workload import COMPOSE_PROJECT
 
 UNCHANGED = "weave=unchanged"
-"""Query with which the proxy passes on the daemon's own description of a container. The daemon ignores it."""
+"""A query parameter that makes the proxy return the unmodified inspect result. The daemon ignores it."""
 INSPECTED_MAX = 200
-"""Containers off the network that are listed; each costs a request."""
+"""The maximum number of unattached containers that are listed, because each needs a request."""
 
 
 class UnattachedContainer(NamedTuple):
@@ -26,34 +27,34 @@ class UnattachedContainer(NamedTuple):
     why: str
     """Completes "NAME is not on the network: …"."""
     remedy: str
-    """What to type."""
+    """The suggested command."""
     is_intended: bool
-    """Its settings ask for another network, or for none."""
+    """The container is configured for another network, or for none."""
 
 
-def off_network(look: Callable[[str], Any], attached: Collection[str]) -> list[UnattachedContainer]:  # JSON of any kind
+def off_network(get: Callable[[str], Any], attached: Collection[str]) -> list[UnattachedContainer]:  # arbitrary JSON
     """Return the running containers that are not on the network, by name.
 
-    `look` returns the daemon's answer to a GET of a path. `attached` holds the first word of each line of the agent's
-    `/ps`. A container that uses the network of another one is left out. Raises: DockerError.
+    `get` sends a GET request to the daemon. `attached` contains the first field of each line of the agent's `/ps`.
+    Containers that share another one's network namespace are omitted. Raises: DockerError.
     """
-    found = []
-    for item in [item for item in look("/containers/json") if not _is_attached(item, attached)][:INSPECTED_MAX]:
+    unattached = []
+    for item in [item for item in get("/containers/json") if not _is_attached(item, attached)][:INSPECTED_MAX]:
         try:
-            found.append(explain_unattached(look(f"/containers/{item['Id']}/json?{UNCHANGED}"), attached))
+            unattached.append(explain_unattached(get(f"/containers/{item['Id']}/json?{UNCHANGED}"), attached))
         except Missing:
             # It was removed meanwhile.
             continue
-    return sorted(filter(None, found), key=lambda one: one.name)
+    return sorted(filter(None, unattached), key=lambda container: container.name)
 
 
-def explain_unattached(found: Mapping[str, Any], attached: Collection[str]) -> UnattachedContainer | None:
-    """Return why a container is not on the network; None if it is, or does not run. `found` is its description."""
-    mode = str(found["HostConfig"].get("NetworkMode") or "default")
-    if not found["State"]["Pid"] or mode.startswith("container:") or _is_attached(found, attached):
+def explain_unattached(inspected: Mapping[str, Any], attached: Collection[str]) -> UnattachedContainer | None:
+    """Explain why a container is not attached; None if it is attached or stopped. `inspected` is its inspect result."""
+    mode = str(inspected["HostConfig"].get("NetworkMode") or "default")
+    if not inspected["State"]["Pid"] or mode.startswith("container:") or _is_attached(inspected, attached):
         return None
-    name = str(found["Name"]).removeprefix("/")
-    return UnattachedContainer(str(found["Id"]), name, *_reason(name, mode, found["Config"]))
+    name = str(inspected["Name"]).removeprefix("/")
+    return UnattachedContainer(str(inspected["Id"]), name, *_reason(name, mode, inspected["Config"]))
 
 
 def _reason(name: str, mode: str, config: Mapping[str, Any]) -> tuple[str, str, bool]:
@@ -74,7 +75,7 @@ def _reason(name: str, mode: str, config: Mapping[str, Any]) -> tuple[str, str, 
     return why, f"{attach}; 'weave launch --all-containers' attaches all such containers", False
 
 
-def _is_attached(found: Mapping[str, Any], attached: Collection[str]) -> bool:
-    networks = (found.get("NetworkSettings") or {}).get("Networks") or {}
+def _is_attached(inspected: Mapping[str, Any], attached: Collection[str]) -> bool:
+    networks = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
     endpoints = (f"{ENDPOINT}{network.get('EndpointID')}" for network in networks.values())
-    return any(holder in attached for holder in (found["Id"], *endpoints))
+    return any(holder in attached for holder in (inspected["Id"], *endpoints))

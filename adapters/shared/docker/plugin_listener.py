@@ -17,26 +17,26 @@ SOCKET_MODE = 0o600
 
 
 class ListenError(Exception):
-    """A socket cannot be opened; the text says why."""
+    """A socket cannot be opened; the message explains why."""
 
 
 def open_listener(path: Path) -> socket.socket:
     """Return a socket that listens at `path`, atomically replacing any existing one. Raises: ListenError."""
-    beside = path.with_name(f"{path.name}.{os.getpid()}")
+    temporary = path.with_name(f"{path.name}.{os.getpid()}")
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        beside.unlink(missing_ok=True)
-        before = os.umask(0o777 & ~SOCKET_MODE)
+        temporary.unlink(missing_ok=True)
+        old_umask = os.umask(0o777 & ~SOCKET_MODE)
         try:
-            listener.bind(str(beside))
+            listener.bind(str(temporary))
         finally:
-            os.umask(before)
+            os.umask(old_umask)
         listener.listen(BACKLOG)
-        beside.replace(path)
+        temporary.replace(path)
     except OSError as error:
         listener.close()
         with contextlib.suppress(OSError):
-            beside.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
         raise ListenError(f"the plugin cannot listen on {path}: {error.strerror}") from error
     return listener

@@ -1,4 +1,4 @@
-"""What both the agent and the Docker proxy know of the proxy: names of the shim, TLS, how a socket is removed."""
+"""Definitions shared by the agent and the Docker proxy: the shim's paths, TLS contexts and socket cleanup."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from adapters.shared.options.docker_proxy import ProxyOptions
 
 MOUNT = "/w"
 SHIM = "/w/w"
-"""The shim in a container, and the directory that is mounted there."""
+"""The shim's path inside a container, below the mount point."""
 WAIT, WAIT_NO_MULTICAST, NO_WAIT = SHIM_KINDS = ("wait", "wait-no-multicast", "no-wait")
-"""Directories with the shim that waits for interface and multicast route, for the interface alone, and for nothing."""
+"""The shim variants, which wait for the interface and the multicast route, for the interface only, or not at all."""
 STATIC_ADDRESSES_FILE = "docker-addresses.json"
-"""The file beside the shim's directory with the addresses that containers ask for."""
+"""The file next to the shim's directory that caches the static addresses of containers."""
 
 
 class ProxyError(Exception):
-    """The proxy cannot work; the text says why."""
+    """The proxy cannot start; the message explains why."""
 
 
 def tls_contexts(options: ProxyOptions) -> tuple[ssl.SSLContext | None, ssl.SSLContext | None]:
@@ -40,6 +40,6 @@ def tls_files(options: ProxyOptions) -> list[str]:
 
 
 def remove_path(address: str) -> None:
-    """Remove the file of a closed unix socket."""
+    """Remove the file of a closed Unix socket."""
     if address.startswith("unix://"):
         Path(address.removeprefix("unix://")).unlink(missing_ok=True)

@@ -41,11 +41,11 @@ class UnreachablePort(NamedTuple):
 
 
 def unreachable_ports(container: Mapping[str, Any], cidrs: Collection[str]) -> Iterator[UnreachablePort]:
-    """Yield such ports. `container` is the daemon's description, and `cidrs` are its addresses on our network."""
+    """Yield the unreachable ports. `container` is the inspect result, and `cidrs` are its weavenet addresses."""
     network = container.get("NetworkSettings") or {}
     # Addresses that Docker knows are those of the plugin, which Docker may forward to.
-    dockers = [one.get("IPAddress") for one in (network.get("Networks") or {}).values()]
-    ours = [ipaddress.ip_interface(cidr).ip for cidr in cidrs if cidr.partition("/")[0] not in dockers]
+    docker_addresses = [one.get("IPAddress") for one in (network.get("Networks") or {}).values()]
+    ours = [ipaddress.ip_interface(cidr).ip for cidr in cidrs if cidr.partition("/")[0] not in docker_addresses]
     for port, bindings in (network.get("Ports") or {}).items():
         number, _, protocol = port.partition("/")
         if not bindings or protocol not in LISTENING:

@@ -17,10 +17,10 @@ PATH_SIZE_MAX = 120
 """The longest namespace path that the agent accepts, in bytes."""
 
 
-def namespace_of(found: Mapping[str, Any]) -> str:
-    """Return the path of a running container's network namespace; `found` is the result of inspecting it."""
-    path = f"/proc/{found['State']['Pid']}/ns/net"
-    key = str((found.get("NetworkSettings") or {}).get("SandboxKey") or "")
+def namespace_of(inspected: Mapping[str, Any]) -> str:
+    """Return the path of a running container's network namespace; `inspected` is the result of inspecting it."""
+    path = f"/proc/{inspected['State']['Pid']}/ns/net"
+    key = str((inspected.get("NetworkSettings") or {}).get("SandboxKey") or "")
     try:
         # In this mount namespace, the daemon's path may be missing or refer to something else.
         is_same = bool(key) and len(key.encode()) <= PATH_SIZE_MAX and os.path.samefile(key, path)
@@ -39,11 +39,11 @@ def is_namespace(path: str) -> bool:
 
 def control_groups() -> list[str]:
     """Return the contents of `/proc/PID/cgroup` for all processes; the cgroup paths contain container IDs."""
-    found = []
+    contents = []
     for path in Path("/proc").glob("[0-9]*/cgroup"):
         try:
-            found.append(path.read_text("utf-8", "replace"))
+            contents.append(path.read_text("utf-8", "replace"))
         except OSError:
             # The process has exited.
             continue
-    return found
+    return contents

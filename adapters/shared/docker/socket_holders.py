@@ -68,9 +68,9 @@ class SocketHolders:
             return frozenset()
         entries = (line.split(maxsplit=7) for line in lines)
         return frozenset(
-            f"socket:[{words[6]}]"
-            for words in entries
-            if len(words) == 8 and words[3] == LISTENING and self._is_ours(words[7])
+            f"socket:[{fields[6]}]"
+            for fields in entries
+            if len(fields) == 8 and fields[3] == LISTENING and self._is_ours(fields[7])
         )
 
     def _is_ours(self, bound: str) -> bool:
@@ -79,12 +79,12 @@ class SocketHolders:
 
     def _descriptor(self, pid: str) -> str:
         """Return the /proc path of a process's descriptor for the socket; empty if it has none or access is denied."""
-        folder = f"{self._proc}/{pid}/fd"
+        directory = f"{self._proc}/{pid}/fd"
         try:
-            numbers = os.listdir(folder)
+            numbers = os.listdir(directory)
         except OSError:
             return ""
-        return next((file for number in numbers if _target(file := f"{folder}/{number}") in self._sockets), "")
+        return next((file for number in numbers if _target(file := f"{directory}/{number}") in self._sockets), "")
 
 
 def _target(link: str) -> str:

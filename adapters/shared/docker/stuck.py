@@ -1,4 +1,4 @@
-"""Ends the wait for an address when the agent knows that waiting does not help, for the proxy and the plugin."""
+"""Cancels an address request when the agent reports that waiting will not help. Used by the proxy and the plugin."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from adapters.shared.agent_client import Agent, AgentError
 from core.ipam.obstacles import Obstacle
 
 PATIENCE_S = 3.0
-"""Between two queries to the agent. Hosts that can grant an address do so within a second."""
+"""The interval between queries to the agent. Hosts that can grant an address do so within a second."""
 STUCK = (Obstacle.FULL, Obstacle.DISAGREED, Obstacle.ELSEWHERE, Obstacle.UNREACHABLE)
-"""What somebody has to repair. Hosts that are still forming a network, or catching up, are waited for."""
+"""Obstacles that need an operator. Requests keep waiting while hosts are forming a network or catching up."""
 
 _T = TypeVar("_T")
 
 
 class Stuck(AgentError):
-    """There is no address; the text says why, and what to do."""
+    """No address can be allocated; the message explains why, and what to do."""
 
 
 async def fail_if_stuck(

@@ -1,7 +1,7 @@
-"""TLS of the proxy's TCP listeners, and to a daemon on TCP: as asked for, or else as the daemon of this host does it.
+"""TLS settings for the proxy's TCP listeners and for its connections to a Docker daemon on TCP.
 
-Whoever has told the daemon to let in only clients with a certificate does not want a proxy that lets in everybody.
-To the daemon the proxy is a client as others are, with the variables that these know.
+Unless options override them, the listeners copy the local daemon's settings, so that the proxy does not bypass its
+client certificate check. Towards the daemon, the proxy is an ordinary client, configured by Docker's variables.
 """
 
 from __future__ import annotations
@@ -15,31 +15,31 @@ from typing import NamedTuple
 
 DAEMON = "dockerd"
 DEFAULT_NAMES = {"tlscacert": "ca.pem", "tlscert": "cert.pem", "tlskey": "key.pem"}
-"""In the directory that the daemon looks in: DOCKER_CERT_PATH, or .docker of its user."""
+"""The default file names in DOCKER_CERT_PATH or `~/.docker`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """How a daemon is told to use TLS."""
+    """The TLS configuration of a Docker daemon or client."""
 
     files: tuple[str, str, str]
-    """Authorities' certificates, own certificate, own key; empty for none."""
+    """The CA bundle, certificate and private key; an empty path means none."""
     is_verifying: bool
-    """The other side needs a certificate of those authorities."""
+    """Whether the other side must present a certificate signed by that CA."""
 
     @property
     def is_mutual(self) -> bool:
-        """Both sides prove themselves by certificates of the same authorities."""
+        """Whether this is mutual TLS."""
         return self.is_verifying and bool(self.files[1])
 
     def server_context(self) -> ssl.SSLContext:
         """Return the context for listeners. Raises: OSError."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        authorities, certificate, key = self.files
+        ca_file, certificate, key = self.files
         context.load_cert_chain(certificate, key)
         if self.is_verifying:
-            context.load_verify_locations(authorities)
+            context.load_verify_locations(ca_file)
             context.verify_mode = ssl.CERT_REQUIRED
         return context
 
@@ -47,26 +47,26 @@ class Tls:
         """Return the context for connections to the daemon. Raises: OSError."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        authorities, certificate, key = self.files
+        ca_file, certificate, key = self.files
         if certificate:
             context.load_cert_chain(certificate, key)
         if self.is_verifying:
-            context.load_verify_locations(authorities)
+            context.load_verify_locations(ca_file)
         else:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
         return context
 
 
-def of_daemon(words: Sequence[str], directory: str) -> Tls | None:
-    """Read the command line of a daemon; `directory` holds the files that it does not name. None for no TLS."""
+def of_daemon(args: Sequence[str], directory: str) -> Tls | None:
+    """Parse a daemon's command line; `directory` contains the default files. Return None without TLS."""
     flags: dict[str, str] = {}
-    for index, word in enumerate(words):
-        name, equals, value = word.lstrip("-").partition("=")
-        if not word.startswith("-") or not name.startswith("tls"):
+    for index, arg in enumerate(args):
+        name, equals, value = arg.lstrip("-").partition("=")
+        if not arg.startswith("-") or not name.startswith("tls"):
             continue
         if name in DEFAULT_NAMES:
-            flags[name] = value if equals else "".join(words[index + 1 : index + 2])
+            flags[name] = value if equals else "".join(args[index + 1 : index + 2])
         elif name in ("tls", "tlsverify"):
             flags[name] = value if equals else "true"
     is_verifying = flags.get("tlsverify") == "true"
@@ -83,7 +83,7 @@ def of_client(env: Mapping[str, str]) -> Tls | None:
         return None
     directory = env.get("DOCKER_CERT_PATH") or os.path.join(env.get("HOME") or "/root", ".docker")
     cacert, cert, key = (os.path.join(directory, file) for file in DEFAULT_NAMES.values())
-    # A daemon that lets in everybody needs no certificate of its clients.
+    # The client certificate is optional, because not every daemon requires one.
     own = (cert, key) if os.path.isfile(cert) else ("", "")
     return Tls((cacert if is_verifying else "", *own), is_verifying)
 
@@ -104,12 +104,12 @@ def running_daemon() -> Daemon | None:
         try:
             if (process / "comm").read_text().strip() != DAEMON or os.readlink(process / "ns/net") != own:
                 continue
-            words = (process / "cmdline").read_bytes().decode("utf-8", "surrogateescape").split("\0")
+            args = (process / "cmdline").read_bytes().decode("utf-8", "surrogateescape").split("\0")
             variables = (process / "environ").read_bytes().decode("utf-8", "surrogateescape").split("\0")
         except OSError:
-            # It has ended in the meantime.
+            # The process has exited in the meantime.
             continue
         environment = dict(item.partition("=")[::2] for item in variables)
         home = os.path.join(environment.get("HOME", "/root"), ".docker")
-        return Daemon(int(process.name), of_daemon(words[1:], environment.get("DOCKER_CERT_PATH") or home))
+        return Daemon(int(process.name), of_daemon(args[1:], environment.get("DOCKER_CERT_PATH") or home))
     return None

@@ -25,27 +25,27 @@ Images add labels with long descriptions and licences.
 """
 
 
-def workload_form(found: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return the form fields for `/attach`; `found` is the result of inspecting the container.
+def workload_form(inspected: Mapping[str, Any]) -> list[tuple[str, str]]:
+    """Return the form fields for `/attach`; `inspected` is the result of inspecting the container.
 
     Labels that no policy can select are omitted. If the limits are exceeded, the longest labels are omitted too.
     """
-    labels = (found.get("Config") or {}).get("Labels") or {}
-    known = [f"{key}={value}" for key, value in labels.items() if _is_askable(str(key), str(value))]
-    known.sort(key=lambda text: (len(text.encode()), text))
+    labels = (inspected.get("Config") or {}).get("Labels") or {}
+    selectable = [f"{key}={value}" for key, value in labels.items() if _is_selectable(str(key), str(value))]
+    selectable.sort(key=lambda text: (len(text.encode()), text))
     size, kept = 0, []
-    for text in known[:LABELS_MAX]:
+    for text in selectable[:LABELS_MAX]:
         size += len(text.encode())
         if size <= SIZE_MAX:
             kept.append(text)
-    space = next(
+    namespace = next(
         (one for name in (NAMESPACE, COMPOSE_PROJECT) if _is_name(one := str(labels.get(name) or ""))), DEFAULT
     )
-    name = str(found.get("Name") or "").strip("/") or str(found["Id"])[:12]
-    return [("namespace", space), ("workload", name), *(("label", text) for text in sorted(kept))]
+    name = str(inspected.get("Name") or "").strip("/") or str(inspected["Id"])[:12]
+    return [("namespace", namespace), ("workload", name), *(("label", text) for text in sorted(kept))]
 
 
-def _is_askable(key: str, value: str) -> bool:
+def _is_selectable(key: str, value: str) -> bool:
     fits = 0 < len(key) <= KEY_MAX and len(value) <= VALUE_MAX
     return fits and key.isprintable() and value.isprintable() and "=" not in key and key != CHANGES
 

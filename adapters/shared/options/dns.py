@@ -1,4 +1,4 @@
-"""The options of the name server, which it gets as one argument when it starts."""
+"""The DNS server's options, which are passed to its process as one argument."""
 
 from __future__ import annotations
 
@@ -15,21 +15,23 @@ RESOLV_CONF = "/etc/resolv.conf"
 
 @dataclass(frozen=True, slots=True)
 class ServerOptions:
-    """All options. Without a choice of the user, they have these values."""
+    """All options of the DNS server, with their defaults."""
 
     domain: str = "weave.local."
     """The weave domain, absolute and in lower case."""
     ttl_s: int = 1
-    """How long resolvers may cache the answer that a name does not exist."""
+    """The negative caching TTL."""
     host: str = ""
-    """Numeric address of the host to listen on; 0.0.0.0 or :: for all of that family. If it is empty, that is the
-    address of `docker_bridge`, or without Docker those of `bridge`."""
+    """The IP address to listen on; 0.0.0.0 or :: for all.
+
+    If it is empty, the address of `docker_bridge` is used, or without Docker those of `bridge`.
+    """
     port: int = DNS_PORT
     """For UDP and TCP."""
     bridge: str = "weave"
     """Name of weavenet's bridge."""
     timeout_ms: int = FALLBACK_TIMEOUT_MS
-    """How long an upstream server may take to answer."""
+    """The timeout for each upstream server."""
     resolv_conf: str = RESOLV_CONF
     """The file that lists the upstream servers."""
     docker_bridge: str = DOCKER_BRIDGE
@@ -40,5 +42,5 @@ class ServerOptions:
 
 
 def options_of(text: str) -> ServerOptions:
-    """Read options that `to_text` has written."""
+    """Parse the output of `to_text`."""
     return ServerOptions(**json.loads(text))

@@ -1,7 +1,7 @@
-"""Says who reaches the Docker daemon through the proxy, where somebody does who should not.
+"""Warnings about unauthenticated access to the Docker daemon through the proxy. Pure functions.
 
-Whoever reaches the daemon is root on its host. A TCP address of the proxy lets in everybody who reaches it, unless its
-clients need a certificate. Pure.
+Access to the daemon is equivalent to root on its host. A TCP listener of the proxy accepts anyone who can reach it,
+unless it requires client certificates.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ ADVICE = "launch with --tlsverify --tlscacert FILE --tlscert FILE --tlskey FILE"
 
 
 def warnings_of(options: ProxyOptions) -> list[str]:
-    """Return what somebody who launches an agent should know."""
+    """Return the warnings to print at launch."""
     return [text for text in (alarm_of(options), notice_of(options)) if text]
 
 
 def alarm_of(options: ProxyOptions) -> str:
-    """Say at which addresses strangers control Docker; empty if there are none."""
+    """Return an alarm about the addresses that give unauthenticated access to Docker; empty if there are none."""
     if options.tls_verify:
         return ""
     over_tcp = [address for address in options.listen if address.startswith("tcp://")]
-    beyond = [address for address in over_tcp if not _is_loopback(address)]
-    if beyond:
-        text = f"anyone who can reach {' or '.join(beyond)} controls Docker at {options.docker} as root"
+    public = [address for address in over_tcp if not _is_loopback(address)]
+    if public:
+        text = f"anyone who can reach {' or '.join(public)} controls Docker at {options.docker} as root"
         return f"{text}: {ADVICE}, or without this -H"
-    # Shown to the daemon, which lets in nobody without one. If it is that of the listeners, it says nothing of clients.
+    # A client certificate means that the daemon authenticates its clients, unless it is merely the listeners' own.
     has_certificate = options.docker_tls is not None and options.docker_tls[1] and options.docker_tls != options.tls
     if over_tcp and has_certificate:
         text = f"every user of this host controls Docker at {options.docker} without a certificate"
@@ -36,7 +36,7 @@ def alarm_of(options: ProxyOptions) -> str:
 
 
 def notice_of(options: ProxyOptions) -> str:
-    """Say that the proxy serves root only, because it cannot ask its clients for certificates; empty if it can."""
+    """Return a notice if the proxy serves only root, because it cannot verify client certificates."""
     is_over_tcp = any(address.startswith("tcp://") for address in options.listen)
     if options.docker_tls is None or options.tls is not None or is_over_tcp or not options.listen:
         return ""
@@ -45,11 +45,11 @@ def notice_of(options: ProxyOptions) -> str:
 
 
 def _is_loopback(address: str) -> bool:
-    """Say whether only this host reaches an address `tcp://HOST:PORT`. A name may lead anywhere."""
+    """Return whether `tcp://HOST:PORT` is a loopback address. Names other than localhost may resolve to anything."""
     host = address.removeprefix("tcp://").rpartition(":")[0].strip("[]")
     try:
-        found = ip_address(host)
+        ip = ip_address(host)
     except ValueError:
         return host == "localhost"
-    mapped = found.ipv4_mapped if isinstance(found, IPv6Address) else None
-    return (mapped or found).is_loopback
+    mapped = ip.ipv4_mapped if isinstance(ip, IPv6Address) else None
+    return (mapped or ip).is_loopback

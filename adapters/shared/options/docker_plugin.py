@@ -1,4 +1,4 @@
-"""The options of the Docker plugin: read from those of `weave launch`, and passed to its process as one argument."""
+"""The Docker plugin's options, which are derived from those of `weave launch` and passed to it as one argument."""
 
 from __future__ import annotations
 
@@ -27,8 +27,7 @@ class DriverSocket:
     name: str
     """Docker's name of the driver."""
     scope: str
-    """The scope of its networks in Docker: `local` or `global`. Only `local` ones get their addresses from the
-    agent."""
+    """The scope of its networks: `local` or `global`. Only `local` networks get their addresses from the agent."""
     socket: str
     """Path of its socket."""
     fd: int = -1
@@ -42,53 +41,53 @@ class PluginOptions(FeatureOptions):
     drivers: tuple[DriverSocket, ...]
     """At least one. The default network uses the last one."""
     docker: str
-    """Address of the Docker daemon, `unix://PATH`; empty if the plugin must not ask it."""
+    """The Docker daemon's address, `unix://PATH`; empty if the plugin must not query it."""
     agent: str
     """Path of the agent's control socket."""
     state: str
-    """Path of the file for options of networks; empty for none."""
+    """The path of the state file; empty for none."""
     subnet: str = ""
     """The default subnet; empty if the agent assigns no addresses."""
     network: bool = False
     """Create the default network."""
     domain: str = ""
-    """The weave domain, with the dot at its end; empty for no names."""
+    """The DNS domain, with a trailing dot; empty if DNS is disabled."""
     multicast: bool = False
     """Whether networks without the option have multicast."""
     find_peers: bool = False
     """Connect the agent to the hosts of Docker's swarm."""
     log_level: str = "info"
-    """The least important level that is logged."""
+    """The minimum log level."""
 
     def boot_args(self) -> Iterable[str]:
-        """Return the option that has the plugin wait for Docker."""
+        """Return the option that makes the plugin wait for Docker at boot."""
         return ("--plugin=true",)
 
     def directories(self) -> Iterable[str]:
-        """Return those of the sockets, after making them."""
-        for door in self.drivers:
-            os.makedirs(os.path.dirname(door.socket), exist_ok=True)
-            yield os.path.realpath(os.path.dirname(door.socket))
+        """Create and return the directories of the sockets."""
+        for driver in self.drivers:
+            os.makedirs(os.path.dirname(driver.socket), exist_ok=True)
+            yield os.path.realpath(os.path.dirname(driver.socket))
 
     def to_text(self) -> str:
-        """Return a text for `from_text`."""
+        """Serialise the options for `from_text`."""
         return json.dumps(asdict(self))
 
 
 def from_text(text: str) -> PluginOptions:
-    """Read what `to_text` has written."""
+    """Parse the output of `to_text`."""
     values = json.loads(text)
     drivers = tuple(DriverSocket(**driver) for driver in values.pop("drivers"))
     return PluginOptions(drivers, **values)
 
 
 class DockerPlugin(Feature):
-    """Makes Docker's own networks of ours."""
+    """The Docker network plugin, as a launch feature."""
 
     state_files = (STATE,)
 
     def add_options(self, parser: argparse.ArgumentParser) -> None:
-        """Add them."""
+        """Add the plugin's options to those of `weave launch`."""
         add = parser.add_argument
         add(
             "--plugin",
@@ -99,28 +98,28 @@ class DockerPlugin(Feature):
         add("--plugin-mesh-socket", metavar="PATH", default=f"{SOCKETS}/{MESH_DRIVER}.sock", help=argparse.SUPPRESS)
 
     def read_options(
-        self, asked: argparse.Namespace, env: Mapping[str, str], around: FeatureContext
+        self, parsed: argparse.Namespace, env: Mapping[str, str], context: FeatureContext
     ) -> PluginOptions | None:
         """Return the options of the plugin; None for no plugin."""
-        runtime, config = around.runtime, around.config
-        docker = docker_options.daemon(asked, env, runtime)
+        runtime, config = context.runtime, context.config
+        docker = docker_options.daemon(parsed, env, runtime)
         if docker.startswith("tcp://") and docker_options.is_there(DOCKER_ADDRESS):
-            # It talks to the Docker daemon of this host only, and only at its Unix socket.
-            docker = docker_options.daemon(asked, {**env, "DOCKER_HOST": DOCKER_ADDRESS}, runtime)
+            # The plugin talks only to the local Docker daemon, on its Unix socket.
+            docker = docker_options.daemon(parsed, {**env, "DOCKER_HOST": DOCKER_ADDRESS}, runtime)
         subnet = next((str(subnet) for subnet in config.subnets if subnet.family == IPV4), "")
-        is_here = docker.startswith("unix://")
-        if asked.plugin == "false" or not (asked.plugin == "true" or (is_here and docker_options.is_there(docker))):
+        is_local = docker.startswith("unix://")
+        if parsed.plugin == "false" or not (parsed.plugin == "true" or (is_local and docker_options.is_there(docker))):
             return None
         return PluginOptions(
             drivers=(
-                DriverSocket(DRIVER, GLOBAL, asked.plugin_socket),
-                DriverSocket(MESH_DRIVER, LOCAL, asked.plugin_mesh_socket),
+                DriverSocket(DRIVER, GLOBAL, parsed.plugin_socket),
+                DriverSocket(MESH_DRIVER, LOCAL, parsed.plugin_mesh_socket),
             ),
-            docker=docker if is_here else "",
+            docker=docker if is_local else "",
             agent=str(runtime / "control.sock"),
-            state=str(around.data / STATE),
+            state=str(context.data / STATE),
             subnet=subnet,
             network=bool(subnet),
-            domain="" if asked.no_dns else config.domain,
-            log_level=around.level,
+            domain="" if parsed.no_dns else config.domain,
+            log_level=context.level,
         )

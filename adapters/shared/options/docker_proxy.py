@@ -1,4 +1,4 @@
-"""The options of the Docker proxy, as one value that the agent also passes to the proxy's process."""
+"""The Docker proxy's options, which are derived from those of `weave launch` and passed to it as one argument."""
 
 from __future__ import annotations
 
@@ -23,33 +23,33 @@ TLS_FILES = ("tlscacert", "tlscert", "tlskey")
 
 
 class OptionsError(Exception):
-    """The options make no sense; the text says why."""
+    """The options are invalid; the message explains why."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProxyOptions:
-    """Everything the proxy is told."""
+    """All options of the proxy."""
 
     docker: str
     """The daemon: `unix://PATH` or `tcp://HOST:PORT`."""
     listen: tuple[str, ...]
-    """Where clients come: the same two forms. Nowhere if containers are watched only."""
+    """The listen addresses, in the same two forms. Empty if the process only watches containers."""
     control: str
     """The agent's socket."""
     shim: str
-    """Directory that the shim is kept in; containers that restart at boot need it, so it is not a temporary one."""
+    """The shim's directory. It is persistent, because containers that restart at boot need it."""
     bridge: str
-    """Docker's own bridge: the host, as containers see it."""
+    """Docker's default bridge."""
     dns_domain: str
-    """With the dot at its end; empty if the agent serves no names."""
+    """With a trailing dot; empty if DNS is disabled."""
     without_dns: bool
-    """Leave names and name servers of containers alone."""
+    """Do not change the hostnames and DNS settings of containers."""
     multicast_route: bool
-    """Multicast leaves containers by the network."""
+    """Add a multicast route to containers."""
     rewrite_hosts: bool
     """Write the hosts files of containers."""
     default_ipalloc: bool
-    """Attach containers that do not ask for it."""
+    """Attach containers that do not set `WEAVE_CIDR`."""
     rewrite_inspect: bool
     """Show weave's addresses in `docker inspect`."""
     hostname_label: str
@@ -57,29 +57,29 @@ class ProxyOptions:
     hostname_match: str
     """Regular expression over a container's name."""
     hostname_replacement: str
-    """What the host name is made of, with `$1` and `${name}`."""
+    """The template for the hostname, with `$1` and `${name}`."""
     tls: tuple[str, str, str] | None
-    """Files with the authorities', own certificate, and own key, for TCP; None for no TLS."""
+    """The CA bundle, certificate and key for TCP listeners; None for no TLS."""
     tls_verify: bool
-    """Clients need a certificate of those authorities."""
+    """Clients must present a certificate signed by that CA."""
     docker_tls: tuple[str, str, str] | None
-    """The same files, for a daemon on TCP; an own certificate and key may be missing."""
+    """The same files for a daemon on TCP. The certificate and key are optional."""
     docker_tls_verify: bool
-    """The daemon needs a certificate of those authorities, made out to the host in its address."""
+    """The daemon must present a certificate signed by that CA, for the host in its address."""
     log_level: str = "info"
-    """Of the least important lines that are logged."""
+    """The minimum log level."""
     all_containers: bool = False
     """Also attach containers on Docker's default bridge that were not created through the proxy."""
     detects_tls: bool = False
     """`tls` is copied from the daemon, because no option sets it."""
 
     def to_text(self) -> str:
-        """Return a text for `from_text`."""
+        """Serialise the options for `from_text`."""
         return json.dumps(asdict(self))
 
 
 def from_text(text: str) -> ProxyOptions:
-    """Read what `to_text` has written."""
+    """Parse the output of `to_text`."""
     values = json.loads(text)
     values["listen"] = tuple(values["listen"])
     for name in ("tls", "docker_tls"):
@@ -126,79 +126,79 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def normalised(argv: list[str]) -> list[str]:
-    """Return words in which flags that stand alone do not take the next word for their value."""
+    """Give `--proxy` and `--plugin` an explicit value, so that they do not consume the next argument."""
     flags = {"--proxy": "--proxy=true", "-proxy": "--proxy=true", "--plugin": "--plugin=true"}
-    return [flags.get(word, word) for word in argv]
+    return [flags.get(arg, arg) for arg in argv]
 
 
 def read_options(
-    asked: argparse.Namespace, env: Mapping[str, str], *, runtime: Path, data: Path, domain: str
+    parsed: argparse.Namespace, env: Mapping[str, str], *, runtime: Path, data: Path, domain: str
 ) -> ProxyOptions | None:
-    """Return the options of the proxy; None if there is nothing to do with Docker. Raises: OptionsError."""
+    """Return the proxy's options; None if Docker is not used. Raises: OptionsError."""
     socket = f"unix://{runtime / SOCKET}"
-    docker = daemon(asked, env, runtime)
-    if not docker and asked.all_containers:
+    docker = daemon(parsed, env, runtime)
+    if not docker and parsed.all_containers:
         raise OptionsError("--all-containers requires Docker: remove --docker-api=")
     if not docker:
         return None
-    has_proxy = asked.proxy != "false"
-    is_insisted = bool(asked.proxy or asked.proxy_listen) if has_proxy else asked.docker_api is not None
-    is_insisted = is_insisted or asked.all_containers
-    if not is_insisted and not is_there(docker):
+    has_proxy = parsed.proxy != "false"
+    is_required = bool(parsed.proxy or parsed.proxy_listen) if has_proxy else parsed.docker_api is not None
+    is_required = is_required or parsed.all_containers
+    if not is_required and not is_there(docker):
         return None
-    for address in (docker, *(asked.proxy_listen or ())):
+    for address in (docker, *(parsed.proxy_listen or ())):
         _check(address)
     try:
-        re.compile(asked.hostname_match)
+        re.compile(parsed.hostname_match)
     except re.error as error:
-        raise OptionsError(f"Incorrect hostname match '{asked.hostname_match}': {error}") from error
-    typed = tuple(dict.fromkeys(asked.proxy_listen or ())) if has_proxy else ()
-    uses_tcp = any(address.startswith("tcp://") for address in (docker, *typed))
-    detects_tls = uses_tcp and not (asked.tls or asked.tlsverify or asked.no_detect_tls)
-    own = _detected_tls(data) if detects_tls else _tls(asked)
+        raise OptionsError(f"Incorrect hostname match '{parsed.hostname_match}': {error}") from error
+    listen_addresses = tuple(dict.fromkeys(parsed.proxy_listen or ())) if has_proxy else ()
+    uses_tcp = any(address.startswith("tcp://") for address in (docker, *listen_addresses))
+    detects_tls = uses_tcp and not (parsed.tls or parsed.tlsverify or parsed.no_detect_tls)
+    server_tls = _detected_tls(data) if detects_tls else _tls(parsed)
     try:
         client = _tls_of_client(env) if docker.startswith("tcp://") else None
     except OptionsError:
-        if has_proxy or is_insisted:
+        if has_proxy or is_required:
             raise
-        # The variables are meant for clients, and nobody has asked for anything to do with Docker.
+        # The variables are meant for Docker clients, and no option has asked for Docker support.
         return None
-    if own is not None and client is not None and client.is_mutual and not asked.tlsverify:
-        # Clients prove themselves to the proxy as they would to the daemon.
-        own = Tls((client.files[0], *own.files[1:]), is_verifying=True)
-    # Without a certificate the proxy cannot ask its clients for theirs. A socket of its own is for root only.
-    is_local = docker.startswith("unix://") or (client is not None and own is None)
-    listen = (typed or (socket if is_local else TCP_DEFAULT,)) if has_proxy else ()
-    to_daemon = (client or own) if docker.startswith("tcp://") else None
+    if server_tls is not None and client is not None and client.is_mutual and not parsed.tlsverify:
+        # Clients authenticate to the proxy as they would to the daemon.
+        server_tls = Tls((client.files[0], *server_tls.files[1:]), is_verifying=True)
+    # Without a server certificate, the proxy cannot verify clients, so it listens on a root-only Unix socket.
+    is_local = docker.startswith("unix://") or (client is not None and server_tls is None)
+    listen = (listen_addresses or (socket if is_local else TCP_DEFAULT,)) if has_proxy else ()
+    to_daemon = (client or server_tls) if docker.startswith("tcp://") else None
     return ProxyOptions(
         docker=docker,
         listen=listen,
         control=str(runtime / "control.sock"),
         shim=str(data / "shim"),
-        bridge=docker_bridge(asked, env),
-        dns_domain="" if asked.no_dns else domain,
-        without_dns=asked.without_dns,
-        multicast_route=not asked.no_multicast_route,
-        rewrite_hosts=not asked.no_rewrite_hosts,
-        default_ipalloc=not asked.no_default_ipalloc,
-        rewrite_inspect=asked.rewrite_inspect,
-        hostname_label=asked.hostname_from_label,
-        hostname_match=asked.hostname_match,
-        hostname_replacement=asked.hostname_replacement,
-        tls=None if own is None else own.files,
-        tls_verify=own is not None and own.is_verifying,
+        bridge=docker_bridge(parsed, env),
+        dns_domain="" if parsed.no_dns else domain,
+        without_dns=parsed.without_dns,
+        multicast_route=not parsed.no_multicast_route,
+        rewrite_hosts=not parsed.no_rewrite_hosts,
+        default_ipalloc=not parsed.no_default_ipalloc,
+        rewrite_inspect=parsed.rewrite_inspect,
+        hostname_label=parsed.hostname_from_label,
+        hostname_match=parsed.hostname_match,
+        hostname_replacement=parsed.hostname_replacement,
+        tls=None if server_tls is None else server_tls.files,
+        tls_verify=server_tls is not None and server_tls.is_verifying,
         docker_tls=None if to_daemon is None else to_daemon.files,
         docker_tls_verify=to_daemon is not None and to_daemon.is_verifying,
-        all_containers=asked.all_containers,
+        all_containers=parsed.all_containers,
         detects_tls=detects_tls,
     )
 
 
-def daemon(asked: argparse.Namespace, env: Mapping[str, str], runtime: Path) -> str:
-    """Return where the daemon is; empty for none."""
-    if asked.docker_api is not None:
-        return str(asked.docker_api)
-    # With `eval $(weave env)` in force, a client's daemon is the proxy itself.
+def daemon(parsed: argparse.Namespace, env: Mapping[str, str], runtime: Path) -> str:
+    """Return the daemon's address; empty for none."""
+    if parsed.docker_api is not None:
+        return str(parsed.docker_api)
+    # After `eval $(weave env)`, DOCKER_HOST points at the proxy itself.
     own = (f"unix://{runtime / SOCKET}", TCP_DEFAULT)
     client = env.get("DOCKER_HOST", "")
     client = env.get("ORIG_DOCKER_HOST", "") if client in own else client
@@ -206,9 +206,9 @@ def daemon(asked: argparse.Namespace, env: Mapping[str, str], runtime: Path) -> 
 
 
 def is_there(docker: str) -> bool:
-    """Say whether a daemon's socket exists; of one elsewhere that is taken for granted."""
+    """Return whether a daemon's Unix socket exists. A daemon on TCP is assumed to exist."""
     if not docker.startswith("unix://"):
-        # Others, as ssh://, are for clients only.
+        # Other schemes, such as ssh://, are supported only by the Docker client.
         return docker.startswith("tcp://")
     try:
         return stat.S_ISSOCK(os.stat(docker.removeprefix("unix://")).st_mode)
@@ -232,25 +232,25 @@ def _detected_tls(data: Path) -> Tls | None:
     return saved_config.docker_tls(data) if running is None else running.tls
 
 
-def _tls(asked: argparse.Namespace) -> Tls | None:
+def _tls(parsed: argparse.Namespace) -> Tls | None:
     """Return the TLS settings in the options. Raises: OptionsError."""
-    if not asked.tls and not asked.tlsverify:
+    if not parsed.tls and not parsed.tlsverify:
         return None
-    files = {name: getattr(asked, name) for name in TLS_FILES}
+    files = {name: getattr(parsed, name) for name in TLS_FILES}
     for name, file in files.items():
-        if not file and (name != "tlscacert" or asked.tlsverify):
+        if not file and (name != "tlscacert" or parsed.tlsverify):
             raise OptionsError(f"--{name} is needed for TLS")
         if file and not os.path.isfile(file):
             raise OptionsError(f"--{name}: no such file: {file}")
-    return Tls((files["tlscacert"], files["tlscert"], files["tlskey"]), asked.tlsverify)
+    return Tls((files["tlscacert"], files["tlscert"], files["tlskey"]), parsed.tlsverify)
 
 
 def _tls_of_client(env: Mapping[str, str]) -> Tls | None:
-    """Read the variables of Docker's client. Raises: OptionsError."""
-    found = of_client(env)
-    if found is not None:
-        for file in filter(None, found.files):
+    """Read the Docker client's TLS variables. Raises: OptionsError."""
+    tls = of_client(env)
+    if tls is not None:
+        for file in filter(None, tls.files):
             if not os.path.isfile(file):
                 where = "the directory that DOCKER_CERT_PATH names, or ~/.docker"
                 raise OptionsError(f"TLS to the Docker daemon: no such file: {file}; put it in {where}")
-    return found
+    return tls

@@ -1,6 +1,6 @@
-"""A function of the agent that can be left out, as `weave launch` sees it. `settings.py` has the list of them.
+"""The interface of an optional agent feature, as `weave launch` sees it. `settings.py` lists the features.
 
-`Feature` knows the options, `FeatureOptions` is what they say for one agent.
+A `Feature` declares and parses command-line options, and `FeatureOptions` is the result for one agent.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from core.config import Config
 
 
 class FeatureContext(NamedTuple):
-    """What the options of all features may depend on."""
+    """The general settings on which a feature's options may depend."""
 
     config: Config
     runtime: Path
@@ -22,38 +22,38 @@ class FeatureContext(NamedTuple):
     data: Path
     """Directory of the journal."""
     level: str
-    """Least important level that is logged."""
+    """The minimum log level."""
 
 
 class FeatureOptions:
-    """What a feature is told."""
+    """The parsed options of a feature."""
 
     __slots__ = ()
 
     def adapted(self, config: Config) -> Config:
-        """Return the settings of the replica as they are with this feature."""
+        """Return the replica's configuration with this feature's changes."""
         return config
 
     def boot_args(self) -> Iterable[str]:
-        """Return options for what was found on this host, because it may not be there yet when the host boots."""
+        """Return explicit options for detected services, which may not be running yet at boot."""
         return ()
 
     def directories(self) -> Iterable[str]:
-        """Return those of the host that an agent in a container needs for it."""
+        """Return the host directories that a containerised agent must mount for this feature."""
         return ()
 
 
 class Feature:
-    """One function that can be left out."""
+    """An optional feature."""
 
     state_files: tuple[str, ...] = ()
-    """Names of the files that it leaves in the directory of the journal."""
+    """The names of its files in the data directory."""
 
     def add_options(self, parser: argparse.ArgumentParser) -> None:
         """Add its options to those of `weave launch`."""
 
     def read_options(
-        self, asked: argparse.Namespace, env: Mapping[str, str], around: FeatureContext
+        self, parsed: argparse.Namespace, env: Mapping[str, str], context: FeatureContext
     ) -> FeatureOptions | None:
-        """Return what they say; None if the feature is not wanted. Raises: SettingsError."""
+        """Return the parsed options; None if the feature is disabled. Raises: SettingsError."""
         raise NotImplementedError

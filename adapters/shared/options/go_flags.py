@@ -1,8 +1,7 @@
-"""Accepts the command line of `weave launch` as users of Weave Net type it, and converts it for argparse.
+"""Converts a Weave Net style command line of `weave launch` for argparse. Uses only the standard library.
 
-Weave Net uses Go's flags, which allow a single dash and `--flag=false`. It also has options for functions that weavenet
-does not have. Such an option is refused, with the reason and an alternative. It is accepted in the form that switches
-the function off, because then nothing is missing. Standard library only.
+Weave Net uses Go's flag syntax, which allows a single dash and `--flag=false`. Its options for features that weavenet
+lacks are rejected with a reason and an alternative, unless they turn the feature off.
 """
 
 from __future__ import annotations
@@ -42,42 +41,42 @@ REFUSED_VALUES = {
 }
 """Refused options with a value, and what to do instead."""
 SIMILAR = 0.6
-"""How similar a known option must be to be suggested for a wrong one: difflib's measure, and its default."""
+"""The minimum similarity for suggesting an option, which is difflib's default."""
 
 
 class RefusedOption(Exception):
-    """An option is not supported; the text says why and what to do."""
+    """An option is not supported; the message explains why and what to do."""
 
 
-def normalised(words: Sequence[str], flags: Collection[str], values: Collection[str]) -> list[str]:
+def normalised(args: Sequence[str], flags: Collection[str], values: Collection[str]) -> list[str]:
     """Convert a command line for argparse. `flags` and `values` are the supported options, with their dashes.
 
     `--no-dns=true` becomes `--no-dns`, `--no-dns=false` is removed, and `-nickname` becomes `--nickname`.
     Raises: RefusedOption.
     """
-    return list(_normalised(iter(words), flags, values))
+    return list(_normalised(iter(args), flags, values))
 
 
-def closest(word: str, known: Collection[str]) -> str:
+def closest(arg: str, known: Collection[str]) -> str:
     """Return the known option that is most similar to a wrong one; empty if none is similar."""
-    return next(iter(get_close_matches(word, sorted(known), 1, SIMILAR)), "")
+    return next(iter(get_close_matches(arg, sorted(known), 1, SIMILAR)), "")
 
 
-def _normalised(words: Iterator[str], flags: Collection[str], values: Collection[str]) -> Iterator[str]:
-    for word in words:
-        if word == "--":
-            yield word
-            yield from words
+def _normalised(args: Iterator[str], flags: Collection[str], values: Collection[str]) -> Iterator[str]:
+    for arg in args:
+        if arg == "--":
+            yield arg
+            yield from args
             return
-        name, equals, value = word.partition("=")
+        name, equals, value = arg.partition("=")
         if len(name) > 2 and name[0] == "-" != name[1] and (name in flags or f"-{name}" in (*flags, *values)):
             name = name if name in flags else f"-{name}"
         bare = name.removeprefix("--")
         if name in values:
             yield f"{name}{equals}{value}"
-            following = None if equals else next(words, None)
+            following = None if equals else next(args, None)
             if following is not None:
-                # The next word is the value of this option, even if it looks like an option.
+                # The next argument is this option's value, even if it looks like an option.
                 yield following
         elif name in flags:
             yield from _flag(name, equals, value)
@@ -85,10 +84,10 @@ def _normalised(words: Iterator[str], flags: Collection[str], values: Collection
             if list(_flag(name, equals, value)):
                 raise RefusedOption(f"{name}: {REFUSED_FLAGS[bare]}")
         elif name.startswith("--") and bare in REFUSED_VALUES:
-            if value if equals else next(words, ""):
+            if value if equals else next(args, ""):
                 raise RefusedOption(f"{name}: {REFUSED_VALUES[bare]}")
         else:
-            yield word
+            yield arg
 
 
 def _flag(name: str, equals: str, value: str) -> Iterator[str]:

@@ -1,9 +1,9 @@
-"""The options of an agent on a Kubernetes node, and the environment that the add-on of Weave Net knows.
+"""The options of an agent on a Kubernetes node, including the environment variables of Weave Net's add-on.
 
-`weave agent --kubernetes` takes its settings from the variables of that add-on, so that its manifests keep their
-meaning. `with_environment` turns them into options before anything else reads the command line. Standard library only.
+`weave agent --kubernetes` reads those variables, so existing manifests keep working. `with_environment` converts them
+to options before the command line is parsed. This module uses only the standard library.
 
-Without a function here are CHECKPOINT_DISABLE, DB_PREFIX, EXPECT_NPC, HAIRPIN_MODE, HOST_ROOT and IPTABLES_BACKEND.
+CHECKPOINT_DISABLE, DB_PREFIX, EXPECT_NPC, HAIRPIN_MODE, HOST_ROOT and IPTABLES_BACKEND are ignored.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ VALUES = {
     "CONN_LIMIT": "--conn-limit",
     "WEAVE_EXPOSE_IP": "--expose",
 }
-"""Variables that are options with a value."""
+"""Variables that map to options with a value."""
 METRICS_ADDRESS = "0.0.0.0:6782"
 CLUSTER_FILE = "kubernetes-cluster"
-"""Beside the journal; records to which cluster that belongs."""
+"""The file in the data directory that records which cluster the journal belongs to."""
 
 
 @dataclass(frozen=True, slots=True)
 class KubernetesOptions(FeatureOptions):
-    """What an agent is told about its cluster."""
+    """The Kubernetes settings of an agent."""
 
     node: str
     """Name of this host's node."""
@@ -41,54 +41,54 @@ class KubernetesOptions(FeatureOptions):
     expose: str
     """Address that the host gets in the network; empty for any."""
     nickname: str = ""
-    """Name of this host for people; empty for that of its node."""
+    """The display name of this host; empty to use the node name."""
 
     def adapted(self, config: Config) -> Config:
         """Return the settings of a node."""
         return replace(config, is_node=True, nickname=nickname(self.nickname or self.node))
 
 
-def with_environment(words: Sequence[str], env: Mapping[str, str]) -> list[str]:
-    """Return a command line with the variables as options, if it has `--kubernetes`, and else as it is.
+def with_environment(args: Sequence[str], env: Mapping[str, str]) -> list[str]:
+    """If a command line has `--kubernetes`, add the options that the variables stand for.
 
-    Options that are typed count more. The result has `--node` instead, so it may pass here again.
+    Explicit options take precedence. `--node` replaces `--kubernetes`, so the conversion is idempotent.
     """
-    if FLAG not in words:
-        return list(words)
-    typed = [word for word in words if word != FLAG]
-    found = [f"{NODE}={env.get('HOSTNAME') or socket.gethostname()}", "--proxy=false", "--plugin=false"]
-    found += [f"{option}={env[name]}" for name, option in VALUES.items() if env.get(name)]
+    if FLAG not in args:
+        return list(args)
+    explicit = [arg for arg in args if arg != FLAG]
+    derived = [f"{NODE}={env.get('HOSTNAME') or socket.gethostname()}", "--proxy=false", "--plugin=false"]
+    derived += [f"{option}={env[name]}" for name, option in VALUES.items() if env.get(name)]
     if env.get("NO_MASQ_LOCAL") != "0":
-        found.append("--no-masq-local")
-    if not any(word.startswith("--no-dns") for word in (*typed, *env.get("EXTRA_ARGS", "").split())):
-        found.append("--no-dns")
-    found.append(f"--metrics-addr={env.get('WEAVE_METRICS_ADDR', METRICS_ADDRESS)}")
+        derived.append("--no-masq-local")
+    if not any(arg.startswith("--no-dns") for arg in (*explicit, *env.get("EXTRA_ARGS", "").split())):
+        derived.append("--no-dns")
+    derived.append(f"--metrics-addr={env.get('WEAVE_METRICS_ADDR', METRICS_ADDRESS)}")
     if "WEAVE_STATUS_ADDR" not in env:
-        found.append("--status-addr=")
-    # As a shell splits them where the add-on starts its agent.
-    return [*found, *env.get("EXTRA_ARGS", "").split(), *typed, *env.get("KUBE_PEERS", "").split()]
+        derived.append("--status-addr=")
+    # Split on whitespace, as the add-on's launch script does.
+    return [*derived, *env.get("EXTRA_ARGS", "").split(), *explicit, *env.get("KUBE_PEERS", "").split()]
 
 
 class Kubernetes(Feature):
-    """Makes an agent the network of a node."""
+    """Kubernetes pod networking, as a launch feature."""
 
     state_files = (CLUSTER_FILE,)
 
     def add_options(self, parser: argparse.ArgumentParser) -> None:
-        """Add them."""
+        """Add the Kubernetes options to those of `weave launch`."""
         add = parser.add_argument
-        about = "run as a Kubernetes node, configured by the environment variables of Weave Net's add-on"
-        add(FLAG, action="store_true", help=about)
+        help_text = "run as a Kubernetes node, configured by the environment variables of Weave Net's add-on"
+        add(FLAG, action="store_true", help=help_text)
         add(NODE, metavar="NAME", default="", help="Kubernetes node name of this host (HOSTNAME)")
-        about = "kubeconfig for an agent that does not run in a pod (the pod's service account)"
-        add("--kubeconfig", metavar="FILE", default="", help=about)
+        help_text = "kubeconfig for an agent that does not run in a pod (the pod's service account)"
+        add("--kubeconfig", metavar="FILE", default="", help=help_text)
         add("--expose", metavar="CIDR", default="", help="with --node: address of this host in the network (any)")
 
     def read_options(
-        self, asked: argparse.Namespace, _: Mapping[str, str], around: FeatureContext
+        self, parsed: argparse.Namespace, _: Mapping[str, str], context: FeatureContext
     ) -> KubernetesOptions | None:
-        """Return the options; None if the host is no node."""
-        if not asked.node and not asked.kubernetes:
+        """Return the options; None if the host is not a Kubernetes node."""
+        if not parsed.node and not parsed.kubernetes:
             return None
-        node = asked.node or socket.gethostname()
-        return KubernetesOptions(node, asked.kubeconfig, asked.expose, asked.nickname or "")
+        node = parsed.node or socket.gethostname()
+        return KubernetesOptions(node, parsed.kubeconfig, parsed.expose, parsed.nickname or "")

@@ -17,31 +17,31 @@ LIMIT_MIB, LIMIT_MIB_MAX = 64, 4096
 
 @dataclass(frozen=True, slots=True)
 class RecordingOptions(FeatureOptions):
-    """What the recorder is told."""
+    """The options of the recorder."""
 
     file: Path
     size_max: int
     """Bytes."""
 
     def directories(self) -> Iterable[str]:
-        """Return that of the file."""
+        """Return the directory of the recording."""
         return (str(self.file.absolute().parent),)
 
 
 class Recording(Feature):
-    """Records everything that the agent is told."""
+    """The recording of all agent events, as a launch feature."""
 
     def add_options(self, parser: argparse.ArgumentParser) -> None:
-        """Add them."""
+        """Add the recorder's options to those of `weave launch`."""
         add = parser.add_argument
-        about = "record all events of the agent, for replay in the simulator (off, or WEAVE_RECORD)"
-        add("--record", metavar="FILE", help=about)
+        help_text = "record all events of the agent, for replay in the simulator (off, or WEAVE_RECORD)"
+        add("--record", metavar="FILE", help=help_text)
         add("--record-limit", metavar="MIB", default=LIMIT_MIB, help=f"size at which recording stops ({LIMIT_MIB})")
 
     def read_options(
-        self, asked: argparse.Namespace, env: Mapping[str, str], _: FeatureContext
+        self, parsed: argparse.Namespace, env: Mapping[str, str], _: FeatureContext
     ) -> RecordingOptions | None:
-        """Return where to record; None for nowhere. Raises: SettingsError."""
-        size_max = number("--record-limit", asked.record_limit, 1, LIMIT_MIB_MAX) * MIB
-        file = asked.record or env.get("WEAVE_RECORD")
+        """Return the options; None if recording is disabled. Raises: SettingsError."""
+        size_max = number("--record-limit", parsed.record_limit, 1, LIMIT_MIB_MAX) * MIB
+        file = parsed.record or env.get("WEAVE_RECORD")
         return RecordingOptions(Path(file), size_max) if file else None

@@ -1,7 +1,7 @@
-"""Reads the options of `weave launch` and the environment into one value, `Settings`. The options are Weave Net's.
+"""Parses the options of `weave launch` and the environment into `Settings`. The options are compatible with Weave Net.
 
-The command calls `parse` before it starts the agent. Options of Weave Net for which weavenet has no function are
-accepted only in the form that switches them off (`adapters/shared/options/go_flags.py`).
+The CLI calls `parse` before it starts the agent. `go_flags.py` handles Go's flag syntax, and Weave Net options that
+weavenet does not support.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ from core.ipam.universe import Universe
 from core.types import Subnet
 
 FEATURES: tuple[Feature, ...] = (Recording(), DockerPlugin(), Kubernetes())
-"""The functions of an agent that can be left out."""
+"""The optional features of the agent."""
 Kind = TypeVar("Kind", bound=FeatureOptions)
 
 DEFAULT_RANGE = "10.32.0.0/12"
@@ -81,7 +81,7 @@ class Settings:
     http: str
     """`host:port` of the read-only HTTP server, or the path of a second control socket; empty for none."""
     http_names: tuple[str, ...]
-    """Names under which the HTTP servers answer, beside the host's own."""
+    """Additional host names that the HTTP servers accept."""
     status: str
     """`host:port` of status, report and metrics; empty for none."""
     metrics: str
@@ -91,23 +91,23 @@ class Settings:
     data: Path
     """Directory of the journal."""
     level: str
-    """Least important level that is logged."""
+    """The minimum log level."""
     name_is_given: bool
-    """The user gave the peer name."""
+    """The peer name was set explicitly."""
     range_is_default: bool
-    """The user gave no address range."""
+    """No address range was set."""
     mtu_is_default: bool
-    """The user gave no MTU. Then it depends on the MTU of the interfaces to other hosts."""
+    """No MTU was set, so it follows the MTU of the underlay."""
     history_size_max: int
     """Bytes; 0 for no history."""
     name_server: ServerOptions
     """Used only if `config.dns` is set."""
     proxy: ProxyOptions | None
     features: tuple[FeatureOptions, ...]
-    """Of those that are wanted."""
+    """The options of the enabled features."""
 
     def of(self, kind: type[Kind]) -> Kind | None:
-        """Return the options of a feature; None if it is not wanted."""
+        """Return the options of a feature; None if it is disabled."""
         return next((one for one in self.features if isinstance(one, kind)), None)
 
     @property
@@ -119,8 +119,8 @@ class Settings:
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> object:  # type: ignore[override]  # it does not return
         unknown = re.match("unrecognized arguments: (-[^ =]*)", message)
-        meant = closest(unknown[1], (*self.flags, *self.values)) if unknown else ""
-        raise SettingsError(f"{message} (did you mean {meant}?)" if meant else message)
+        suggestion = closest(unknown[1], (*self.flags, *self.values)) if unknown else ""
+        raise SettingsError(f"{message} (did you mean {suggestion}?)" if suggestion else message)
 
     @property
     def flags(self) -> tuple[str, ...]:
@@ -139,79 +139,79 @@ def runtime_directory(env: Mapping[str, str]) -> Path:
 
 
 def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = False) -> Settings:
-    """Read options and environment. Raises: SettingsError.
+    """Parse the options and the environment. Raises: SettingsError.
 
     `has_password`: there is a password, but it was already removed from both (`adapters/shared/password.py`).
     """
     parser = _parser()
-    for word in argv:
-        shown = os.fsencode(word).decode("utf-8", "backslashreplace")
-        if shown != word:
+    for arg in argv:
+        shown = os.fsencode(arg).decode("utf-8", "backslashreplace")
+        if shown != arg:
             raise SettingsError(f"{shown} is not UTF-8")
     try:
-        words = normalised(docker_options.normalised(list(argv)), parser.flags, parser.values)
+        args = normalised(docker_options.normalised(list(argv)), parser.flags, parser.values)
     except RefusedOption as error:
         raise SettingsError(str(error)) from error
-    asked = parser.parse_intermixed_args(words)
-    if asked.secure or asked.join is not None:
+    parsed = parser.parse_intermixed_args(args)
+    if parsed.secure or parsed.join is not None:
         raise SettingsError("run 'weave launch --secure' on the first host, and --join TOKEN on the others")
-    peers = targets(asked.peers)
-    if asked.resume and peers:
+    peers = targets(parsed.peers)
+    if parsed.resume and peers:
         raise SettingsError("You must not specify an initial peer list in conjunction with --resume")
-    port = port_number(asked.port if asked.port is not None else env.get("WEAVE_PORT") or PORT)
-    data = Path(asked.data_dir or env.get("WEAVE_DATA_DIR") or DATA_DIRECTORY)
-    universe, default_subnet = _ranges(asked)
-    mtu = next((text for text in (asked.mtu, env.get("WEAVE_MTU")) if text and text != "0"), None)
-    name = asked.name or stored_peer_name(data)
+    port = port_number(parsed.port if parsed.port is not None else env.get("WEAVE_PORT") or PORT)
+    data = Path(parsed.data_dir or env.get("WEAVE_DATA_DIR") or DATA_DIRECTORY)
+    universe, default_subnet = _ranges(parsed)
+    mtu = next((text for text in (parsed.mtu, env.get("WEAVE_MTU")) if text and text != "0"), None)
+    name = parsed.name or stored_peer_name(data)
     config = Config(
         peer=peer_name(name) if name else derived_peer_name(data),
-        nickname=nickname(asked.nickname or socket.gethostname()),
+        nickname=nickname(parsed.nickname or socket.gethostname()),
         port=port,
         targets=peers,
-        discovery=not asked.no_discovery,
-        connection_limit=number("--conn-limit", asked.conn_limit, 0, 4096),
+        discovery=not parsed.no_discovery,
+        connection_limit=number("--conn-limit", parsed.conn_limit, 0, 4096),
         universe=universe,
         default_subnet=default_subnet,
-        seed=seed_mode(asked.ipalloc_init or "consensus"),
-        ephemeral_ms=EPHEMERAL_MS if asked.ephemeral else 0,
-        may_give_way=not peers and not asked.ipalloc_init,
+        seed=seed_mode(parsed.ipalloc_init or "consensus"),
+        ephemeral_ms=EPHEMERAL_MS if parsed.ephemeral else 0,
+        may_give_way=not peers and not parsed.ipalloc_init,
         mtu=number("--mtu", mtu or MTU_DEFAULT, mtu_min(universe), MTU_MAX),
-        bridge=bridge_name(asked.weave_bridge),
-        resume=asked.resume,
-        fastdp=not (asked.no_fastdp or env.get("WEAVE_NO_FASTDP")),
-        has_password=has_password or bool(asked.password or env.get(VARIABLE)),
-        trusted=trusted_subnets(asked.trusted_subnets or ""),
-        dns=not asked.no_dns,
-        domain=dns_domain(asked.dns_domain),
-        dns_ttl_s=number("--dns-ttl", asked.dns_ttl, 0, TTL_MAX_S),
-        no_masq_local=asked.no_masq_local,
+        bridge=bridge_name(parsed.weave_bridge),
+        resume=parsed.resume,
+        fastdp=not (parsed.no_fastdp or env.get("WEAVE_NO_FASTDP")),
+        has_password=has_password or bool(parsed.password or env.get(VARIABLE)),
+        trusted=trusted_subnets(parsed.trusted_subnets or ""),
+        dns=not parsed.no_dns,
+        domain=dns_domain(parsed.dns_domain),
+        dns_ttl_s=number("--dns-ttl", parsed.dns_ttl, 0, TTL_MAX_S),
+        no_masq_local=parsed.no_masq_local,
     )
-    runtime, level = runtime_directory(env), selected_level(asked.log_level, env)
+    runtime, level = runtime_directory(env), selected_level(parsed.log_level, env)
     try:
-        proxy = docker_options.read_options(asked, env, runtime=runtime, data=data, domain=config.domain)
+        proxy = docker_options.read_options(parsed, env, runtime=runtime, data=data, domain=config.domain)
     except OptionsError as error:
         raise SettingsError(str(error)) from error
-    around = FeatureContext(config, runtime, data, level)
-    features = tuple(filter(None, (feature.read_options(asked, env, around) for feature in FEATURES)))
+    context = FeatureContext(config, runtime, data, level)
+    features = tuple(filter(None, (feature.read_options(parsed, env, context) for feature in FEATURES)))
     for feature in features:
         config = feature.adapted(config)
     return Settings(
         config=config,
-        host=asked.host,
-        http=http_listener("--http-addr", _first_given(asked.http_addr, env.get("WEAVE_HTTP_ADDR"), HTTP_ADDRESS)),
-        http_names=tuple(asked.http_names.replace(",", " ").split()),
+        host=parsed.host,
+        http=http_listener("--http-addr", _first_given(parsed.http_addr, env.get("WEAVE_HTTP_ADDR"), HTTP_ADDRESS)),
+        http_names=tuple(parsed.http_names.replace(",", " ").split()),
         status=http_listener(
-            "--status-addr", _first_given(asked.status_addr, env.get("WEAVE_STATUS_ADDR"), STATUS_ADDRESS)
+            "--status-addr", _first_given(parsed.status_addr, env.get("WEAVE_STATUS_ADDR"), STATUS_ADDRESS)
         ),
-        metrics=http_listener("--metrics-addr", asked.metrics_addr),
+        metrics=http_listener("--metrics-addr", parsed.metrics_addr),
         runtime=runtime,
         data=data,
         level=level,
-        name_is_given=bool(asked.name),
-        range_is_default=asked.ipalloc_range is None,
+        name_is_given=bool(parsed.name),
+        range_is_default=parsed.ipalloc_range is None,
         mtu_is_default=not mtu,
-        history_size_max=number("--history-size", asked.history_size, 0, HISTORY_MIB_MAX) * MIB,
-        name_server=_name_server(asked, config, env),
+        history_size_max=number("--history-size", parsed.history_size, 0, HISTORY_MIB_MAX) * MIB,
+        name_server=_name_server(parsed, config, env),
         proxy=proxy and replace(proxy, log_level=level),
         features=features,
     )
@@ -300,33 +300,33 @@ def value_options() -> tuple[str, ...]:
     return _parser().values
 
 
-def split_peers(words: Sequence[str]) -> tuple[list[str], list[str]]:
+def split_peers(args: Sequence[str]) -> tuple[list[str], list[str]]:
     """Split valid launch arguments into the options, with their values, and the peers."""
     takes_value = {spelling for name in value_options() for spelling in (name, name[1:]) if spelling[0] == "-"}
     options, peers = list[str](), list[str]()
-    remaining = iter(words)
-    for word in remaining:
-        if word == "--":
+    remaining = iter(args)
+    for arg in remaining:
+        if arg == "--":
             peers += remaining
-        elif word in takes_value and docker_options.normalised([word]) == [word]:
-            options += [word, *islice(remaining, 1)]
+        elif arg in takes_value and docker_options.normalised([arg]) == [arg]:
+            options += [arg, *islice(remaining, 1)]
         else:
-            (options if word.startswith("-") else peers).append(word)
+            (options if arg.startswith("-") else peers).append(arg)
     return options, peers
 
 
-def _ranges(asked: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, ...]]:
-    text = DEFAULT_RANGE if asked.ipalloc_range is None else asked.ipalloc_range
+def _ranges(parsed: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, ...]]:
+    text = DEFAULT_RANGE if parsed.ipalloc_range is None else parsed.ipalloc_range
     if not text:
-        # A host that was migrated without a range says so, too: its agent adopts Weave Net's interfaces.
-        for option in ("default-subnet",) if asked.ipalloc_init == WEAVE_NET else ("default-subnet", "init"):
-            if getattr(asked, f"ipalloc_{option.replace('-', '_')}"):
+        # A host migrated without a range also sets this, so that its agent adopts Weave Net's interfaces.
+        for option in ("default-subnet",) if parsed.ipalloc_init == WEAVE_NET else ("default-subnet", "init"):
+            if getattr(parsed, f"ipalloc_{option.replace('-', '_')}"):
                 raise SettingsError(f"--ipalloc-{option} specified without --ipalloc-range.")
         return None, ()
     universe = Universe(container_subnets("--ipalloc-range", text))
-    if not asked.ipalloc_default_subnet:
+    if not parsed.ipalloc_default_subnet:
         return universe, ()
-    defaults = container_subnets("--ipalloc-default-subnet", asked.ipalloc_default_subnet)
+    defaults = container_subnets("--ipalloc-default-subnet", parsed.ipalloc_default_subnet)
     for default in defaults:
         if universe.clip(default) is None:
             raise SettingsError(
@@ -335,20 +335,20 @@ def _ranges(asked: argparse.Namespace) -> tuple[Universe | None, tuple[Subnet, .
     return universe, defaults
 
 
-def _name_server(asked: argparse.Namespace, config: Config, env: Mapping[str, str]) -> ServerOptions:
-    host, port = listen_address(asked.dns_listen_address)
+def _name_server(parsed: argparse.Namespace, config: Config, env: Mapping[str, str]) -> ServerOptions:
+    host, port = listen_address(parsed.dns_listen_address)
     return ServerOptions(
         domain=config.domain,
         ttl_s=config.dns_ttl_s,
         host=host,
         port=port,
         bridge=config.bridge,
-        timeout_ms=span_ms("--dns-fallback-timeout", asked.dns_fallback_timeout),
-        resolv_conf=asked.resolv_conf or RESOLV_CONF,
-        docker_bridge=docker_bridge(asked, env),
+        timeout_ms=span_ms("--dns-fallback-timeout", parsed.dns_fallback_timeout),
+        resolv_conf=parsed.resolv_conf or RESOLV_CONF,
+        docker_bridge=docker_bridge(parsed, env),
     )
 
 
 def _first_given(*values: str | None) -> str:
-    """Return the first value that is not None. An empty text counts: it switches something off."""
+    """Return the first value that is not None. An empty string counts, because it disables a listener."""
     return next(value for value in values if value is not None)

@@ -1,7 +1,6 @@
-"""Reads the values of options: each function takes the text that a user typed, and returns the value it stands for.
+"""Parsers and validators for the option values of `weave launch`.
 
-`adapters/shared/options/settings.py` calls them for the options of `weave launch`. A value that cannot be used raises
-`SettingsError`, whose text names the option, the value, and what is allowed.
+An invalid value raises `SettingsError`, whose message names the option, the value and what is allowed.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ SPAN_MAX_MS = 3_600_000
 
 
 class SettingsError(Exception):
-    """An option is invalid; the text says which and why."""
+    """An option is invalid; the message explains why."""
 
 
 def mtu_min(universe: Universe | None) -> int:
@@ -44,12 +43,12 @@ def mtu_min(universe: Universe | None) -> int:
 
 
 def port_number(value: object) -> int:
-    """Read the port for other hosts. It is not 65,535, because VXLAN uses the next one. Raises: SettingsError."""
+    """Parse the peer port. 65,535 is invalid, because VXLAN uses the next port. Raises: SettingsError."""
     return number("--port", value, 1, 65_534)
 
 
 def number(option: str, value: object, low: int, high: int) -> int:
-    """Read a number from `low` to `high`, both included. Raises: SettingsError."""
+    """Parse an integer from `low` to `high`, inclusive. Raises: SettingsError."""
     text = str(value)
     if not text.isascii() or not text.isdigit() or not low <= int(text) <= high:
         raise SettingsError(f"{option}: {text} is not a number from {low} to {high}")
@@ -57,12 +56,12 @@ def number(option: str, value: object, low: int, high: int) -> int:
 
 
 def span_ms(option: str, text: str) -> int:
-    """Read a time as Go writes it: `5s`, `500ms`, `1m`; from 1 ms to 1 h. Raises: SettingsError."""
+    """Parse a Go duration such as `5s`, `500ms` or `1m`, from 1 ms to 1 h. Raises: SettingsError."""
     match = re.fullmatch(r"(\d{1,6}(?:\.\d{1,3})?)(ms|s|m)", text)
-    found = int(float(match[1]) * {"ms": 1, "s": 1_000, "m": 60_000}[match[2]]) if match else 0
-    if not 0 < found <= SPAN_MAX_MS:
+    duration_ms = int(float(match[1]) * {"ms": 1, "s": 1_000, "m": 60_000}[match[2]]) if match else 0
+    if not 0 < duration_ms <= SPAN_MAX_MS:
         raise SettingsError(f"{option} {text}: expected a duration such as 5s or 500ms, up to one hour")
-    return found
+    return duration_ms
 
 
 def http_listener(option: str, text: str) -> str:
@@ -76,16 +75,16 @@ def http_listener(option: str, text: str) -> str:
     return text
 
 
-def docker_bridge(asked: argparse.Namespace, env: Mapping[str, str]) -> str:
+def docker_bridge(parsed: argparse.Namespace, env: Mapping[str, str]) -> str:
     """Return the name of Docker's own bridge. Raises: SettingsError."""
-    name: str = asked.docker_bridge or env.get("DOCKER_BRIDGE") or DOCKER_BRIDGE
+    name: str = parsed.docker_bridge or env.get("DOCKER_BRIDGE") or DOCKER_BRIDGE
     if not re.fullmatch(r'[^\s"*/:\\]{1,15}', name):
         raise SettingsError(f"{name!r} is not a valid interface name: check DOCKER_BRIDGE or --docker-bridge")
     return name
 
 
 def listen_address(text: str) -> tuple[str, int]:
-    """Read `IP[:PORT]`, or `[IP]:PORT` for IPv6; empty if the name server chooses. Raises: SettingsError."""
+    """Parse `IP[:PORT]`, or `[IP]:PORT` for IPv6. An empty address selects the default. Raises: SettingsError."""
     host, port = text, str(DNS_PORT)
     if text.startswith("["):
         host, _, rest = text[1:].partition("]")
@@ -93,14 +92,14 @@ def listen_address(text: str) -> tuple[str, int]:
     elif text.count(":") == 1:
         host, _, port = text.partition(":")
     try:
-        found = str(ipaddress.ip_address(host)) if host else ""
+        address = str(ipaddress.ip_address(host)) if host else ""
     except ValueError as error:
         raise SettingsError(f"--dns-listen-address {text}: {error}") from error
-    return found, number("--dns-listen-address", port, 1, 65_535)
+    return address, number("--dns-listen-address", port, 1, 65_535)
 
 
 def peer_name(text: str) -> PeerName:
-    """Read a peer name: a MAC address, in which `::` may replace zeros. Raises: SettingsError."""
+    """Parse a peer name: a MAC address, in which `::` may replace zeros. Raises: SettingsError."""
     head, double, tail = text.partition("::")
     front = head.split(":") if head else []
     back = tail.split(":") if tail else []
@@ -111,22 +110,22 @@ def peer_name(text: str) -> PeerName:
 
 
 def nickname(text: str) -> str:
-    """Check the name of this host for people. Raises: SettingsError."""
+    """Validate the display name of this host. Raises: SettingsError."""
     if not text.isprintable() or len(text) > NICKNAME_SIZE_MAX:
         raise SettingsError(f"--nickname {text[:NICKNAME_SIZE_MAX]!r}: up to {NICKNAME_SIZE_MAX} printable characters")
     return text
 
 
-def targets(words: Sequence[str]) -> tuple[str, ...]:
-    """Check the peers; return them as they were typed. Names are looked up only when they are dialled."""
-    if len(words) > TARGETS_MAX:
-        raise SettingsError(f"{len(words)} peers: the limit is {TARGETS_MAX}; list one, and the rest are discovered")
-    for word in words:
+def targets(args: Sequence[str]) -> tuple[str, ...]:
+    """Validate the peers and return them unchanged. Names are resolved only when they are dialled."""
+    if len(args) > TARGETS_MAX:
+        raise SettingsError(f"{len(args)} peers: the limit is {TARGETS_MAX}; list one, and the rest are discovered")
+    for arg in args:
         try:
-            parse_target(word)
+            parse_target(arg)
         except ValueError as error:
             raise SettingsError(str(error)) from error
-    return tuple(words)
+    return tuple(args)
 
 
 def seed_mode(text: str) -> SeedMode:
@@ -193,7 +192,7 @@ def trusted_subnets(text: str) -> tuple[str, ...]:
 
 
 def dns_domain(text: str) -> str:
-    """Read a domain, with or without the dot at its end. Raises: SettingsError."""
+    """Parse a domain, with or without a trailing dot. Raises: SettingsError."""
     domain = text.lower().rstrip(".") + "."
     problem = problem_of(domain) or (len(domain) > DOMAIN_SIZE_MAX and f"more than {DOMAIN_SIZE_MAX} characters")
     if problem:
@@ -203,7 +202,7 @@ def dns_domain(text: str) -> str:
 
 def bridge_name(name: str) -> str:
     """Check the name of the bridge against the rules of the kernel. Raises: SettingsError."""
-    is_good = 0 < len(name.encode()) <= INTERFACE_SIZE_MAX and name not in (".", "..")
-    if not is_good or any(sign.isspace() or sign in "/:" for sign in name):
+    is_valid = 0 < len(name.encode()) <= INTERFACE_SIZE_MAX and name not in (".", "..")
+    if not is_valid or any(char.isspace() or char in "/:" for char in name):
         raise SettingsError(f"--weave-bridge {name!r}: up to {INTERFACE_SIZE_MAX} bytes without '/', ':' or spaces")
     return name

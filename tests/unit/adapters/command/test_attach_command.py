@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.attach import _read, attach, detach, expose, hide, in_order
+from adapters.command.attach import _parse_args, attach, detach, expose, hide, in_order
 from adapters.command.common import UsageError
 from adapters.shared.host_network import overlap
 
@@ -23,10 +23,10 @@ eth1\t0000030A\t00000000\t0000\t0\t0\t0\t0000FFFF\t0\t0\t0
 
 
 def test_options_stand_before_the_container() -> None:
-    typed = _read(["--without-dns", "--add-host", "a:10.0.0.1", "--add-host=b:fd00::1", "--rewrite-hosts", "web"])
+    typed = _parse_args(["--without-dns", "--add-host", "a:10.0.0.1", "--add-host=b:fd00::1", "--rewrite-hosts", "web"])
     assert (typed.containers, typed.hosts) == (["web"], ["a:10.0.0.1", "b:fd00::1"])
     assert (typed.names, typed.rewrite, typed.multicast) == (False, True, True)
-    assert not _read(["--no-multicast-route", "web"]).multicast
+    assert not _parse_args(["--no-multicast-route", "web"]).multicast
 
 
 @pytest.mark.parametrize(
@@ -34,9 +34,9 @@ def test_options_stand_before_the_container() -> None:
 )
 def test_the_rest_makes_no_sense(typed: str) -> None:
     with pytest.raises(UsageError):
-        _read(typed.split())
+        _parse_args(typed.split())
     with pytest.raises(UsageError):
-        _read(["--add-host", "a\nb:10.0.0.1", "c"])
+        _parse_args(["--add-host", "a\nb:10.0.0.1", "c"])
 
 
 @pytest.mark.parametrize(

@@ -168,7 +168,7 @@ def test_who_waits_for_a_container_is_told_so_once(
 
     monkeypatch.setattr(container, "ask", ask)
     monkeypatch.setattr(daemon, "PROGRESS_AFTER_S", -1.0)
-    container._await("docker.sock", "weave", ready)
+    container._wait_until_ready("docker.sock", "weave", ready)
     assert capsys.readouterr().err == "weave: the agent is starting ...\n"
 
 
