@@ -17,7 +17,7 @@ from pathlib import Path
 
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
-from bench.networks import Network, _native, _ours, compile_c, sh
+from bench.networks import Network, _native, compile_c, network_of, sh
 
 ROUNDS = 15
 DATAGRAMS, STREAM_MIB = 40_000, 400
@@ -50,7 +50,7 @@ def main() -> int:
             stack.callback(sh, "ip", "netns", "del", f"{host}c")
         for name in ("ipv4", "ipv6"):
             text = lab_text(name, is_ipv6=name == "ipv6")
-            paths.append(_ours(stack.enter_context(Lab(parse(text), text=text)), name, "B"))
+            paths.append(network_of(stack.enter_context(Lab(parse(text), text=text)), name, "B"))
         for _ in range(rounds):
             for path in paths:
                 for kind, amount in (("udp", DATAGRAMS), ("tcp", STREAM_MIB)):

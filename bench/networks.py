@@ -27,6 +27,7 @@ PREFIX = f"wnb{os.getpid()}-"
 MTU = 1376
 UNDERLAY_MTU = 1500
 VNI = 42
+PASSWORD = "bench-wfvAwt7sj"
 LABS = {
     "ours": ("A", "B", "C"),
     "sleeve": ("A", "B"),
@@ -38,9 +39,9 @@ LABS = {
 LAUNCH: dict[str, tuple[str, ...]] = {
     "ours": (),
     "sleeve": ("--no-fastdp",),
-    "sealed sleeve": ("--no-fastdp", "--password", "bench-wfvAwt7sj"),
+    "sealed sleeve": ("--no-fastdp", "--password", PASSWORD),
     "stream": ("--no-fastdp",),
-    "sealed stream": ("--no-fastdp", "--password", "bench-wfvAwt7sj"),
+    "sealed stream": ("--no-fastdp", "--password", PASSWORD),
 }
 """What the agents of each lab are told."""
 IN_USER_SPACE = {"sleeve": "sleeve", "sealed sleeve": "sleeve", "stream": "stream", "sealed stream": "stream"}
@@ -92,7 +93,12 @@ def networks() -> Iterator[tuple[tuple[Network, ...], Lab]]:
     try:
         with ExitStack() as stack:
             labs = {name: stack.enter_context(_lab(name)) for name in LABS}
-            paths = [_native(), _vxlan(), _ours(labs["ours"], "ours", "B"), _ours(labs["ours"], "two hops", "C")]
+            paths = [
+                _native(),
+                _vxlan(),
+                network_of(labs["ours"], "ours", "B"),
+                network_of(labs["ours"], "two hops", "C"),
+            ]
             paths += [_sleeve(labs[name], name) for name in IN_USER_SPACE]
             yield tuple(paths), labs["ours"]
     finally:
@@ -102,9 +108,12 @@ def networks() -> Iterator[tuple[tuple[Network, ...], Lab]]:
 
 
 def _lab(name: str) -> Lab:
-    """Return a lab of hosts in a row, each with one container named like it in small letters."""
-    hosts = LABS[name]
-    lines = [f'[lab]\nname = "bench-{name.replace(" ", "-")}"\nlaunch = {json.dumps(LAUNCH[name])}']
+    return lab_of(name, LABS[name], LAUNCH[name])
+
+
+def lab_of(name: str, hosts: tuple[str, ...], launch: tuple[str, ...]) -> Lab:
+    """Return a lab of hosts in a row, each with one container that has the host's name in lowercase."""
+    lines = [f'[lab]\nname = "bench-{name.replace(" ", "-")}"\nlaunch = {json.dumps(launch)}']
     setup = json.dumps(NO_UDP if IN_USER_SPACE.get(name) == "stream" else ())
     lines += [f'[[host]]\nname = "{host}"\nsetup = {setup}' for host in hosts]
     lines += [f'[[link]]\na = "{one}"\nb = "{other}"' for one, other in pairwise(hosts)]
@@ -173,7 +182,8 @@ def between(name: str, kind: str, hosts: tuple[str, str]) -> Network:
     )
 
 
-def _ours(lab: Lab, name: str, host: str) -> Network:
+def network_of(lab: Lab, name: str, host: str) -> Network:
+    """Return the network between the containers of host A and `host`."""
     container = host.lower()
     source, target = lab.namespace("A", "a"), lab.namespace(host, container)
     shown = lab.run(f"{host}.{container}", "ip", "-4", "-o", "addr", "show", "dev", "ethwe").stdout
@@ -185,7 +195,7 @@ def _ours(lab: Lab, name: str, host: str) -> Network:
 
 def _sleeve(lab: Lab, name: str) -> Network:
     """Wait until the sleeve's process carries frames. Raises: RuntimeError when it does not, or another way."""
-    network = _ours(lab, name, "B")
+    network = network_of(lab, name, "B")
     word = "encrypted" if "--password" in LAUNCH[name] else "unencrypted"
     until = time.monotonic() + READY_S
     while True:

@@ -1,8 +1,8 @@
-"""Networks of other projects beside ours, from Debian's packages: two hosts and a cable for each.
+"""The networks of other projects, each on two linked hosts. The programs come from `PATH`; their versions are printed.
 
-fastd, nebula and wireguard-go encrypt in a process, as our sleeve does. nebula and wireguard-go carry IP only, so they
+fastd, nebula and wireguard-go encrypt in userspace, as our sleeve does. nebula and wireguard-go carry IP only, so they
 are measured between the hosts themselves, without bridge and container, which favours them. Docker's overlay joins two
-daemons of one swarm by the kernel's VXLAN. What is not installed is left out, and said.
+daemons of one swarm by the kernel's VXLAN. A project that is not installed is reported and left out.
 """
 
 from __future__ import annotations
@@ -74,11 +74,13 @@ def peers() -> Iterator[tuple[Network, ...]]:
             if missing:
                 print(f"  without {needed[0]}: {', '.join(missing)} is not installed", flush=True)
                 continue
+            print(f"  {needed[0]}: {sh(needed[0], '--version').splitlines()[0]}", flush=True)
             made.append(make(folder, start))
         yield tuple(made)
 
 
-def _hosts(kind: str) -> tuple[str, str]:
+def underlay_hosts(kind: str) -> tuple[str, str]:
+    """Create two linked hosts with underlay addresses."""
     hosts = pair(kind)
     for index, host in enumerate(hosts, 1):
         sh("ip", "-n", host, "addr", "add", f"{UNDER}.{index}/24", "dev", "up0")
@@ -87,7 +89,7 @@ def _hosts(kind: str) -> tuple[str, str]:
 
 
 def _fastd(folder: Path, start: Start) -> Network:
-    hosts = _hosts("f")
+    hosts = underlay_hosts("f")
     # "Secret: …" and "Public: …"
     secrets, keys = zip(*(sh("fastd", "--generate-key").split()[1::2] for _ in hosts), strict=True)
     pids = []
@@ -96,11 +98,11 @@ def _fastd(folder: Path, start: Start) -> Network:
         config = folder / f"fastd{index}"
         config.write_text(FASTD.format(mtu=MTU, mine=mine, other=other, secret=secrets[index], key=keys[1 - index]))
         pids.append(start(host, "fastd", "--config", str(config)).pid)
-    return _ready(replace(between("fastd", "f", hosts), workers=tuple(pids)))
+    return wait_until_connected(replace(between("fastd", "f", hosts), workers=tuple(pids)))
 
 
 def _nebula(folder: Path, start: Start) -> Network:
-    hosts = _hosts("b")
+    hosts = underlay_hosts("b")
     authority = ("-ca-crt", f"{folder}/ca.crt", "-ca-key", f"{folder}/ca.key")
     sh("nebula-cert", "ca", "-name", "bench", "-out-crt", f"{folder}/ca.crt", "-out-key", f"{folder}/ca.key")
     pids = []
@@ -111,38 +113,37 @@ def _nebula(folder: Path, start: Start) -> Network:
         config = folder / f"nebula{index}.yml"
         config.write_text(NEBULA.format(folder=folder, name=host, mine=mine, other=other, over=over, mtu=MTU))
         pids.append(start(host, "nebula", "-config", str(config)).pid)
-    return _ready(_between_hosts("nebula", hosts, pids))
+    return wait_until_connected(between_hosts("nebula", hosts, pids))
 
 
 def _wireguard(folder: Path, start: Start) -> Network:
-    hosts = _hosts("w")
-    secrets = [sh("wg", "genkey") for _ in hosts]
-    keys = [subprocess.run(("wg", "pubkey"), input=each.encode(), capture_output=True, check=True) for each in secrets]
-    pids = []
-    for index, host in enumerate(hosts):
+    hosts = underlay_hosts("w")
+    # All devices of a machine have their sockets in one directory.
+    devices = {host: f"wg{os.getpid()}-{index}" for index, host in enumerate(hosts)}
+    pids = [start(host, "wireguard-go", "--foreground", device).pid for host, device in devices.items()]
+    _wait_for(lambda: all(Path(f"/run/wireguard/{name}.sock").exists() for name in devices.values()), "wireguard-go")
+    configure_wireguard(folder, devices)
+    return wait_until_connected(between_hosts("wireguard-go", hosts, pids))
+
+
+def configure_wireguard(directory: Path, devices: dict[str, str]) -> None:
+    """Give the WireGuard devices of two hosts their keys, peers and addresses. `devices` maps hosts to devices."""
+    secrets = [sh("wg", "genkey") for _ in devices]
+    keys = [subprocess.check_output(("wg", "pubkey"), input=secret, text=True).strip() for secret in secrets]
+    for index, (host, device) in enumerate(devices.items()):
         (_, other), (inner, over) = _addresses(UNDER, index), _addresses(OVER, index)
-        device = f"wg{os.getpid()}-{index}"  # All of a machine's devices have their sockets in one folder.
-        secret = folder / device
-        secret.write_text(secrets[index])
-        pids.append(start(host, "wireguard-go", "--foreground", device).pid)
-        _wait_for(lambda device=device: Path(f"/run/wireguard/{device}.sock").exists(), "wireguard-go")
-        peer = (
-            "peer",
-            keys[1 - index].stdout.decode().strip(),
-            "endpoint",
-            f"{other}:51820",
-            "allowed-ips",
-            f"{over}/32",
-        )
-        sh("wg", "set", device, "private-key", str(secret), "listen-port", "51820", *peer)
+        key_file = directory / f"{host}.wg"
+        key_file.write_text(secrets[index])
+        own = ("private-key", str(key_file), "listen-port", "51820")
+        peer = ("peer", keys[1 - index], "endpoint", f"{other}:51820", "allowed-ips", f"{over}/32")
+        sh("nsenter", f"--net=/run/netns/{host}", "wg", "set", device, *own, *peer)
         sh("ip", "-n", host, "addr", "add", f"{inner}/24", "dev", device)
         sh("ip", "-n", host, "link", "set", device, "mtu", str(MTU), "up")
-    return _ready(_between_hosts("wireguard-go", hosts, pids))
 
 
 def _docker(folder: Path, start: Start) -> Network:
     """Join two daemons to a swarm, with a network that others may use and a container on each."""
-    hosts = _hosts("d")
+    hosts = underlay_hosts("d")
     for index, host in enumerate(hosts):
         mounts = " && ".join(f"mkdir -p {place} && mount -t tmpfs none {place}" for place in PLACES)
         words = f"mount --make-rprivate / && {mounts} && exec dockerd -H unix://{folder}/{host}.sock"
@@ -171,7 +172,7 @@ def _docker(folder: Path, start: Start) -> Network:
             folder, host, "inspect", "-f", "{{.State.Pid}} {{.NetworkSettings.Networks.bench.IPAddress}}", host
         ).split()
         paths.append(f"/proc/{pid}/ns/net")
-    return _ready(Network("docker overlay", *paths, address, tuple((host, "up0") for host in hosts)))
+    return wait_until_connected(Network("docker overlay", *paths, address, tuple((host, "up0") for host in hosts)))
 
 
 def _docker_on(folder: Path, host: str, *words: str, data: bytes = b"") -> subprocess.CompletedProcess[bytes]:
@@ -197,12 +198,13 @@ def _addresses(network: str, index: int) -> tuple[str, str]:
     return f"{network}.{index + 1}", f"{network}.{2 - index}"
 
 
-def _between_hosts(name: str, hosts: tuple[str, str], pids: list[int]) -> Network:
+def between_hosts(name: str, hosts: tuple[str, str], pids: list[int]) -> Network:
+    """Return a network that is measured between the hosts themselves."""
     cables = tuple((host, "up0") for host in hosts)
     return Network(name, *(f"/run/netns/{host}" for host in hosts), f"{OVER}.2", cables, tuple(pids))
 
 
-def _ready(network: Network) -> Network:
+def wait_until_connected(network: Network) -> Network:
     """Return a network when packets pass. Raises: RuntimeError when none does."""
     command = ("nsenter", f"--net={network.source}", "ping", "-c1", "-W1", "-q", network.address)
     _wait_for(lambda: not subprocess.run(command, capture_output=True).returncode, network.name)

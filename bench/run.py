@@ -25,6 +25,7 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
 from bench.cni import cni_figures
 from bench.figures import Figures, cpu_seconds, inside, resident_mb, with_filters, without_coalescing, without_filters
+from bench.kernel_encryption import kernel_encryption
 from bench.names import names_figures
 from bench.networks import Network, compile_c, networks
 from bench.page import page_figures
@@ -53,8 +54,8 @@ def main() -> int:
             compile_c(program, Path(folder))
         figures = Figures(Path(folder))
         print("Networks", flush=True)
-        with networks() as (made, lab), peers() as others:
-            paths = (*made, *others)
+        with networks() as (made, lab), peers() as others, kernel_encryption() as encrypted:
+            paths = (*made, *others, *encrypted)
             for path in paths:
                 inside(path.source, "ping", "-c2", "-W2", "-q", path.address)
             measure_networks(figures, {path.name: path for path in paths})

@@ -64,7 +64,7 @@ def _process(name: str, values: dict[str, list[float]]) -> str:
         statistics.median(values[kind]) for kind in ("cpu_per_gb", "uncoalesced cpu_per_gb", "resident")
     )
     return (
-        f"{name}: {spent:.1f} processor seconds per GB at both ends together, not coalesced {uncoalesced:.1f}; "
+        f"{name}: {spent:.1f} CPU seconds per GB at both ends together, not coalesced {uncoalesced:.1f}; "
         f"{resident:.0f} MB resident (target ≤ 40)"
     )
 
