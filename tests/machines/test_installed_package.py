@@ -84,6 +84,9 @@ def test_the_commands_are_those_of_the_readme(command: str) -> None:
 
 
 def test_a_container_reaches_one_on_the_other_host_by_name(hosts: Hosts) -> None:
+    # Emulated machines need longer to connect than a person needs to type the next command.
+    wait_for_output(hosts[1], "weave status connections", "established")
+    wait_for_output(hosts[1], "weave dns-lookup web", r"10\.")
     assert "64 bytes from 10." in hosts[1].run(PING_WEB)
 
 
