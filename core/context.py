@@ -1,11 +1,11 @@
-"""What all parts of a replica share: the time, the facts, the decisions so far, and views of the mesh and the kernel.
+"""The state that a replica's components share: the time, the facts, pending effects, and views of mesh and kernel.
 
-Parts do not return effects. They `emit` them, and `write` changes of our own facts, in the order that the contract
-demands (see `core.replica`). At the end of `apply` the replica turns the written changes into one `Persist`, ahead of
-everything that waits for it.
+Components do not return effects. They `emit` them and `write` changes to this host's facts, in the order that the
+contract requires (see `core.replica`). At the end of `apply`, the replica turns the changes into one `Persist`, ahead
+of every effect that depends on it.
 
-`network` and `kernel` answer what many parts ask: who can be reached, and what the kernel holds. A part that needs more
-of another part gets that part in its constructor.
+`network` and `kernel` serve the common queries: which peers are reachable, and what the kernel holds. A component with
+other dependencies receives them in its constructor.
 """
 
 from __future__ import annotations
@@ -38,41 +38,44 @@ in 10."""
 
 
 class Network(Protocol):
-    """What all parts may ask of the mesh, see `core.mesh.mesh`."""
+    """The components' interface to the mesh; see `core.mesh.mesh`."""
 
     @property
     def in_sync(self) -> bool:
-        """Whether this host knows what others know, also about itself. Until then its own facts are not saved."""
+        """Whether this host has caught up with its peers, including their copy of its own stream.
+
+        Until then, its own facts are not saved.
+        """
 
     @property
     def reached(self) -> frozenset[PeerName]:
-        """The peers that messages can reach, this host included. A new object whenever they differ."""
+        """The peers that control messages can reach, including this host. It is a new object whenever it changes."""
 
     @property
     def next_hops(self) -> Mapping[PeerName, PeerName]:
-        """By destination that frames reach: the neighbour to send them to. A new object whenever they differ."""
+        """The next hop for each peer that has a data path. It is a new object whenever it changes."""
 
     def reachable(self, peer: PeerName) -> bool:
         """Return whether messages can reach a peer."""
 
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
-        """Send a message to any peer, over other hosts if need be; return False if no session leads towards it."""
+        """Send a message to any peer, through relays if necessary; return False if there is no route."""
 
 
 class Kernel(Protocol):
-    """What all parts may ask of the reconciler, see `core.kernel.reconciler`."""
+    """The components' interface to the reconciler; see `core.kernel.reconciler`."""
 
     @property
     def observed(self) -> tuple[KernelObject, ...] | None:
-        """What the kernel is known to hold for us; None before the first dump. O(objects)."""
+        """The observed kernel objects; None before the first dump. O(objects)."""
 
     def dirty(self, *owners: AttachmentId, is_awaited: bool = False) -> None:
-        """Note that the kernel should hold something else for these attachments or, if none is given, for any."""
+        """Mark the desired state of these attachments as changed, or all of it if none is given."""
 
 
 @dataclass
 class FixedNetwork:
-    """A network in which nothing happens: that of a host alone, or of the past."""
+    """A static network, for a standalone host or a view of the history."""
 
     in_sync: bool = True
     reached: frozenset[PeerName] = frozenset()
@@ -91,12 +94,12 @@ class NoKernel:
     observed = None
 
     def dirty(self, *owners: AttachmentId, is_awaited: bool = False) -> None:
-        """Nothing has to follow."""
+        """Do nothing."""
 
 
 @dataclass
 class Context:
-    """Shared by all parts of one replica."""
+    """The state that all components of one replica share."""
 
     config: Config
     store: Store
@@ -112,11 +115,11 @@ class Context:
     after_commit: list[Effect] = field(default_factory=list)
     """Effects that wait until the changes of this `apply` are on disk."""
     changes: list[Change] = field(default_factory=list)
-    """Changes of our own stream that have no number yet."""
+    """Changes to this host's stream that have no sequence number yet."""
     size_left: int = STREAM_SIZE_MAX
-    """Bytes that still fit into our stream, those that were written since it was measured deducted."""
+    """The bytes that still fit into this host's stream, allowing for pending writes."""
     count_left: int = STREAM_FACTS_MAX
-    """Facts that still fit into our stream, likewise."""
+    """The number of facts that still fit into this host's stream, allowing for pending writes."""
     learnt: list[Delta] = field(default_factory=list)
     """Deltas of other hosts joined in this `apply`; they are saved at its end."""
     dropped: list[Origin] = field(default_factory=list)
@@ -132,13 +135,13 @@ class Context:
     network: Network = field(default_factory=FixedNetwork)
     kernel: Kernel = field(default_factory=NoKernel)
     has_claimed: bool = True
-    """All addresses that our containers use have leases. Before that, none may be given to anybody."""
+    """Every address that local containers use has a lease. Until then, nothing may be allocated or granted."""
     saved: Delta | None = None
-    """The part of our own stream that is on disk since the present event."""
+    """The part of this host's stream that the current event has made durable."""
     following: deque[Event] = field(default_factory=deque)
     """Events that follow from the present one. The replica handles them next."""
     _barred: tuple[str, int] = ("", 0)
-    """Why the network keeps this host out, for people, and until when that counts, on the monotonic clock."""
+    """Why the network rejects this host, and when that expires on the monotonic clock."""
 
     @property
     def me(self) -> PeerName:
@@ -150,24 +153,24 @@ class Context:
 
     @property
     def is_large(self) -> bool:
-        """Whether more hosts are known than a small network has."""
+        """Whether the network has too many hosts for a full mesh."""
         return len(self.facts.peers()) > self.config.full_mesh_max
 
     @property
     def room(self) -> int:
-        """Bytes that may be written in reaction to what others say.
+        """The bytes that may be written in reaction to other hosts' facts and messages.
 
-        A stream that outgrows its limits ends the agent. Requests of users are refused before that. But other hosts
-        could make us write without end, so whatever reacts to them asks here first.
+        A stream that exceeds its limits terminates the agent. User requests are rejected before that, but peers could
+        trigger unlimited writes, so code that reacts to them checks this first.
         """
         if self.count_left <= STREAM_FACTS_MAX // KEPT:
             return 0
         return max(0, self.size_left - STREAM_SIZE_MAX // KEPT)
 
     def excess(self, changes: Collection[Change] = ()) -> str:
-        """Return why our stream may not grow by these changes on anybody's request; empty if it may.
+        """Return which limit a request would exceed with these changes, or an empty string.
 
-        Changes without a number count, too.
+        Pending changes are included.
         """
         size = STREAM_SIZE_MAX - self.size_left + sum(map(size_of, changes))
         count = STREAM_FACTS_MAX - self.count_left + len(changes)
@@ -182,15 +185,15 @@ class Context:
 
     @property
     def barred(self) -> str:
-        """Why the network keeps this host out, for people; empty as a rule.
+        """Why the network rejects this host; normally empty.
 
-        Requests that wait for the network would then wait forever, so they are refused with this reason.
+        Requests that depend on the network would wait forever, so they are rejected with this message.
         """
         why, until_ms = self._barred
         return why if self.at.mono_ms < until_ms else ""
 
     def bar(self, why: str, for_ms: int) -> None:
-        """Note that the network keeps this host out; an empty reason ends it."""
+        """Record that the network rejects this host. An empty reason clears it."""
         self._barred = (why, self.at.mono_ms + for_ms)
 
     def emit(self, effect: Effect) -> None:
@@ -198,7 +201,7 @@ class Context:
         self.effects.append(effect)
 
     def write(self, change: Change) -> None:
-        """Change our own stream. Views see the change at once, peers once it is on disk."""
+        """Write to this host's stream. Views see the change immediately, and peers once it is durable."""
         self.changes.append(change)
         self.size_left -= size_of(change)
         self.count_left -= 1
@@ -243,14 +246,14 @@ class Context:
         self.effects.append(SetTimer(name, None if after_ms is None else self.at.mono_ms + after_ms))
 
     def answer(self, request: RequestId, text: str = "") -> None:
-        """Answer a request, once everything that this `apply` writes is on disk."""
+        """Respond to a request once everything that this `apply` writes is durable."""
         if request == CLUSTER:
             self.note(LogLevel.INFO, text)
         elif request != NOBODY:
             self.after_commit.append(Answer(request, Ok(text)))
 
     def refuse(self, request: RequestId, why: str) -> None:
-        """Refuse a request at once."""
+        """Reject a request immediately."""
         if request == NOBODY:
             self.note(LogLevel.INFO, f"this host has no address for services yet: {why}")
         elif request == CLUSTER:

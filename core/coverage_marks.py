@@ -1,7 +1,7 @@
-"""Lists the coverage marks: places in the code that are reached only when several rare things come together.
+"""The coverage marks: code paths that are reached only when several rare conditions coincide.
 
-A simulator that never gets there has not tested them. The code calls `Context.mark` at each place, a campaign reports
-how often each was reached, and a test fails when one never was. Source: FoundationDB's CODE_PROBE; TigerBeetle's marks.
+A simulation that never reaches such a path has not tested it. The code calls `Context.mark` on each path, a campaign
+reports the hit counts, and a test fails if a mark is never hit. Source: FoundationDB's CODE_PROBE; TigerBeetle's marks.
 """
 
 from __future__ import annotations

@@ -1,9 +1,8 @@
-"""Everything that a host can do: the complete list of outputs of `Replica.apply`.
+"""Effects: the complete list of outputs of `Replica.apply`.
 
-The shell (`adapters/agent/loop.py`, or the simulator) carries the effects of one `apply` out from left to right; their
-order is a contract. A message that must follow a commit is not emitted before that commit is confirmed, so the shell
-need not know which message depends on which fact. A new kind of output is added here and nowhere else, so a reviewer
-cannot miss it.
+The shell (`adapters/agent/loop.py`, or the simulator) executes the effects of one `apply` in order, and that order is a
+contract. A message that depends on a commit is not emitted until the commit is confirmed, so the shell need not know
+the dependencies. New outputs are added here and nowhere else, so that a reviewer cannot miss them.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ class Persist:
     dropped: tuple[Origin, ...]
     """Streams to delete."""
     sync: bool
-    """The commit must survive a power cut. Otherwise it may be batched, and lost."""
+    """The commit must survive a power failure (fsync). Otherwise it may be batched, and may be lost."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +43,9 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Dial:
-    """Connect to another agent, then report `LinkUp` or `DialFailed`. Names are resolved again each time.
+    """Connect to another agent, then report `LinkUp` or `DialFailed`. Host names are resolved on every attempt.
 
-    An attempt for the same target that is still in progress is given up, and not reported.
+    An attempt for the same target that is still in progress is cancelled without a report.
     """
 
     target: str
@@ -55,7 +54,7 @@ class Dial:
 
 @dataclass(frozen=True, slots=True)
 class Hangup:
-    """Close a connection once everything has been sent. No `LinkDown` is reported for it."""
+    """Close a connection after flushing it. No `LinkDown` is reported."""
 
     link: LinkId
     reason: str
@@ -73,7 +72,7 @@ class SetTimer:
 
 @dataclass(frozen=True, slots=True)
 class Execute:
-    """Try kernel operations in order, then report `OpsDone`."""
+    """Execute kernel operations in order, then report `OpsDone`."""
 
     ops: tuple[Op, ...]
     """In plan order."""
@@ -81,12 +80,12 @@ class Execute:
 
 @dataclass(frozen=True, slots=True)
 class DumpKernel:
-    """Read everything that the kernel holds for this host, then report `KernelDumped`."""
+    """Read all of weavenet's kernel objects, then report `KernelDumped`."""
 
 
 @dataclass(frozen=True, slots=True)
 class LookAtKernel(DumpKernel):
-    """Read a part of what the kernel holds, then report `KernelDumped` for it. Reading everything is allowed, too."""
+    """Read the kernel objects in one scope, then report `KernelDumped`. The shell may also do a full dump instead."""
 
     part: Part
     """Never everything."""
@@ -94,7 +93,7 @@ class LookAtKernel(DumpKernel):
 
 @dataclass(frozen=True, slots=True)
 class ProbeAddresses:
-    """Ask the network who uses addresses, then report `AddressesProbed`, and again if somebody answers later."""
+    """Send ARP or neighbour discovery probes, then report `AddressesProbed`, and again for any late reply."""
 
     probe: int
     """Number for the report; 0 is for addresses in conflict (`core.attach.address_conflicts`)."""
@@ -116,37 +115,37 @@ class Announce:
 
 @dataclass(frozen=True, slots=True)
 class ServeNames:
-    """Give the DNS server new answers."""
+    """Push changed records to the DNS server."""
 
     names: tuple[NameAnswers, ...]
-    """Each replaces what the server knew of its name."""
+    """Each replaces all records of its name."""
     is_whole: bool = False
-    """The server forgets all other names."""
+    """The server deletes all other names."""
     is_partial: bool = False
     """Records of other hosts may still be missing, so the server must not answer NXDOMAIN."""
 
 
 @dataclass(frozen=True, slots=True)
 class CheckEndpoints:
-    """Check these endpoints from now on, and no others. Report `EndpointsChecked` once, and after every change."""
+    """Replace the set of health checks. Report `EndpointsChecked` once, and after every change."""
 
     checks: tuple[Check, ...]
     """Each once, ascending."""
     ports: tuple[tuple[str, int], ...]
-    """Protocol and port at which services want to listen. The report names those that other programs use."""
+    """The protocols and ports on which services need to listen. The report lists those that other processes use."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ok:
-    """A request was carried out."""
+    """A request succeeded."""
 
     text: str
-    """The answer that Weave Net's HTTP API would give; may be empty."""
+    """The response body in the format of Weave Net's HTTP API; may be empty."""
 
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A request was refused."""
+    """A request was rejected."""
 
     why: str
     """What happened, to what, why, and what to do."""
@@ -154,7 +153,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Answer a request of a person or program."""
+    """Respond to an API request."""
 
     request: RequestId
     reply: Ok | Refusal

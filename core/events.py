@@ -1,8 +1,8 @@
-"""Everything that can happen to a host: the complete list of inputs of `Replica.apply`.
+"""Events: the complete list of inputs of `Replica.apply`.
 
-Events are facts in the past tense. The shell (`adapters/`, or the simulator) reports them; the replica decides what
-follows. A new kind of input is added here and nowhere else, so a reviewer cannot miss it. Recordings hold events, so
-their names and fields stay.
+Events are named in the past tense. The shell (`adapters/`, or the simulator) reports them, and the replica decides what
+follows. New inputs are added here and nowhere else, so that a reviewer cannot miss them. Recordings store events, so
+their fields must stay compatible, and renamed classes are listed in `core.formats.stored_names`.
 """
 
 from __future__ import annotations
@@ -21,27 +21,27 @@ from core.types import Address, HostPort, LinkId, RequestId, Ticket
 
 @dataclass(frozen=True, slots=True)
 class Started:
-    """The agent runs. From now on effects are carried out."""
+    """The agent has started, and executes effects from now on."""
 
 
 @dataclass(frozen=True, slots=True)
 class LinkUp:
-    """A TCP connection to another agent was made. Nothing has been sent on it yet."""
+    """A TCP connection to another agent was established. Nothing has been sent on it yet."""
 
     link: LinkId
     outbound: bool
     remote: HostPort
-    """Numeric address of its far end."""
+    """The numeric address of the remote end."""
     target: str | None
     """The target that we dialled, as given in `Dial`; None if the other side dialled."""
     session: str = ""
-    """Public name of the secret that both ends share from now on; it says nothing about the secret."""
+    """The public ID of the secret that both ends now share. It reveals nothing about the secret."""
     is_sealed: bool = False
     """The connection is encrypted, and both ends have proved that they know the password."""
     local: str = field(default="", repr=False)
     """This host's IP address on the connection; empty if it is not known."""
     by_old_password: bool = field(default=False, repr=False)
-    """This host has two passwords, and the handshake was made with the old one."""
+    """This host has two passwords, and the handshake used the old one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,13 +51,13 @@ class DialFailed:
     target: str
     """As given in `Dial`."""
     reason: str
-    """What the operating system or the resolver said."""
+    """The error from the operating system or the resolver."""
     code: Problem = field(default=Problem.UNKNOWN, repr=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
 class LinkDown:
-    """A connection has ended. Nothing more arrives on it."""
+    """A connection has closed. Nothing more is received on it."""
 
     link: LinkId
     reason: str
@@ -75,11 +75,11 @@ class Received:
 
 @dataclass(frozen=True, slots=True)
 class ProtocolViolated:
-    """Bytes arrived that are no message. The shell has stopped reading that connection."""
+    """The peer sent malformed data. The shell has stopped reading from that connection."""
 
     link: LinkId
     reason: str
-    """The rule that they break."""
+    """The violated rule."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,37 +91,37 @@ class TimerFired:
 
 @dataclass(frozen=True, slots=True)
 class Persisted:
-    """A `Persist` is on disk, and with it all earlier ones."""
+    """A `Persist`, and all earlier ones, are durable."""
 
     ticket: Ticket
 
 
 @dataclass(frozen=True, slots=True)
 class PersistFailed:
-    """A `Persist` did not reach the disk. The shell does not try again by itself."""
+    """A `Persist` failed. The shell does not retry it."""
 
     ticket: Ticket
     reason: str
-    """What the operating system said."""
+    """The error from the operating system."""
 
 
 @dataclass(frozen=True, slots=True)
 class PathUp:
-    """Frames get through to a neighbour by one transport, both ways. It is reported again when a field changes."""
+    """A transport to a neighbour works in both directions. It is reported again when a field changes."""
 
     session: str
     """The session of the `Tunnel`."""
     transport: str
     """`fastdp`, `sleeve` or `stream`."""
     mtu: int
-    """The largest MTU of containers' interfaces whose frames get through whole."""
+    """The largest container MTU that the path carries without fragmentation."""
     address: str
     """`ip:port` from which the neighbour's frames come."""
 
 
 @dataclass(frozen=True, slots=True)
 class PathDown:
-    """Frames do not get through to a neighbour by one transport, or only in one direction, or only small ones."""
+    """A transport to a neighbour does not work, or works only in one direction or only for small frames."""
 
     session: str
     """The session of the `Tunnel`."""
@@ -133,67 +133,67 @@ class PathDown:
 
 @dataclass(frozen=True, slots=True)
 class RequestCancelled:
-    """The caller of a request has gone away. It needs no `Answer` any more."""
+    """The client of a request has disconnected, so it no longer needs an `Answer`."""
 
     request: RequestId
 
 
 @dataclass(frozen=True, slots=True)
 class AttachRequested:
-    """Somebody wants to attach a container, or to give it more addresses (`weave attach`, the proxy, the plugin)."""
+    """A request to attach a container, or to add addresses to it, from `weave attach`, the proxy or a plugin."""
 
     request: RequestId
     """Answered with the addresses once its interface is up."""
     container: str
-    """Container id, or a name for a plain network namespace."""
+    """Container ID, or a name for a plain network namespace."""
     ifname: str
     """Name of the interface inside the container."""
     netns: str
-    """Path of its network namespace; empty if the caller moves the inner end there itself, and gives it its
-    addresses."""
+    """The path of its network namespace; empty if the client moves the container side there and configures it
+    itself."""
     addresses: tuple[str, ...]
     """`ip:CIDR`, `net:CIDR`, `net:default` or CIDR; empty means `net:default`.
 
     Without a network namespace: CIDRs only, and empty means none. Nothing is claimed: the caller has them already.
     """
     multicast_route: bool
-    """Multicast leaves through this interface."""
+    """Add a multicast route through this interface."""
     names: tuple[str, ...] = ()
-    """Absolute names that lead to the addresses while they are attached."""
+    """Fully qualified DNS names that resolve to the addresses while they are attached."""
     mac: str = ""
-    """MAC address of the inner end, in lower case; the host chooses one if it is empty."""
+    """MAC address of the container side, in lower case; the host chooses one if it is empty."""
     masquerade: bool = True
     """For an exposed host: connections between the network and the outside get this host's address as their source."""
     is_closed: bool = False
-    """For a host that serves services: it gets an address, but that lets nobody in from outside."""
+    """For a host that serves services: it gets an address, but forwards no other external traffic."""
     is_by_hand: bool = False
-    """A person asked for it, so a Docker container gets the addresses again at its next start."""
+    """A user requested it, so a Docker container gets the addresses again when it restarts."""
     settings: InterfaceRecord | None = None
-    """What the interface gets beside its addresses; None for nothing."""
+    """The interface's routes, MTU and bandwidth limits; None for the defaults."""
     workload: SetWorkload | None = None
-    """What runs in the container, published before the interface is up because policies go by it. Its own `container`
-    does not count. None leaves what is published as it is."""
+    """The workload metadata, which is published before the interface comes up because policies depend on it. Its own
+    `container` is ignored. None leaves the published metadata unchanged."""
 
 
 @dataclass(frozen=True, slots=True)
 class DetachRequested:
-    """Somebody wants to take addresses, or the whole interface, from a container."""
+    """A request to remove addresses, or the whole interface, from a container."""
 
     request: RequestId
     """Answered with the addresses removed."""
     container: str
-    """The identity given at attach."""
+    """The container ID, as in the attach request."""
     ifname: str
     """Name of the interface inside the container."""
     addresses: tuple[str, ...]
     """The syntax is that of attach; empty means `net:default`."""
     is_ended: bool = False
-    """The container ends, so its addresses go to nobody else for a while."""
+    """The container is exiting, so its addresses are released only after a grace period."""
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerGone:
-    """A container has ended, and its network namespace with it."""
+    """A container has exited, and its network namespace no longer exists."""
 
     container: str
     is_removed: bool = False
@@ -202,12 +202,12 @@ class ContainerGone:
 
 @dataclass(frozen=True, slots=True)
 class KernelDumped:
-    """Everything that the kernel holds for this host, or for a part of it."""
+    """The result of a kernel dump: all of weavenet's objects, or those in one scope."""
 
     objects: tuple[KernelObject, ...]
     """In any order."""
     of: Part | None = None
-    """The part that was looked at; None for everything."""
+    """The scope of the dump; None for everything."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -219,10 +219,10 @@ class PeerTrafficSeen:
 
 @dataclass(frozen=True, slots=True)
 class KernelChanged:
-    """Another program has changed something of ours in the kernel, or near it."""
+    """The kernel has reported a change that may affect weavenet's objects."""
 
     of: Part | None = None
-    """The part in which it changed; None if that is not known."""
+    """The scope of the change; None if it is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -236,7 +236,7 @@ class OpsDone:
 
 @dataclass(frozen=True, slots=True)
 class AddressesProbed:
-    """The result of `ProbeAddresses`: who has answered in time. It is reported again if somebody answers later."""
+    """The replies to `ProbeAddresses` that arrived in time. It is reported again for a late reply."""
 
     probe: int
     """The number given in `ProbeAddresses`."""
@@ -246,7 +246,7 @@ class AddressesProbed:
 
 @dataclass(frozen=True, slots=True)
 class DnsServerStarted:
-    """A name server has started. It knows no names yet, and wants all of them."""
+    """A DNS server process has started, and needs the whole zone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -263,47 +263,47 @@ class EndpointsChecked:
 
 @dataclass(frozen=True, slots=True)
 class UnderlayChanged:
-    """The host's own interfaces were read, and something has changed."""
+    """The host's underlay addresses or link MTU have changed."""
 
     addresses: tuple[str, ...]
-    """CIDRs by which other machines know this host, ascending."""
+    """The host's underlay addresses as CIDRs, ascending."""
     mtu_max: int
     """The largest MTU of containers that fits the links to all neighbours; 0 without neighbours."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterNode:
-    """A node as the API server has it."""
+    """A Kubernetes node, as the API server describes it."""
 
     name: str
-    """Another machine may have it later."""
+    """Another machine may reuse it later."""
     uid: str
-    """No other node ever has it, not even this machine when it is added again."""
+    """Unique: it changes even when the same machine is added again."""
     addresses: tuple[str, ...]
-    """Those inside the cluster, IPv4 or IPv6, as the node has them; in order."""
+    """The node's internal IPv4 and IPv6 addresses, in the order of the node object."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodesListed:
-    """The API server has said which nodes the cluster has."""
+    """The API server has listed the cluster's nodes."""
 
     cluster: str
     """Identity of the cluster."""
     node: str
     """Name of the node that is this host."""
     version: int
-    """How new the answer is. Later answers have higher numbers; 0 if the server gives no number."""
+    """The list's resource version, which increases; 0 if the server provides no numeric one."""
     nodes: tuple[ClusterNode, ...]
-    """All of them, the one that was added first comes first."""
+    """All nodes, oldest first."""
     is_fresh: bool
-    """The server was asked just now, and it did not answer from a cache."""
+    """The list was just fetched, and did not come from the server's cache."""
     divided_among: tuple[str, ...] = ()
-    """Peers among which the range of addresses is first divided, as the server keeps it; empty if it does not yet."""
+    """The peers of the initial division, as stored in the API server; empty if there is none yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class PoliciesListed:
-    """The API server has said which policies and namespaces the cluster has."""
+    """The API server has listed or updated the cluster's policies and namespaces."""
 
     documents: tuple[str, ...]
     """JSON objects, as in `PolicySet`: all of them if `is_whole`, else those that were added or changed."""
@@ -333,12 +333,12 @@ class RemotePodsListed:
     """Addresses that no pod has any more."""
 
 
-# Commands: what people and scripts ask of the agent.
+# Commands: the API requests of users and scripts.
 
 
 @dataclass(frozen=True, slots=True)
 class Connect:
-    """Connect to peers, now and whenever a connection is lost."""
+    """Add connection targets. They are dialled now, and again whenever a connection is lost."""
 
     peers: tuple[str, ...]
     """`host[:port]` each, already checked for syntax."""
@@ -348,7 +348,7 @@ class Connect:
 
 @dataclass(frozen=True, slots=True)
 class Forget:
-    """Stop connecting to targets. Present connections stay."""
+    """Remove connection targets. Existing connections stay open."""
 
     peers: tuple[str, ...]
     """Written exactly as they were in `Connect`."""
@@ -361,7 +361,7 @@ class RemovePeers:
     peers: tuple[str, ...]
     """Names or nicknames."""
     force: bool = False
-    """Go on without the answers of peers that do not answer."""
+    """Proceed without the peers that do not respond."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -379,15 +379,15 @@ class FinishMigration:
 
 @dataclass(frozen=True, slots=True)
 class Prime:
-    """Answer as soon as the ring exists."""
+    """Respond as soon as the ring exists."""
 
 
 @dataclass(frozen=True, slots=True)
 class Allocate:
-    """Allocate an address for `ident` in each subnet. Asked again, it gives the same ones."""
+    """Allocate an address for `ident` in each subnet. The command is idempotent."""
 
     ident: str
-    """Container id or `weave:expose`."""
+    """Container ID or `weave:expose`."""
     subnet: str
     """CIDR, or one of each family separated by a comma; empty for the default subnets."""
 
@@ -421,14 +421,14 @@ class Free:
 
 @dataclass(frozen=True, slots=True)
 class FreeIdle:
-    """Free the addresses of a container that has ended, except those that an interface has."""
+    """Free the addresses of a container that has exited, except those that an interface has."""
 
     ident: str
 
 
 @dataclass(frozen=True, slots=True)
 class SetDockerState:
-    """Tell the allocator whether Docker answers, and which addresses its containers ask for."""
+    """Report whether Docker is responding, and which static addresses its containers are configured with."""
 
     is_answering: bool
     named: tuple[str, ...]
@@ -437,7 +437,7 @@ class SetDockerState:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """Give all addresses to another host before this one is reset."""
+    """Transfer all addresses to another host before this one is reset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -447,16 +447,16 @@ class HandBack:
 
 @dataclass(frozen=True, slots=True)
 class NameAdd:
-    """Register a name for addresses, ports or texts of a container."""
+    """Register A, AAAA, SRV or TXT records for a container."""
 
     container: str
-    """Identity of the container; `weave:extern` for anything that is no container of ours."""
+    """The container ID; `weave:extern` for an external address."""
     name: str
     """Absolute, or relative to the weave domain."""
     addresses: tuple[str, ...]
     """Without the length of the prefix; empty for a name with ports or texts only."""
     ttl_s: int = -1
-    """How long resolvers may keep an answer; -1 for the setting of the host."""
+    """The TTL in seconds; -1 for the host's default."""
     ports: tuple[str, ...] = ()
     """`_service._protocol=PORT[,PRIORITY[,WEIGHT]]` each, for SRV."""
     texts: tuple[str, ...] = ()
@@ -468,7 +468,7 @@ class NameRemove:
     """Remove names of a container."""
 
     container: str
-    """The identity given at the registration."""
+    """The container ID with which the names were registered."""
     name: str
     """Empty for all names."""
     addresses: tuple[str, ...]
@@ -477,7 +477,7 @@ class NameRemove:
 
 @dataclass(frozen=True, slots=True)
 class SetNames:
-    """Register exactly these names for a container's interfaces. Names given by hand stay."""
+    """Replace the DNS names of a container's interfaces. Manually added names are kept."""
 
     container: str
     """The identity given at attach."""
@@ -487,7 +487,7 @@ class SetNames:
 
 @dataclass(frozen=True, slots=True)
 class LookupSavedSettings:
-    """Return what a running container has not got back yet of what people gave it; see `KeptForRestart.describe`."""
+    """Return the saved manual settings that a running container has not regained yet; see `KeptForRestart.describe`."""
 
     container: str
     """The identity given at attach."""
@@ -497,7 +497,7 @@ class LookupSavedSettings:
 
 @dataclass(frozen=True, slots=True)
 class RestoreNames:
-    """Register again the names that people gave a container. It runs again, with all addresses that it got back."""
+    """Restore the manually added DNS names of a restarted container, after its addresses have been restored."""
 
     container: str
     """The identity given at attach."""
@@ -533,7 +533,7 @@ class ServiceSet:
 
 @dataclass(frozen=True, slots=True)
 class ServiceBind:
-    """Change the targets of a service. Present connections may end."""
+    """Change the targets of a service. Existing connections may be reset."""
 
     name: str
     targets: tuple[str, ...]
@@ -549,7 +549,7 @@ class ServiceRemove:
 
 @dataclass(frozen=True, slots=True)
 class SetWorkload:
-    """Publish what runs in a container. Asked again, it replaces what was published."""
+    """Publish a container's workload metadata, replacing any earlier version."""
 
     container: str
     """The identity given at attach; empty for all containers of that pod that are known here."""
@@ -564,17 +564,17 @@ class SetWorkload:
 
 @dataclass(frozen=True, slots=True)
 class PolicySet:
-    """Enforce these policies on all hosts; all of them or none. Each replaces the one of the same name."""
+    """Apply these policies on all hosts, atomically. Each replaces the one with the same name."""
 
     documents: tuple[str, ...]
     """JSON objects as Kubernetes has them: NetworkPolicy, ClusterNetworkPolicy, or Namespace for its labels."""
     author: str
-    """Who wants it, for people."""
+    """The user who applies them, for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class PolicyRemove:
-    """Remove policies on all hosts; all of them or none."""
+    """Remove policies on all hosts, atomically."""
 
     names: tuple[str, ...]
     """`namespace/name`, or `name` for one in the namespace `default` or a ClusterNetworkPolicy."""
@@ -583,7 +583,7 @@ class PolicyRemove:
 
 @dataclass(frozen=True, slots=True)
 class PolicyExplain:
-    """Return whether one container may reach another, and which policies say so."""
+    """Return whether a connection is allowed, and which policies decide it."""
 
     source: str
     """Address, name, or identity of a container."""
@@ -594,7 +594,7 @@ class PolicyExplain:
 
 @dataclass(frozen=True, slots=True)
 class PolicyDropsExplain:
-    """Return in words what the kernel has dropped by policy."""
+    """Return a description of the packets that policy has dropped."""
 
     drops: tuple[PolicyDrop, ...]
 

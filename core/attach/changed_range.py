@@ -1,14 +1,13 @@
-"""Removes the bridge's addresses from an earlier `--ipalloc-range`, and with them the routes to that range.
+"""Removes bridge addresses that belong to a previous `--ipalloc-range`, and with them the routes to that range.
 
-People change the range because it hides other machines, so its route must not stay. An address is outdated in two
-cases:
+The range is usually changed because it overlaps another network, so its route must not remain. An address is outdated
+in two cases:
+- It was allocated from a range that no longer contains it, and is removed. Manually assigned addresses outside any
+  range have no lease, and are kept.
+- It is still in the range, but has the previous range's prefix length, and gets the new one. If the range has grown,
+  this happens only on Kubernetes nodes, because elsewhere the old range may now be an intentional subnet.
 
-- It was allocated from a range that no longer contains it. It is removed. Addresses that were given manually outside
-  any range have no lease, so they stay.
-- It is still in the range, but has the prefix length of an earlier one. It gets the new prefix length. If the range has
-  grown, that happens only on a Kubernetes node, because elsewhere the old range may now be a subnet on purpose.
-
-An outdated address stays for as long as a container on this host needs it as its gateway.
+An outdated address is kept for as long as a local container uses it as its gateway.
 """
 
 from __future__ import annotations

@@ -1,21 +1,21 @@
-"""Adopts orphans: interfaces of ours in the kernel that no fact describes.
+"""Adopts orphans: weavenet interfaces that exist in the kernel but that no fact describes.
 
-Their containers still run, so they are attached again. Orphans arise when the journal was lost or rolled back. The host
-then learns what its containers have from two sources: from its neighbours, who hold its earlier facts, and from its own
-kernel. What only the kernel knows is claimed here, before the allocator gives an address to anybody, and becomes an
-attachment again. Until that is settled the interface stays as it is. If the address belongs to somebody else by now,
-the interface is removed.
+Orphans appear when the journal was lost or rolled back while containers kept running. The host then recovers its state
+from two sources: its neighbours, which hold its earlier facts, and its own kernel. Addresses that only the kernel knows
+are claimed here, before the allocator serves any request, and are recorded as attachments again. Until then the
+interface is left untouched. If its address now belongs to another container, the interface is removed.
 
-An exposed host is adopted in the same way. An interface that libnetwork has taken is adopted as it is, because Docker
-holds the leases of its addresses under other names.
+An exposed host is adopted in the same way. An interface that libnetwork manages is adopted without a claim, because
+Docker holds the leases of its addresses under other idents.
 
-The interfaces that `weave import` takes from Weave Net are orphans, too. They keep their MAC addresses, so a migrated
-host adopts any MAC address, and it claims the addresses of libnetwork's interfaces on Docker's behalf.
+The interfaces that `weave import` takes over from Weave Net are orphans too. They keep their MAC addresses, so a
+migrated host adopts any MAC address, and claims the addresses of libnetwork's interfaces on Docker's behalf.
 
-Two limits keep this safe. Only the first dump of the kernel after the start counts: later, an interface without a
-record is one that is about to be removed. And only interfaces that an agent with our peer name has made are adopted;
-their MAC address shows that, unless libnetwork chose it. Source: Weave Net claims at its start what it finds on its
-bridge.
+Two restrictions keep this safe. Only the first kernel dump after startup counts, because later an interface without a
+record is one that is being removed. And only interfaces created under this host's peer name are adopted, which their
+MAC address shows unless libnetwork chose it.
+
+Source: Weave Net also reclaims the addresses on its bridge at startup.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class Orphan:
     pair: Endpoint | LibnetworkVeth | None
     """The veth pair; None for an exposed host."""
     objects: tuple[KernelObject, ...]
-    """Everything that belongs to it, as the kernel showed it."""
+    """All its kernel objects, as they were observed."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -108,7 +108,7 @@ class Orphans(Component):
         context.has_claimed = not context.config.datapath
 
     def kernel_dumped(self, event: KernelDumped) -> None:
-        """Note the orphans that the first dump shows. Forget those that a later one shows no more."""
+        """Record the orphans in the first dump, and forget those that are missing from a later one."""
         if not (event.of or EVERYTHING).is_everything:
             return
         parts: dict[AttachmentId, list[KernelObject]] = {}
@@ -137,8 +137,7 @@ class Orphans(Component):
         self._ended_containers.clear()
 
     def container_gone(self, event: ContainerGone) -> None:
-        """Forget the orphans of a container that has exited: their records are being deleted, and nobody needs them
-        back."""
+        """Forget the orphans of a container that has exited, so that they are not adopted."""
         container = event.container
         if self._orphans is None:
             self._ended_containers[container] = None
@@ -164,7 +163,7 @@ class Orphans(Component):
             self._context.mark("strays.found")
             cidrs = tuple(cidr_of(text) for text in orphan.addresses)
             self._allocator.claim_in_use(_key(attachment), attachment[0], cidrs, self._claimed(attachment, orphan), WHY)
-        # Not before the loop has ended: addresses that the next orphan claims could go to others.
+        # This must follow the loop, or the addresses of the next orphan could be allocated to other containers.
         self._context.has_claimed = True
         # From now on the reconciler may remove what has no record.
         self._context.kernel.dirty()

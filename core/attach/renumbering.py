@@ -1,13 +1,14 @@
-"""Gives a container another address if its provisional one is in use on another host (see `core.ipam.founder`).
+"""Renumbers a container whose provisional address is in use on another host (see `core.ipam.founder`).
 
-The other container counts if it has not ended and its host is alive. The host that this one has replaced may still
-count as reachable, because others hold their links to it. So a host is alive only if it is connected to this one, has
-written new facts, or stays reachable for longer than links are held. A provisional address stays provisional, in case
-a host that uses it returns later. If both leases are provisional, the host with the higher name yields.
+The other container takes precedence if it is running and its host is alive. The host that this one has replaced may
+still appear reachable, because other hosts hold their links to it. A host therefore counts as alive only if it is
+connected to this one, has published new facts, or stays reachable for longer than links are held. An address stays
+provisional in case a host that uses it returns later. If both leases are provisional, the host with the higher name
+yields.
 
-One commit adds the new address to the interface, with the DNS records and routes of the old one. When the kernel has
-it, the old one is detached. So the interface stays up, and a restarted agent continues where it was. Addresses that a
-script or Docker has put on an interface cannot be changed from here; they are shown as conflicts.
+One commit adds the new address to the interface, with the DNS records and routes of the old one. The old address is
+detached once the kernel has the new one, so the interface stays up and a restarted agent resumes where it stopped.
+Addresses that a script or Docker has configured cannot be changed from here, and are reported as conflicts.
 """
 
 from __future__ import annotations
@@ -86,7 +87,7 @@ class Renumbering(Component):
             self._allocator.wait_for_replacement(f"renumber/{old}", ident, old, self._done(ident, old, rival), why)
 
     def _rival(self, address: Address) -> PeerName | None:
-        """Return a host on which a live container has the prior right to an address."""
+        """Return a host on which a running container has precedence for an address."""
         context = self._context
         self._remote_leases = self._remote_leases or RemoteLeases(context)
         for _, peer in self._remote_leases.between(address, address + 1):

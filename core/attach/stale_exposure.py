@@ -1,11 +1,11 @@
-"""Hides a host that was removed (`weave rmpeer`) while it was down, and comes back.
+"""Undoes `weave expose` on a host that was removed (`weave rmpeer`) while it was down, and has come back.
 
-Its bridge had addresses, and the host that removed it has taken them over. The containers went with the machine, and
-their addresses with them. But the exposed host is still recorded, and would put its old addresses on the bridge again.
-So it is hidden, unless the kernel still has the addresses: then the host was removed while it ran, and the conflict is
-left for people to see.
+The remover has taken over the host's addresses. The containers and their addresses disappeared with the reboot, but the
+exposure is still recorded, and would put the old addresses back on the bridge. It is therefore deleted, unless the
+kernel still has the addresses. In that case the host was removed while it was running, and the conflict is reported to
+the operator.
 
-The decision is made once, when two things are known: what neighbours know of this host, and what the kernel holds.
+The decision is made once, after this host has synchronised with its neighbours and dumped the kernel.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from core.log_level import LogLevel
 
 
 class StaleExposure(Component):
-    """The decision, and the two facts that it waits for."""
+    """Waits for both inputs, and then decides."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -31,7 +31,10 @@ class StaleExposure(Component):
         self._is_exposed: bool | None = None if context.config.datapath else True
 
     def facts_changed(self) -> None:
-        """Note whether we were removed, once we are in sync. Later we write facts again, and count as present."""
+        """Record whether this host was removed, once it is in sync.
+
+        After its next write it no longer counts as removed.
+        """
         if self._was_removed is None and self._context.in_sync:
             self._was_removed = self._context.me in removed_peers(self._context)
             self._decide()

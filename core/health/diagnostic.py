@@ -1,4 +1,4 @@
-"""The result of one check of `weave doctor`, as data for people and scripts."""
+"""The result of one `weave doctor` check, for both text and JSON output."""
 
 from __future__ import annotations
 

@@ -75,8 +75,8 @@ class Decommission:
         if self._request is not None:
             self._context.refuse(request, "a reset of this host is already in progress")
             return
-        neighbours = self._bootstrap.membership.neighbours()
-        successors = [peer for peer in neighbours if self._context.network.reachable(peer)][:SUCCESSORS_MAX]
+        members = self._bootstrap.membership.other_members()
+        successors = [peer for peer in members if self._context.network.reachable(peer)][:SUCCESSORS_MAX]
         others = self._others()
         if not successors and others and self._space.ranges():
             self._context.mark("leaving.no-heir")
@@ -177,7 +177,7 @@ class Decommission:
         """Return all other peers that own anything in our ring, or may do so, and were not removed."""
         membership, me = self._bootstrap.membership, self._context.me
         absent = {**removed_peers(self._context), me: None, NOBODY: None}
-        known = {**self._space.owners(), **dict.fromkeys(membership.neighbours())}
+        known = {**self._space.owners(), **dict.fromkeys(membership.other_members())}
         return [peer for peer in sorted(known) if peer not in absent and not membership.is_on_other_ring(peer)]
 
     def _abort(self) -> None:

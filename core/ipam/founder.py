@@ -91,7 +91,7 @@ class Founder(Component):
         context, facts = self._context, self._context.facts
         if facts.adopted(context.me) and self._has_had_several_owners(bootstrap, bootstrap.names):
             self._mark_leases_provisional(bootstrap.names)
-        elif bootstrap.membership.neighbours():
+        elif bootstrap.membership.other_members():
             self._close()
         else:
             reachable_rings = [

@@ -35,7 +35,7 @@ class HandBacks:
     def start(self, request: RequestId) -> None:
         """Grant the addresses, preferably to a permanent host, and of those to one that is connected to this host."""
         context, facts = self._context, self._context.facts
-        peers = [peer for peer in self._membership.neighbours() if context.network.reachable(peer)]
+        peers = [peer for peer in self._membership.other_members() if context.network.reachable(peer)]
         if self._waiting is not None or not peers:
             context.refuse(request, "no other host is reachable" if not peers else "a hand-back is already in progress")
             return

@@ -75,7 +75,7 @@ class RingMembership:
         dead = removed_peers(self._context)
         return {peer: record for peer, record in self._elsewhere.items() if peer not in dead}
 
-    def neighbours(self) -> tuple[PeerName, ...]:
+    def other_members(self) -> tuple[PeerName, ...]:
         """Return the other peers that have published our ring, ascending."""
         every = self._context.facts.all(HomeRecord)
         here = (self._universe, self.ring)
@@ -92,7 +92,7 @@ class RingMembership:
         if not peers_on_other_rings:
             return ""
         ours = (self._universe, self.ring)
-        sides: dict[tuple[str, str], list[PeerName]] = {ours: sorted((self._context.me, *self.neighbours()))}
+        sides: dict[tuple[str, str], list[PeerName]] = {ours: sorted((self._context.me, *self.other_members()))}
         for peer, record in peers_on_other_rings.items():
             sides.setdefault((record.universe, record.ring), []).append(peer)
         labels = PeerLabels(self._context)

@@ -1,16 +1,17 @@
-"""Removes ephemeral hosts (`weave launch --ephemeral`) that stay unreachable, and stops those that may be cut off.
+"""Removes ephemeral hosts (`--ephemeral`) that stay unreachable, and suspends allocation on partitioned ones.
 
-No host can tell a dead peer from a partition. So an ephemeral host holds a lease on its ranges, which it renews while
-it is on the main side of the network: it reaches a permanent host or, in a network without any, most hosts.
+A dead peer cannot be distinguished from a partition. An ephemeral host therefore holds a lease on its ranges, which it
+renews while it is on the main side of the network: it reaches a permanent host or, in a network without any, a majority
+of the hosts.
+- It stops allocating after half of its timeout on the other side. The second half covers the time that both sides need
+  to detect a partition, and clock drift.
+- The others remove it after the full timeout. That time counts only while the remover reaches all permanent hosts,
+  because the ephemeral host may be connected to an unreachable one. Every new fact from the host restarts it.
 
-- It stops allocating half of its timeout after it has left the main side. The other half covers the time that both
-  sides need to notice a partition, and clocks that drift.
-- The others remove it after the whole timeout. That time counts only while the remover reaches all permanent hosts,
-  because the ephemeral host may be with one that is absent. It starts again with every new fact of that host.
-
-The removal is the takeover of `weave rmpeer` (`core.ipam.takeover`), never forced. Absent ephemeral hosts cannot vote
-on it, so they join it as targets, and each stays until its own timeout is over. Permanent hosts are never targets.
-Hosts take turns, permanent ones first, in case the first one runs a version that removes nobody.
+The removal is the takeover of `weave rmpeer` (`core.ipam.takeover`), and is never forced. Unreachable ephemeral hosts
+cannot vote, so they are added as targets, and each is held until its own timeout expires. Permanent hosts are never
+targets. Hosts start the removal at staggered times, permanent ones first, in case the first one runs a version without
+this feature.
 
 Source: Gray and Cheriton, "Leases" (1989); Tailscale's ephemeral nodes.
 """
@@ -160,7 +161,7 @@ class EphemeralHosts(Component):
     def _turn(self) -> int:
         """Return how many hosts come before this one."""
         context, bootstrap = self._context, self._allocator.bootstrap
-        others = () if bootstrap is None else filter(context.network.reachable, bootstrap.membership.neighbours())
+        others = () if bootstrap is None else filter(context.network.reachable, bootstrap.membership.other_members())
         order = sorted((is_ephemeral(context.facts, peer), peer) for peer in (context.me, *others))
         return min([peer for _, peer in order].index(context.me), TURNS_MAX)
 

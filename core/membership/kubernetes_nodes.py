@@ -1,26 +1,24 @@
-"""Follows the nodes of a Kubernetes cluster: whom to connect to, who shares the range of addresses at first, and whose
-addresses to take over.
+"""Uses the Kubernetes node list to discover peers, to seed the ring, and to reclaim the addresses of deleted nodes.
 
-`NodesListed` says which nodes the API server lists. This host then publishes which node it is (`NodeRecord`), connects
-to the other nodes, and takes over the addresses of nodes that were deleted. It does that by the protocol of `weave
-rmpeer` (`core.ipam.takeover`), with the API server in the place of the operator. Targets and peers that users have
-named are left alone.
+On `NodesListed`, this host publishes its own node identity (`NodeRecord`), connects to the other nodes, and takes over
+the addresses of deleted nodes. The takeover is that of `weave rmpeer` (`core.ipam.takeover`), with the API server in
+the role of the operator. Manually configured targets and peers are not affected.
 
-Nodes are known by their identity, because a name can go to another machine, or to the same one when it is added again.
+Nodes are identified by UID, because a name can be reused by another machine, or by the same one when it is added again.
 
-A peer is removed only if all of this holds:
+A peer is removed only if all of these conditions hold:
+- It has published that it is a node of this cluster, and the server no longer lists that node. The list is newer than
+  the one in which the peer found itself, and contains this host, so a server with stale or lost data cannot trigger a
+  removal.
+- No listed node with the same name is still unaccounted for, because that may be the same machine.
+- It has been unreachable for `GONE_MS`. A cloud provider deletes the node first and terminates the machine shortly
+  after.
+- All other peers that must agree are reachable. Otherwise the removal waits, and `alarms` reports that. In a large
+  network it starts without them, and each responds when it is back.
+- The list has just been fetched again.
 
-- It says of itself that it is a node of this cluster, and the server lists that node no more. The list is newer than
-  the one in which the peer found itself, and contains this host. So a server that answers with yesterday's data, or has
-  lost data, proves nothing.
-- No node of the same name is listed that has not shown itself yet: that may be the same machine.
-- No path has led to it for `GONE_MS`. A cloud deletes a node first and ends its machine a little later.
-- All other peers that must agree can be reached. Otherwise the removal waits for them, and `alarms` says so. In a large
-  network it begins without them, and each answers when it is back.
-- The server was asked again just now.
-
-One host does it: of the nodes that can be reached, the one with the lowest peer name. The next one takes its turn
-`TURN_MS` later, in case the first one dies or gets no answers from the server.
+The reachable node with the lowest peer name performs the removal. The next one starts `TURN_MS` later, in case the
+first one fails or cannot reach the API server.
 
 Source: Weave Net's `kube-utils` does the same with locks in annotations.
 """
@@ -49,26 +47,27 @@ TIMER = "cluster/nodes"
 SHOWN_MAX = 5
 """Nodes in one alarm, and alarms of one kind."""
 CHECK_MS = 10_000
-"""Between two looks at deleted nodes that can still be reached."""
+"""The interval between checks of deleted nodes that are still reachable."""
 GONE_MS = 60_000
-"""How long a deleted node must have been out of reach. Clouds end a machine within seconds of its node's deletion."""
+"""How long a deleted node must have been unreachable. Cloud providers terminate a machine within seconds of its node's
+deletion."""
 OLD_MS = 300_000
-"""After this long without a newer list, an older one counts: the server was restored from a backup. What reads the
-lists waits longer before it believes that (`STALE_MAX_S` in `adapters/agent/kubernetes/watcher.py`)."""
+"""After this long without a newer list, an older one is accepted, because the server was restored from a backup. The
+watcher waits longer before it assumes that (`STALE_MAX_S` in `adapters/agent/kubernetes/watcher.py`)."""
 TURN_MS = 60_000
 """How long each node waits for the one before it: longer than a removal takes."""
 TURNS_MAX = 10
-"""The last nodes all wait equally long; if several begin, the lowest name goes on."""
+"""Nodes beyond this position all wait equally long. If several start, the one with the lowest name continues."""
 GATHER_MS = 5_000
-"""From the first request for an address on a new cluster to its division, if some nodes are missing."""
+"""How long the first address request in a new cluster waits for missing nodes before the range is divided."""
 CUT_OFF_MS = 30_000
-"""The same where the oldest node and half of all are missing."""
+"""The same delay if the oldest node and half of all nodes are missing."""
 RETRY_MS, RETRY_MAX_MS = 60_000, 960_000
-"""Between two removals that came to nothing; the time doubles."""
+"""The backoff between failed removals, which doubles each time."""
 
 
 class ClusterNodes(Component):
-    """The nodes of our cluster. Does nothing on a host that is no node."""
+    """The nodes of this host's cluster. Inactive on a host that is not a node."""
 
     timers = (TIMER,)
 
@@ -93,12 +92,11 @@ class ClusterNodes(Component):
         """The server must be asked again before this host may remove a node; see `NodesListed.is_fresh`."""
 
     def division(self) -> tuple[str, ...]:
-        """Return the peers among which the range of addresses is divided, for the API server to keep; empty while there
-        is nothing to say.
+        """Return the peers to propose to the API server for the initial division; empty while there is no proposal.
 
-        If the server keeps another division already, that one counts. So it does not matter for safety who is among
-        them and when. But they get all addresses, and the others have to ask them. That is why this host waits for the
-        other nodes, and longer if it may be the one that is cut off.
+        A division that the server already stores takes precedence, so the choice does not affect safety. However, these
+        peers get all the addresses and the others must request space from them. This host therefore waits for the other
+        nodes, and waits longer if it may be the partitioned one.
         """
         bootstrap, event = self._allocator.bootstrap, self._list
         if bootstrap is None or not bootstrap.is_kept_by_api_server or event is None or self._own(event) is None:
@@ -138,7 +136,7 @@ class ClusterNodes(Component):
             self._take_over()
 
     def timer(self, _name: str) -> None:
-        """Look whether a deleted node is to be removed."""
+        """Check whether a deleted node must be removed."""
         if self._list is not None:
             self._check_deleted(self._list)
         alarms = self.alarms()
@@ -149,7 +147,7 @@ class ClusterNodes(Component):
         self._context.timer(TIMER, CHECK_MS)
 
     def alarms(self) -> tuple[str, ...]:
-        """Return what users have to know of the nodes, one line each."""
+        """Return the alarms about nodes, one line each."""
         event = self._list
         if event is None:
             return ()
@@ -173,7 +171,7 @@ class ClusterNodes(Component):
                 )
 
     def _removal_alarm(self) -> tuple[str, ...]:
-        """Say that a deleted node cannot be removed before others have answered."""
+        """Return an alarm if a deleted node cannot be removed until other peers respond."""
         lost = tuple(self._lost_ms)
         waits_for = self._unreached(lost) if lost else ()
         if not waits_for:
@@ -188,7 +186,7 @@ class ClusterNodes(Component):
         return next((node for node in event.nodes if node.name == event.node), None)
 
     def _publish(self, event: NodesListed) -> None:
-        """Publish which node this host is. Later lists say nothing new."""
+        """Publish this host's node identity. Later lists do not change it."""
         own, context = self._own(event), self._context
         if own is None:
             return
@@ -244,7 +242,7 @@ class ClusterNodes(Component):
         ]
 
     def _records(self, event: NodesListed) -> dict[PeerName, NodeRecord]:
-        """Return what the other peers of this cluster say that they are, and we."""
+        """Return the node records of all peers in this cluster, including this host."""
         every = self._context.facts.all(NodeRecord)
         return {peer: one for peer, key, one in every if key == node_key() and one.cluster == event.cluster}
 

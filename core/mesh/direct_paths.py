@@ -20,7 +20,7 @@ IDLE_MS = 300_000
 
 
 class DirectPaths:
-    """When frames went to which peer. All times are on the monotonic clock."""
+    """The times of recent traffic to each peer, on the monotonic clock."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -29,7 +29,7 @@ class DirectPaths:
         self._paused_until_ms: dict[PeerName, int] = {}
 
     def talked(self, peers: Iterable[PeerName]) -> None:
-        """Process that frames have gone to these peers since the last report."""
+        """Record that frames were sent to these peers since the last report."""
         now_ms = self._context.at.mono_ms
         for peer in peers:
             is_busy = peer in self._sent_ms and now_ms - self._sent_ms[peer] <= BUSY_MS
@@ -44,6 +44,7 @@ class DirectPaths:
         return sorted(self._wanted, key=lambda peer: max(BUSY_MS, now_ms - self._sent_ms[peer]))[:count_max]
 
     def give_up(self, peer: PeerName) -> None:
-        """Leave frames for a peer on the graph for a while: it does not answer, or has no room."""
+        """Keep routing a peer's traffic over the graph for a while, because it does not respond or is at its connection
+        limit."""
         self._wanted.pop(peer, None)
         self._paused_until_ms[peer] = self._context.at.mono_ms + IDLE_MS

@@ -28,7 +28,8 @@ from core.types import HostPort, PeerName
 RESERVED_MS = 60_000
 """How long a disputed name stays reserved for a host that is away: as long as its link is held."""
 DISPUTE_MS = 600_000
-"""A dispute ends when nobody was refused for this long. Every host calls more often, even one with many targets."""
+"""A dispute expires when no host was refused for this long. Every host redials more often, even one with many
+targets."""
 DISPUTES_MAX = 64
 """Disputes remembered at a time. One is an accident; more than a few mean that an installation script is broken."""
 REMEDY = "give one of them another name: run 'weave stop' there, then 'weave launch' with another --name"
@@ -60,7 +61,7 @@ class _Duplicate:
 
     host: str
     why: str
-    """What to tell users."""
+    """The message for the operator."""
     until_ms: int
     """It counts as present until then, on the monotonic clock."""
 

@@ -1,7 +1,8 @@
-"""Keeps the targets that the operator has named as facts, so that they outlast a restart.
+"""Stores the configured connection targets as facts, so that they survive a restart.
 
-The first `SINGLE_MAX` are one fact each, which every version reads. The others are compressed into lists, which only
-their writer unpacks. People launch each host with the names of all, and for 1,000 hosts that would be a million facts.
+The first `SINGLE_MAX` are one fact each, which every version can read. The others are compressed into lists that only
+their writer unpacks. Operators often launch each host with the list of all hosts, which for 1,000 hosts would otherwise
+be a million facts.
 """
 
 from __future__ import annotations

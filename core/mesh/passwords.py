@@ -22,7 +22,7 @@ NAMED_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Attempt:
-    """What a dialler tries in one call."""
+    """The key that a dialler tries in one handshake."""
 
     key: bytes | None = field(repr=False)
     wants_new: bool
@@ -37,7 +37,7 @@ def attempts(keys: Keys, *, peer_has_two: bool) -> tuple[Attempt, ...]:
 
 
 def acceptor_key(keys: Keys, *, has_password: bool, wants_new: bool) -> bytes | None:
-    """Return the key with which an acceptor answers a dialler that has said this."""
+    """Return the key that an acceptor uses in response to a dialler's hint."""
     fitting = [key for key in keys if (key is not None) == has_password] or keys
     return fitting[0 if wants_new else -1]
 

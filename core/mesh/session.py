@@ -1,6 +1,6 @@
-"""What is known of one connection to a neighbour: while it stands (`Session`), and when it has ended (`Closed`).
+"""The state of a control connection to a neighbour, while it is open (`Session`) and after it has closed (`Closed`).
 
-`Sessions` keeps these. `Gossip`, `Dialler` and `Mesh` are told of them as `SessionListener`s.
+`Sessions` owns these objects, and notifies `Gossip`, `Dialler` and `Mesh` through `SessionListener`.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ from core.protocol.messages import LINK, Hello, Message
 from core.types import HostPort, LinkId, PeerName
 
 SESSIONS_MAX = 1024
-"""The most connections of a host, whatever limit is configured: more than the links that one host should have."""
+"""The hard limit of connections per host, regardless of the configured limit."""
 NEIGHBOURS_MAX = 256
-"""The same for a host with a datapath, which can send so many copies of a broadcast."""
+"""The limit for a host with a datapath, which can replicate a broadcast to this many neighbours."""
 RENEWALS_MAX = 16
 """Sessions that are renewed at a time (`core.mesh.reauthentication`). Their new connections may exceed the limit."""
 RENEWAL_TIMER = "mesh/renewal"
 
 
 class SessionState(Enum):
-    """How far a connection has come. The header of `core.mesh.sessions` has a table of all transitions."""
+    """The state of a connection. The header of `core.mesh.sessions` has the table of transitions."""
 
     GREETING = "greeting"
-    """This host has said Hello, and the other side has not."""
+    """This host has sent its Hello, and is waiting for the peer's."""
     WAITING = "waiting"
-    """The other side has said Hello under the name of a neighbour, which is asked whether it is still there."""
+    """The peer's Hello has the name of an existing neighbour, whose liveness is being checked."""
     UP = "up"
-    """Both have said Hello. The neighbour may still refuse this host."""
+    """Both Hellos have been exchanged. The neighbour may still reject this host."""
     ACCEPTED = "accepted"
     """The neighbour has sent more than messages about the connection itself, so it does not refuse this host."""
 
@@ -47,7 +47,7 @@ class Session:
     target: str | None
     """The target that this host has dialled, as named."""
     dial: int
-    """The number that the dialling host has given to this call; 0 for an inbound connection before its Hello."""
+    """The dialler's sequence number for this attempt; 0 for an inbound connection before its Hello."""
     heard_ms: int
     """When the last message arrived, on the monotonic clock."""
     since_ms: int
@@ -66,7 +66,7 @@ class Session:
     queued: list[Message] = field(default_factory=list)
     """While `WAITING`: the messages received so far, Hello first."""
     question: int = 0
-    """While `WAITING`: the number of the question to the neighbour of that name."""
+    """While `WAITING`: the number of the liveness check sent to the existing neighbour."""
     renew_ms: int | None = None
     """When to try next to replace it by a new session, on the monotonic clock; None while there is no reason."""
     own_need: str = LINK
@@ -114,13 +114,13 @@ class Closed:
 
 
 class SessionListener(Protocol):
-    """Hears of sessions that come up and of connections that end."""
+    """Is notified when a session is established or a connection closes."""
 
     def session_up(self, link: LinkId, peer: PeerName) -> None:
-        """Process that a session has come up."""
+        """Handle a newly established session."""
 
     def session_down(self, link: LinkId, closed: Closed) -> None:
-        """Process that a connection has ended, with a session or not."""
+        """Handle a closed connection, with or without a session."""
 
 
 def limit_of(config: Config) -> int:

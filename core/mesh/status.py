@@ -1,4 +1,4 @@
-"""The status of the mesh as data, for status commands, the report and the pictures. Others turn it into text."""
+"""The status of the mesh, for the status commands, the report and the topology map. Other modules format it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from core.health.problems import Problem
 from core.types import PeerName, ShortId
 
 OURSELF = "Cannot connect to ourself"
-"""Why a target that leads back to this host is not dialled again. Nothing is wrong: hosts may all get the same list."""
+"""The status of a target that turns out to be this host. It is harmless: all hosts may be given the same list."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +102,7 @@ class MeshStatus:
     short_id: ShortId | None
     """This host's own."""
     in_sync: bool
-    """This host knows what others know: a neighbour has told it, or there is none."""
+    """This host has synchronised with a neighbour, or has none."""
     next_hops: tuple[tuple[PeerName, PeerName], ...]
     """Pairs: the destination, and the neighbour to send its frames to."""
     trees: tuple[tuple[PeerName, PeerName | None, tuple[PeerName, ...]], ...]

@@ -1,8 +1,7 @@
-"""Tells the tables of policy which containers there are.
+"""Feeds the containers of all hosts, with their labels and addresses, into the policy compiler (`tables`).
 
-It joins what all hosts say of attachments, of workloads, and of the Kubernetes cluster that they belong to. A container
-without a fact about its labels belongs to the namespace `default` and has none. The cost is that of the facts that have
-changed.
+It joins the attachment, workload and Kubernetes node facts. A container without a workload fact has no labels and is in
+the namespace `default`. Updates are incremental.
 """
 
 from __future__ import annotations
@@ -24,31 +23,31 @@ from core.types import Address, PeerName, address_of, cidr_of
 
 
 class Containers:
-    """Follows the facts from its creation on."""
+    """Watches the facts about containers."""
 
     def __init__(self, context: Context, tables: Tables) -> None:
         self._context = context
         self._tables = tables
         kinds = (AttachmentRecord, WorkloadRecord, NodeRecord, UnderlayRecord, TurnRecord)
-        self._news = context.facts.watch_keys(kinds)
+        self._changed_keys = context.facts.watch_keys(kinds)
         self._attachments: dict[WorkloadId, dict[str, AttachmentRecord]] = {}
 
     @property
     def has_news(self) -> bool:
         """Whether facts about containers have changed since `refresh`."""
-        return bool(self._news)
+        return bool(self._changed_keys)
 
     def refresh(self) -> None:
-        """Take in changed facts."""
+        """Process changed facts."""
         facts, changed = self._context.facts, dict[WorkloadId, None]()
-        for peer, keys in self._news.items():
+        for peer, keys in self._changed_keys.items():
             attached = facts.of(peer, AttachmentRecord) if node_key() in keys else ()
             changed.update(((peer, read_attachment_key(key)[0]), None) for key, _ in attached)
             for key in keys:
                 if (address := read_turn_key(key)) is not None:
                     turn = facts.get(peer, key, TurnRecord)
-                    said = None if turn is None else (turn.turn, read_attachment_key(turn.holder)[0])
-                    self._tables.set_turn(peer, address, said)
+                    counter = None if turn is None else (turn.turn, read_attachment_key(turn.holder)[0])
+                    self._tables.set_turn(peer, address, counter)
                     continue
                 if key == underlay_key():
                     container = EXPOSED[0]
@@ -63,12 +62,12 @@ class Containers:
                         interfaces[key] = record
                 if container:
                     changed[peer, container] = None
-        self._news.clear()
+        self._changed_keys.clear()
         for each in changed:
             self._tables.set_workload(each, self._workload(each), is_local=each[0] == self._context.me)
 
     def interfaces_of(self, container: WorkloadId) -> tuple[AttachmentId, ...]:
-        """Return the interfaces of a container, those included that the kernel does not have yet."""
+        """Return a container's interfaces, including those that do not exist in the kernel yet."""
         return tuple(map(read_attachment_key, self._attachments.get(container, ())))
 
     def _workload(self, container: WorkloadId) -> Workload | None:
@@ -109,7 +108,7 @@ def _labelled(record: WorkloadRecord | RemotePod, addresses: tuple[Address, ...]
 
 
 def _port_of(text: str) -> NamedPort | None:
-    """Read `http=8080/tcp`, which any host may have written."""
+    """Parse a named port such as `http=8080/tcp`. The input is untrusted."""
     name, _, rest = text.partition("=")
     number, _, protocol = rest.partition("/")
     kind = PROTOCOLS.get(protocol.upper())

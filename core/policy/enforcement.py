@@ -1,19 +1,18 @@
-"""Enforces network policy on this host: says what the kernel should hold for policies and containers.
+"""Enforces network policy on this host by providing the desired kernel objects to the reconciler.
 
-The replica calls `facts_changed` after facts have changed, and passes on what the kernel reports. The `Reconciler` does
-the rest. It gets two kinds of objects from here:
+The replica calls `facts_changed` after facts have changed, and forwards kernel dumps and results. There are two kinds
+of objects:
+- `PolicyPort` and `EgressFirewall` are compared with the kernel like any other object.
+- The cluster-wide maps can have 50,000 entries, so they are compared only once, and again after a failure. From then on
+  the reconciler takes the differences (`take_change`) and writes them before anything else.
 
-- `PolicyPort` and `EgressFirewall` are compared with what the kernel holds, like all objects.
-- The tables for the whole cluster may have 50,000 entries. So they are compared once, and again after a failure. From
-  then on the reconciler takes what has changed (`take_change`), and writes it ahead of everything else.
-
-None of these exist while the network has no policy. Invariants:
-
+None of these exist while there is no policy. Invariants:
 - A container that a policy selects has its `PolicyPort` before its interface comes up.
-- A `PolicyPort` gets another set only after the rules of that set were written, and the rules of the old set go when no
-  `PolicyPort` has it any more.
+- A `PolicyPort` switches to a new set only after that set's rules are written, and the old set's rules are deleted only
+  when no `PolicyPort` refers to it.
 
-If the kernel refuses a change of the tables, the containers concerned can do less until it is repaired, never more.
+Enforcement fails closed: if a map update fails, the affected containers are more restricted until it succeeds, never
+less.
 """
 
 from __future__ import annotations
@@ -49,7 +48,8 @@ from core.types import RequestId, address_text, cidr_of
 
 REPORT_TIMER = "policy/report"
 REPORT_MS = 2_000
-"""From a change to the report that it is enforced. Policies often change together, and every host reports to all."""
+"""The delay before this host reports which policies it enforces. Policies often change together, and every report is
+gossiped to all hosts."""
 
 PolicyCommand = PolicySet | PolicyRemove | PolicyExplain | PolicyDropsExplain
 
@@ -73,7 +73,7 @@ class Enforcement(Component):
 
     @property
     def is_active(self) -> bool:
-        """Say whether there is any policy."""
+        """Return whether there is any policy."""
         return bool(self.tables.policies)
 
     @property
@@ -96,7 +96,7 @@ class Enforcement(Component):
         return change if change.written or change.removed else None
 
     def facts_changed(self) -> None:
-        """Take in changed facts. Cheap if there are none that concern policy."""
+        """Process changed facts. Cheap if there are none that concern policy."""
         if self.registry.has_pending_copies and self.is_writer():
             self.registry.copy_listed()
         changed = self.registry.take_changed()
@@ -106,7 +106,7 @@ class Enforcement(Component):
             self._containers = Containers(self._context, self.tables)
             self._reconciler.follow_policy()
         if changed or self._containers.has_news:
-            self._take_in(changed, self._containers)
+            self._apply_changes(changed, self._containers)
         if self._enforced() != self._reported() and not self._is_report_due:
             self._is_report_due = True
             self._context.timer(REPORT_TIMER, REPORT_MS)
@@ -116,8 +116,8 @@ class Enforcement(Component):
         set_remote_pods(self.tables, event)
         self._settle()
 
-    def _take_in(self, changed: tuple[PolicyId, ...], containers: Containers) -> None:
-        """Take in changed policies and containers."""
+    def _apply_changes(self, changed: tuple[PolicyId, ...], containers: Containers) -> None:
+        """Process changed policies and containers."""
         was_active = self.is_active
         self._hold_sets()
         for each in changed:
@@ -140,25 +140,25 @@ class Enforcement(Component):
                     yield port
 
     def desired_objects(self) -> tuple[KernelObject, ...]:
-        """Return what belongs to the host itself."""
+        """Return the objects that belong to the host rather than to a container."""
         return () if self._gate is None else (self._gate,)
 
-    # What the kernel says. The reconciler has taken it in already.
+    # Kernel events, which the reconciler has already processed.
 
     def kernel_dumped(self, event: KernelDumped) -> None:
-        """Take in the tables as the kernel holds them, or the sets that interfaces have."""
+        """Process a dump of the policy maps, or of the interfaces and their sets."""
         for item in event.objects:
             if isinstance(item, PolicyTables):
                 self.tables.compare(item.entries)
         self._settle()
 
     def ops_done(self, event: OpsDone) -> None:
-        """Take in the sets that interfaces have now."""
+        """Release the sets to which interfaces no longer refer."""
         if any(isinstance(op.object, PolicyPort | Endpoint | LibnetworkVeth) for op, _ in event.results):
             self._settle()
 
     def perform(self, request: RequestId, command: PolicyCommand) -> None:
-        """Carry out and answer a command."""
+        """Execute a command and respond to it."""
         match command:
             case PolicySet() | PolicyRemove():
                 self.registry.perform(request, command)
@@ -178,7 +178,7 @@ class Enforcement(Component):
         return describe(self._context, self.registry, self.tables, self.trouble) if self.registry.known else None
 
     def timer(self, name: str) -> None:
-        """Tell others what is enforced here."""
+        """Publish the digest of the policies that this host enforces."""
         self._is_report_due, enforced = False, self._enforced()
         if enforced != self._reported() and self._context.room:
             record = EnforcedRecord(enforced)
@@ -196,7 +196,7 @@ class Enforcement(Component):
         return "" if record is None else record.digest
 
     def _is_first(self) -> bool:
-        """Say whether this host has the lowest name of the nodes that can be reached."""
+        """Return whether this host has the lowest peer name among the reachable nodes of its cluster."""
         context = self._context
         own = context.facts.get(context.me, node_key(), NodeRecord) if context.nodes else None
         if own is None:
@@ -205,9 +205,9 @@ class Enforcement(Component):
         return not any(peer < context.me and context.network.reachable(peer) for peer in others)
 
     def _refresh(self, *, is_all: bool) -> None:
-        """Compute what follows from changes, and have the interfaces compared that it concerns."""
+        """Recompile after changes, and mark the affected interfaces for reconciliation."""
         self.tables.refresh()
-        # The rules of a set never change, so neither does the gate while all containers keep theirs.
+        # Sets are immutable, so the egress firewall changes only when a container's set does.
         gate = self._make_gate() if self.tables.moved or is_all else self._gate
         moved = dict(self.tables.moved)
         self.tables.moved.clear()
@@ -218,7 +218,7 @@ class Enforcement(Component):
         ports = (self._reconciler.policy_ports() or ()) if moved else ()
         owners = [(port.container, port.ifname) for port in ports if (self._context.me, port.container) in moved]
         if self._containers is not None:
-            # The kernel may be about to make an interface with the policy from before.
+            # An interface may be about to be created with the previous policy.
             owners.extend(interface for each in moved for interface in self._containers.interfaces_of(each))
         if gate != self._gate:
             self._gate = gate
@@ -239,7 +239,10 @@ class Enforcement(Component):
             self.tables.hold(each for port in ports for each in (port.into, port.out_of) if each != NO_SET)
 
     def _port_of(self, item: Endpoint | LibnetworkVeth) -> PolicyPort | None:
-        """Return the policy of an interface; None while it keeps having none."""
+        """Return an interface's `PolicyPort`.
+
+        If its container is unknown, the observed one is kept, which may be None.
+        """
         me = (self._context.me, item.container)
         workload, sets = self.tables.classes.workloads.get(me), self.tables.sets_of(me)
         if workload is None:

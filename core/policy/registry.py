@@ -1,13 +1,13 @@
-"""All policies and the labels of namespaces, as the facts of all hosts and the API server describe them.
+"""The current set of policies and namespace labels, merged from the facts of all hosts and from the API server.
 
-Any host may change a policy, also one that another host has written: the highest revision wins, as with services. The
-removal of a policy is a revision, too.
+Any host may change any policy: the highest revision wins, as with services. A removal is a revision with an empty
+document (a tombstone).
 
-On a node of a Kubernetes cluster, the API server decides. The live node with the lowest peer name writes a copy of what
-it says as facts. So policies hold when nodes start again without the server, and on hosts that are no nodes.
+On a Kubernetes node, the API server is authoritative. The reachable node with the lowest peer name copies its policies
+into facts, so they remain in force when nodes restart without the API server, and on hosts that are not nodes.
 
-Several clusters may share a network. Each has its own policies and namespaces, also where their names are equal. Copies
-say which cluster they are from, and a cluster changes no others. A policy that people apply counts in every cluster
+Several clusters may share a network. Each has its own policies and namespaces, even if their names are equal. Copies
+carry their cluster's ID, and a cluster changes only its own. A policy that a user applies is in force in every cluster
 that has no higher revision of its own.
 """
 
@@ -32,16 +32,16 @@ from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, size_of
 
 NAMESPACE = "Namespace"
 KUBERNETES = "kubernetes"
-"""Author of copies of what the API server has."""
+"""The author of copies from the API server."""
 POLICIES_MAX = 4096
 REMOVED_MAX = 1024
-"""Removals that a host remembers. As long as it does, a host that was away cannot bring the policies back."""
+"""The limit of tombstones per host. While a tombstone exists, a returning host cannot resurrect the policy."""
 REVISION_MAX = 1 << 62
-"""Higher revisions make no sense, and are ignored."""
+"""Higher revisions are invalid, and are ignored."""
 
 
 PolicyId = tuple[str, str]
-"""Key of a policy or namespace, and the cluster that it is from; empty for one that people have applied."""
+"""The key of a policy or namespace, and the ID of its cluster, which is empty if a user applied it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class PolicyRegistry:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._news = context.facts.watch_keys((PolicyRecord,))
+        self._changed_keys = context.facts.watch_keys((PolicyRecord,))
         self._cluster = ""
         """Identity of the Kubernetes cluster of this host; empty if it is no node, or does not know yet."""
         self._records: dict[str, dict[PeerName, PolicyRecord]] = {}
@@ -79,10 +79,10 @@ class PolicyRegistry:
         self.revision = 0
         """Incremented with every change of `known`."""
 
-    # What there is.
+    # Queries.
 
     def take_changed(self) -> tuple[PolicyId, ...]:
-        """Take in changed facts, and return all that has changed since the last call."""
+        """Process changed facts, and return all that has changed since the last call."""
         self._refresh()
         changed, self._changed = tuple(self._changed), {}
         return changed
@@ -92,7 +92,7 @@ class PolicyRegistry:
         if cluster != self._cluster:
             self._cluster = cluster
             self._stale.update(dict.fromkeys((*self._records, *(self._listed or ()))))
-        for peer, keys in self._news.items():
+        for peer, keys in self._changed_keys.items():
             for key in keys:
                 record = self._context.facts.get(peer, key, PolicyRecord)
                 if record is not None and 0 < record.revision < REVISION_MAX:
@@ -103,7 +103,7 @@ class PolicyRegistry:
                 else:
                     self._forget(peer, key)
                 self._stale[key] = None
-        self._news.clear()
+        self._changed_keys.clear()
         stale, self._stale = self._stale, {}
         for key in stale:
             changed = self._update(key)
@@ -117,10 +117,10 @@ class PolicyRegistry:
         return "" if node is None else node.cluster
 
     def _forget(self, peer: PeerName, key: str) -> None:
-        """Drop a revision whose fact has gone, unless it is the policy that counts.
+        """Drop a revision whose fact has disappeared, unless it is the effective one.
 
-        A host removes a policy by a new revision. If a policy is just missing, its writer has lost its journal, and
-        will write the policy again.
+        Policies are removed by tombstones. If a fact simply disappears, its writer has lost its journal and will
+        publish it again.
         """
         record = self._records.get(key, {}).get(peer)
         if record is None or (record.document and record is self.newest(key, record.cluster)):
@@ -132,8 +132,8 @@ class PolicyRegistry:
     def newest(self, key: str, cluster: str) -> PolicyRecord | None:
         """Return the highest revision in a cluster that is known as a fact, which may be a removal; without a cluster,
         the highest of all."""
-        said = self._said(key, cluster)
-        return None if not said else max(said, key=lambda item: (item[1].revision, item[0]))[1]
+        records = self._records_in(key, cluster)
+        return None if not records else max(records, key=lambda item: (item[1].revision, item[0]))[1]
 
     def cluster_policy_copies(self) -> tuple[str, ...]:
         """Return the keys of the ClusterNetworkPolicies that nodes have copied from our API server. O(policies)."""
@@ -141,31 +141,31 @@ class PolicyRegistry:
         copies = ((key, self.newest(key, self._cluster)) for key in self._records if key.startswith(prefix))
         return tuple(key for key, copy in copies if copy is not None and copy.author == KUBERNETES and copy.document)
 
-    def _said(self, key: str, cluster: str) -> list[tuple[PeerName, PolicyRecord]]:
-        """Return what counts in a cluster: its own records, and those of people."""
-        said = self._records.get(key, {}).items()
-        return [item for item in said if not cluster or item[1].cluster in ("", cluster)]
+    def _records_in(self, key: str, cluster: str) -> list[tuple[PeerName, PolicyRecord]]:
+        """Return the records that apply in a cluster: its own, and those that users have applied."""
+        records = self._records.get(key, {}).items()
+        return [item for item in records if not cluster or item[1].cluster in ("", cluster)]
 
-    def _counting(self, key: str) -> tuple[PolicyRecord, ...]:
-        """Return the record that counts in each cluster. If no cluster has one, it is that of people."""
+    def _effective(self, key: str) -> tuple[PolicyRecord, ...]:
+        """Return the effective record of each cluster or, if no cluster has one, the record that a user has applied."""
         listed = None if self._listed is None else self._listed.get(key)
         clusters = dict.fromkeys(record.cluster for record in self._records.get(key, {}).values() if record.cluster)
         if listed is not None:
             clusters[self._cluster] = None
-        found: dict[str, PolicyRecord] = {}
+        effective: dict[str, PolicyRecord] = {}
         for cluster in clusters or ("",):
             record = self.newest(key, cluster)
             if self._listed is not None and cluster == self._cluster:
                 is_copy = record is not None and record.author == KUBERNETES
                 record = replace(listed, cluster=cluster) if listed is not None else None if is_copy else record
             if record is not None:
-                found[record.cluster] = record
-        return tuple(found.values())
+                effective[record.cluster] = record
+        return tuple(effective.values())
 
     def _update(self, key: str) -> tuple[PolicyId, ...]:
-        """Compute anew what counts under a key; return what is another one."""
-        said = {record.cluster: _known(key, record) for record in self._counting(key) if record.document}
-        now = {(key, cluster): known for cluster, known in said.items() if known is not None}
+        """Recompute the effective records for a key; return the IDs of those that have changed."""
+        by_cluster = {record.cluster: _known(key, record) for record in self._effective(key) if record.document}
+        now = {(key, cluster): known for cluster, known in by_cluster.items() if known is not None}
         before = {(key, cluster): self.known.pop((key, cluster)) for cluster in self._clusters_of.pop(key, ())}
         self.known.update(now)
         if now:
@@ -177,7 +177,7 @@ class PolicyRegistry:
         return tuple(each for each in {**before, **now} if before.get(each) != now.get(each))
 
     def _count(self, known: Known, change: int) -> None:
-        """Add what is known to the digest, or take it out. One that several clusters have stands there once."""
+        """Add an entry to the digest, or remove it. An entry that several clusters share is included once."""
         number = digest((known.key, known.record.document))
         count = self._counts.pop(number, 0)
         if count + change:
@@ -185,15 +185,15 @@ class PolicyRegistry:
         if not count or not count + change:
             self.digest ^= number
 
-    # What people want.
+    # Commands, and updates from the API server.
 
     def perform(self, request: RequestId, command: PolicySet | PolicyRemove) -> None:
-        """Carry out a command, and answer once it is on disk; or refuse it with the reason."""
+        """Execute a command and respond once it is durable, or reject it."""
         self._refresh()
         try:
             if self._listed is not None:
                 raise PolicyError(
-                    "the policies of this host are those of its Kubernetes cluster; change them by kubectl"
+                    "this host's policies are managed by its Kubernetes cluster; change them with kubectl"
                 )
             if isinstance(command, PolicySet):
                 changes = self._set(command)
@@ -208,30 +208,33 @@ class PolicyRegistry:
         self._context.answer(request)
 
     def listed(self, event: PoliciesListed) -> None:
-        """Take in what the API server has. What cannot be enforced as it is written is closed, and shown as such."""
-        found = {} if event.is_whole or self._listed is None else self._listed
-        before, self._listed = {} if self._listed is None else self._listed, found
+        """Process a list or update from the API server.
+
+        Unenforceable policies fail closed, and the status reports them.
+        """
+        listed = {} if event.is_whole or self._listed is None else self._listed
+        before, self._listed = {} if self._listed is None else self._listed, listed
         changed = dict.fromkeys(event.removed)
         for document in event.documents:
             try:
                 key, canonical = _canonical(_loaded(document))
             except PolicyError as error:
-                self._context.note(LogLevel.WARNING, f"a policy or namespace of the API server cannot be read: {error}")
+                self._context.note(LogLevel.WARNING, f"cannot parse a policy or namespace from the API server: {error}")
                 continue
             old = before.get(key)
             if old is None or old.document != canonical:
                 # Its cluster is added where it is read: this host may not know it yet.
                 old = PolicyRecord(1, canonical, KUBERNETES, self._context.at.wall_ms)
-            found[key], changed[key] = old, None
+            listed[key], changed[key] = old, None
         for key in event.removed:
-            found.pop(key, None)
+            listed.pop(key, None)
         newest = ((key, self.newest(key, self._cluster)) for key in self._records)
         copies = (key for key, record in newest if record is not None and record.author == KUBERNETES)
-        keys = dict.fromkeys((*before, *found, *event.removed, *copies))
-        if found is before:
+        keys = dict.fromkeys((*before, *listed, *event.removed, *copies))
+        if listed is before:
             # After a single change, parsing every policy again would make a series of changes quadratic.
             keys = {key: None for key in keys if key in changed or not self._is_copied(key)}
-        self._stale.update(changed if found is before else keys)
+        self._stale.update(changed if listed is before else keys)
         self._to_copy.update(keys)
 
     @property
@@ -241,11 +244,11 @@ class PolicyRegistry:
 
     @property
     def has_pending_copies(self) -> bool:
-        """Whether the API server has said something that one node must write."""
+        """Whether there are changes from the API server that one node must copy into facts."""
         return bool(self._to_copy)
 
     def copy_listed(self) -> None:
-        """Write a copy of what the API server has. Only one host of a cluster does that."""
+        """Copy the API server's policies into facts. Only one node per cluster does this."""
         keys, self._to_copy = self._to_copy, {}
         for key in keys:
             if self._is_copied(key):
@@ -256,35 +259,38 @@ class PolicyRegistry:
             if not self._context.room:
                 why = "this host has too many facts; remove containers, names or services"
                 self._context.note(
-                    LogLevel.WARNING, f"policy {name} is not kept for hosts without the API server: {why}"
+                    LogLevel.WARNING, f"policy {name} is not replicated to hosts without the API server: {why}"
                 )
                 continue
             if not fits(document):
-                why = "allows nothing on hosts without the API server: it is too large for them; write several policies"
+                why = (
+                    "allows nothing on hosts without the API server: it is too large to replicate; split it into "
+                    "several policies"
+                )
                 self._context.note(LogLevel.WARNING, f"policy {name} {why}")
             self._write(key, document, KUBERNETES, self._cluster)
         self._forget_old()
 
     def _is_copied(self, key: str) -> bool:
-        """Say whether the facts say the same as the API server."""
+        """Return whether the facts for a key match the API server."""
         copy, wanted = self.newest(key, self._cluster), (self._listed or {}).get(key)
         return ("" if copy is None else copy.document) == ("" if wanted is None else wanted.document)
 
     def _set(self, command: PolicySet) -> dict[str, str]:
         changes: dict[str, str] = {}
-        for text_of_it in command.documents:
-            document = _loaded(text_of_it)
+        for source in command.documents:
+            document = _loaded(source)
             if document.get("kind") != NAMESPACE:
                 policy_of(document)
             key, canonical = _canonical(document)
             title = key.removeprefix("policy/")
             if not fits(canonical):
-                raise PolicyError(f"{title} is too large, also when compressed; write several policies")
+                raise PolicyError(f"{title} is too large, even when compressed; split it into several policies")
             if key in changes:
-                raise PolicyError(f"{title} is there twice")
+                raise PolicyError(f"{title} is defined twice")
             changes[key] = canonical
         if len({**self._clusters_of, **changes}) > POLICIES_MAX:
-            raise PolicyError(f"there would be more than {POLICIES_MAX} policies, which is the limit; remove some")
+            raise PolicyError(f"too many policies (limit {POLICIES_MAX}); remove some")
         self._check_room(changes, command.author)
         return changes
 
@@ -299,17 +305,21 @@ class PolicyRegistry:
         if growth > left or len(documents) > context.count_left - STREAM_FACTS_MAX // RESERVE:
             raise PolicyError(
                 f"this host has no room for {len(documents)} policies of {growth} bytes ({left} bytes are left); "
-                "remove some, or apply a part of them on another host"
+                "remove some, or apply some of them on another host"
             )
 
     def _key_of(self, name: str) -> str:
         space, slash, rest = name.partition("/")
         keys = [policy_key(space, rest)] if slash else [policy_key("", name), policy_key(DEFAULT_NAMESPACE, name)]
-        found = [key for key in keys if key in self._clusters_of]
-        if len(found) != 1:
-            why = "both a ClusterNetworkPolicy and one of the namespace default" if found else "no policy"
+        matches = [key for key in keys if key in self._clusters_of]
+        if len(matches) != 1:
+            why = (
+                "both a ClusterNetworkPolicy and a NetworkPolicy in the default namespace"
+                if matches
+                else "not a known policy"
+            )
             raise PolicyError(f"{shown(name)} is {why}; see 'weave policy ls'")
-        return found[0]
+        return matches[0]
 
     def _write(self, key: str, document: str, author: str, cluster: str = "") -> None:
         before = self.newest(key, cluster)
@@ -321,12 +331,12 @@ class PolicyRegistry:
     def _forget_old(self) -> None:
         """Delete our revisions that others have replaced, and the oldest of too many removals."""
         self._refresh()
-        own = {key: said[self._context.me] for key, said in self._records.items() if self._context.me in said}
+        own = {key: by_peer[self._context.me] for key, by_peer in self._records.items() if self._context.me in by_peer}
         # Without the removal, a revision that another host still has would count again.
         removals = sorted(
             (record.at_ms, key)
             for key, record in own.items()
-            if not record.document and len(self._said(key, record.cluster)) == 1
+            if not record.document and len(self._records_in(key, record.cluster)) == 1
         )
         old = [key for key, record in own.items() if record not in self._newest_of_each(key)]
         for key in dict.fromkeys((*old, *(key for _, key in removals[:-REMOVED_MAX]))):
@@ -338,7 +348,7 @@ class PolicyRegistry:
 
 
 def _known(key: str, record: PolicyRecord) -> Known | None:
-    """Parse a fact of any host, or what the API server says. What is no policy at all is ignored."""
+    """Parse a record from any peer or from the API server; None if it is not a policy or namespace."""
     try:
         document = _loaded(record.document)
         if _canonical(document)[0] != key:
@@ -351,15 +361,15 @@ def _known(key: str, record: PolicyRecord) -> Known | None:
         return None
 
 
-# Any: what a document holds is unknown until it is read.
+# Any: documents are untyped JSON until they are parsed.
 def _loaded(document: str) -> dict[str, Any]:
     try:
-        found = json.loads(document)
+        parsed = json.loads(document)
     except (ValueError, RecursionError) as error:
-        raise PolicyError(f"this is no JSON: {error}") from error
-    if not isinstance(found, dict):
-        raise PolicyError(f"expected a policy, not {shown(found)}")
-    return found
+        raise PolicyError(f"invalid JSON: {error}") from error
+    if not isinstance(parsed, dict):
+        raise PolicyError(f"expected a policy, not {shown(parsed)}")
+    return parsed
 
 
 def _canonical(document: dict[str, Any]) -> tuple[str, str]:
@@ -379,7 +389,7 @@ def _canonical(document: dict[str, Any]) -> tuple[str, str]:
 def _namespace(document: dict[str, Any]) -> tuple[str, dict[str, str]]:
     about = document.get("metadata")
     if not isinstance(about, dict):
-        raise PolicyError(f"{NAMESPACE}: metadata with a name is missing")
+        raise PolicyError(f"{NAMESPACE}: metadata.name is missing")
     name = label_name(about.get("name"), f"{NAMESPACE}: metadata.name")
     labels = about.get("labels") or {}
     if not isinstance(labels, dict) or len(labels) > ITEMS_MAX:

@@ -1,4 +1,4 @@
-"""Describes in words what has changed between two pictures: the lines of the event stream."""
+"""Describes the changes between two topology snapshots as text, for the web UI's event log."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Explains why things are as they are (`weave why`), by following facts back to their causes."""
+"""`weave why`: explains the current state of an address, name, peer, container or service from the facts behind it."""

@@ -1,4 +1,4 @@
-"""Explains an address: who has it, who had it before, and how its range came to the host that assigned it."""
+"""Explains an address: its current and previous holders, and how its range came to the host that allocated it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Explains a name: who registered its addresses, ports and texts, when, and which of them are withheld."""
+"""Explains a DNS name: which hosts registered its records, when, and which records are withheld."""
 
 from __future__ import annotations
 

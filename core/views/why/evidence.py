@@ -1,8 +1,8 @@
-"""Collects what explanations are made from: the facts of one host at one time, and the earlier ones from its history.
+"""The input of all explanations: one host's facts at one time, and the superseded facts from its history.
 
-Each module beside this one turns it into steps for one kind of thing. A step cites its fact as `7e:00:00:00:00:02@3
-#41`: peer, incarnation, number. Times are those of the writers' wall clocks, for display. If a fact carries no time,
-the step shows when this host learnt it.
+Each sibling module turns it into steps for one kind of subject. A step cites its fact by peer, incarnation and sequence
+number. Times come from the writers' wall clocks and are for display only. If a fact has no timestamp, the step shows
+when this host received it.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ class Step:
     at_ms: int = 0
     """Time on a wall clock; 0 if it is not known."""
     fact: str = ""
-    """The fact that says so; empty if none does."""
+    """The citation of the supporting fact; empty if there is none."""
     depth: int = 0
-    """Distance from what was asked for."""
+    """The indentation level."""
 
     def one_level_deeper(self) -> Step:
         """Return the step for use in a longer explanation."""
@@ -74,7 +74,7 @@ class Evidence:
         self.past = past
         self.me = past.context.me
         self.history_trouble = history_trouble
-        """Why the history adds nothing; empty when it does."""
+        """Why the history is unavailable; empty if it is available."""
         self._history = tuple(history)
         self._labels = PeerLabels(past.context)
         self._read: dict[str, list[ParsedFact[Any]]] = {}
@@ -138,8 +138,8 @@ class Evidence:
         return PEER_NAME.sub(lambda matched: self.of(matched[0]), text)
 
     def heard(self, parsed: ParsedFact[B], at_ms: int) -> str:
-        """Return when this host learnt a fact that another wrote at `at_ms`; empty if that is not known or makes no
-        difference."""
+        """Return a note on when this host received a fact written at `at_ms`; empty if that is unknown or about the
+        same."""
         if parsed.peer == self.me or not parsed.heard_ms or abs(parsed.heard_ms - at_ms) < HEARD_LATE_MS:
             return ""
         return f"; received here {utc_text(parsed.heard_ms)}"
@@ -167,7 +167,7 @@ class Evidence:
 
 
 def cited(origin: Origin, seq: int) -> str:
-    """Return how users refer to a fact."""
+    """Return the citation of a fact: `7e:00:00:00:00:02@3 #41`."""
     return f"{origin.peer}@{origin.incarnation} #{seq}"
 
 

@@ -1,8 +1,8 @@
-"""Explains what an address, name, peer, container or service is, and which facts made it so (`weave why`).
+"""Resolves the argument of `weave why` to an address, name, peer, container or service, and explains it.
 
-`adapters/agent/http/history_text.py` calls it in two steps: `history_search_terms` says which facts it needs of the
-history, and `explain` returns the explanation. Both are pure functions of the facts of one host at one time, and of its
-history. One word may mean several things, such as a container and a name; then all of them are explained.
+`adapters/agent/http/history_text.py` calls it in two steps: `history_search_terms` returns what to load from the
+history, and `explain` returns the explanation. Both are pure. An argument can match several subjects, such as a
+container and a DNS name; all of them are then explained.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ from core.views.why.peers import peer_steps
 from core.views.why.services import service_steps, services
 
 QUESTION_SIZE_MAX = 300
-"""Characters of a question; nothing that has a name is longer."""
+"""The length limit of the argument, in characters. No valid name is longer."""
 PREFIX_MIN = 6
-"""A container may be named by so many first characters of its identity, if no other begins with them."""
+"""The minimum length of a unique prefix that identifies a container."""
 ADDRESSES_MAX = 8
 """Addresses of one container that are explained."""
 CANDIDATES_MAX = 20_000
@@ -52,10 +52,10 @@ _OF_PEERS = (peer_key(), RETIRED_PREFIX, FENCE_PREFIX, TAKEOVER_PREFIX, LINK_PRE
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """What `weave why` answers."""
+    """The output of `weave why`."""
 
     subject: str
-    """The word that was asked for."""
+    """The argument."""
     kind: str
     """`address`, `peer`, `service`, `container` or `name`; several are joined by `+`; `unknown` for none."""
     headline: str
@@ -66,7 +66,7 @@ class Explanation:
 
 @dataclass(frozen=True, slots=True)
 class _Meaning:
-    """The things that a word may mean."""
+    """The subjects that an argument matches."""
 
     address: Address | None
     peers: tuple[PeerName, ...]

@@ -1,4 +1,4 @@
-"""The form in which the history hands its facts to explanations."""
+"""The type in which the history passes facts to `weave why`."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from crdt.fact import Fact, Origin
 
 @dataclass(frozen=True, slots=True)
 class HistoryFact:
-    """A fact that this host has learnt, whether it still stands or has been replaced."""
+    """A fact that this host has received, whether it is current or superseded."""
 
     number: int
     """Position in the order in which this host learnt its facts."""
     at_ms: int
     """When this host learnt it, on its wall clock."""
     is_older: bool
-    """It was known already when the history began, so nobody knows since when."""
+    """It predates the history, so its time of receipt is unknown."""
     origin: Origin
     fact: Fact

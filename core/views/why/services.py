@@ -1,4 +1,4 @@
-"""Explains a service: who set it up, which endpoints answer, and what it was before."""
+"""Explains a service: which host defined it, which endpoints are healthy, and its previous definitions."""
 
 from __future__ import annotations
 
@@ -62,8 +62,10 @@ def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
 def _earlier(
     evidence: Evidence, newest: ParsedFact[ServiceRecord], revisions: list[ParsedFact[ServiceRecord]]
 ) -> Iterator[Step]:
-    """Yield earlier forms of the service, newest first. Some may still stand in the stream of a host that has not heard
-    of the newest."""
+    """Yield previous definitions, newest first.
+
+    Some may still be in the stream of a host that has not seen the newest.
+    """
     name = newest.body.name
     replaced = [one for one in evidence.replaced(ServiceRecord) if one.body.name == name and _is_valid(one)]
     before = {(one.origin, one.seq): one for one in (*replaced, *revisions) if one is not newest}
