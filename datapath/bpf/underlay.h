@@ -227,7 +227,7 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struc
 	if (bpf_skb_store_bytes(skb, ETH_HLEN, outer, IPV4_SIZE, 0) < 0)
 		return TC_ACT_UNSPEC;
 	count_received(skb, come->source);
-	count_sent(skb, target);
+	count_sent(skb, target, hop->id);
 	return leave_direct(skb, ifindex, &next);
 }
 

@@ -148,13 +148,25 @@ static __always_inline int drop(__u32 why)
 	return TC_ACT_SHOT;
 }
 
-static __always_inline void count_sent(struct __sk_buff *skb, __u32 peer)
+// Count the bytes of a frame by its target, for statistics, and its packets by the next hop, whose path is then probed more often.
+// The next hop of a broadcast is 0.
+static __always_inline void count_sent(struct __sk_buff *skb, __u32 target, __u32 via)
 {
-	struct traffic *traffic = bpf_map_lookup_elem(&stats, &peer);
-	if (traffic) {
-		traffic->sent_packets += skb->gso_segs ? skb->gso_segs : 1;
+	struct traffic *traffic = bpf_map_lookup_elem(&stats, &target);
+	if (traffic)
 		traffic->sent_bytes += skb->len;
-	}
+	if (via != target)
+		traffic = bpf_map_lookup_elem(&stats, &via);
+	if (traffic)
+		traffic->sent_packets += skb->gso_segs ? skb->gso_segs : 1;
+}
+
+// Count the copy of a broadcast for one child. `flood` counts the packet.
+static __always_inline void count_copy(struct __sk_buff *skb, __u32 child)
+{
+	struct traffic *traffic = bpf_map_lookup_elem(&stats, &child);
+	if (traffic)
+		traffic->sent_bytes += skb->len;
 }
 
 static __always_inline void count_received(struct __sk_buff *skb, __u32 peer)
@@ -492,7 +504,7 @@ static __always_inline int send_by_sleeve(struct __sk_buff *skb, struct self *me
 {
 	if (!me->tap)
 		return drop(DROP_NO_TAP);
-	count_sent(skb, target);
+	count_sent(skb, target, next->id);
 	if (push_tags(skb, next->id & ID_MASK, source, target, ttl) < 0)
 		return drop(DROP_TAGS);
 	return bpf_redirect(me->tap, 0);
@@ -515,14 +527,14 @@ static __always_inline int flood_group(struct __sk_buff *skb, struct self *me, s
 				drop(DROP_NO_TAP);
 				continue;
 			}
-			count_sent(skb, child.id & ID_MASK);
+			count_copy(skb, child.id & ID_MASK);
 			if (push_tags(skb, child.id & ID_MASK, source, 0, ttl) < 0)
 				return -1;
 			bpf_clone_redirect(skb, me->tap, 0);
 			if (pop_tags(skb) < 0)
 				return -1;
 		} else if (set_key_with(skb, flags, source, child.ip, ttl) == 0) {
-			count_sent(skb, child.id & ID_MASK);
+			count_copy(skb, child.id & ID_MASK);
 			bpf_clone_redirect(skb, me->vxlan, 0);
 		}
 	}
@@ -533,6 +545,8 @@ static __always_inline int flood_group(struct __sk_buff *skb, struct self *me, s
 static __always_inline int flood(struct __sk_buff *skb, struct self *me, struct tree *tree, __u32 source, __u32 ttl)
 {
 	int result = 0;
+	if (tree->count)
+		count_sent(skb, 0, 0);
 	if (tree->count <= GROUP) {
 		result = flood_group(skb, me, tree, 0, source, ttl);
 	} else {
@@ -588,7 +602,7 @@ static __always_inline int relay(struct __sk_buff *skb, struct self *me, const s
 		return send_by_sleeve(skb, me, hop, source, target, come->ttl - 1);
 	if (set_key(skb, source | target << ID_BITS, hop->ip, come->ttl - 1) < 0)
 		return drop(DROP_KEY);
-	count_sent(skb, target);
+	count_sent(skb, target, hop->id);
 	return send_by_vxlan(skb, me);
 }
 
@@ -724,7 +738,7 @@ SEC("tc/vxlan_out") int vxlan_out(struct __sk_buff *skb)
 		note_talked(skb, peer);
 		if (hop->by == BY_SLEEVE)
 			return send_by_sleeve(skb, me, hop, me->id, peer, TTL);
-		count_sent(skb, peer);
+		count_sent(skb, peer, hop->id);
 		int sent = send_direct(skb, me, me->id | peer << ID_BITS, hop->ip, TTL);
 		if (sent >= 0)
 			return sent;
@@ -911,7 +925,7 @@ SEC("tc/from_container") int from_container(struct __sk_buff *skb)
 	note_talked(skb, peer);
 	if (hop->by == BY_SLEEVE)
 		return send_by_sleeve(skb, me, hop, me->id, peer, TTL);
-	count_sent(skb, peer);
+	count_sent(skb, peer, hop->id);
 	int sent = send_direct(skb, me, me->id | peer << ID_BITS, hop->ip, TTL);
 	if (sent >= 0)
 		return sent;

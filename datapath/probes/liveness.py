@@ -13,6 +13,8 @@ probes less often, each of these probes asks for an answer, and then only answer
 that the other end does not need, and a path that nobody uses costs almost nothing. An end that misses probes asks for
 answers as well, at twice the pace.
 
+Time during which this process did not run does not count as silence (`excuse`).
+
 Version 0.1.0 does not announce its pace. It expects four probes a second, or one a second on a standby transport, and
 gets them.
 
@@ -114,6 +116,17 @@ class Liveness:
         return self._interval_ms == IDLE_INTERVAL_MS
 
     @property
+    def is_resting(self) -> bool:
+        """Whether the transport is up, no probe is late, and neither end needs it."""
+        is_unneeded = self._interval_ms > INTERVAL_MS and self._their_pause_ms > INTERVAL_MS
+        return self.is_up and is_unneeded and not self.answers
+
+    @property
+    def is_late(self) -> bool:
+        """Whether the neighbour's probes were overdue at the last `tick`."""
+        return self._interval_ms == LATE_INTERVAL_MS
+
+    @property
     def announces_pace(self) -> bool:
         """Whether the neighbour announces its pace; then it understands ours as well."""
         return self._their_pause_ms > 0
@@ -167,6 +180,21 @@ class Liveness:
             # A gap that was normal at the slower pace must not count as silence at the faster one.
             self._heard_ms = now_ms if self.hears else self._heard_ms
             self.due_ms = now_ms
+
+    def stand_in_for(self, other: Liveness, now_ms: int) -> None:
+        """Start to watch this transport because the probes of another are late.
+
+        Unless the neighbour is heard on this one, both go down together. So traffic does not move to a transport that
+        needs the neighbour's process while only its kernel is running.
+        """
+        if self._pace is not WATCHED:
+            self.set_pace(WATCHED, now_ms)
+            self._heard_ms = min(now_ms, other._heard_ms + other._allowed_ms)
+
+    def excuse(self, stalled_ms: int, now_ms: int) -> None:
+        """Do not count a period in which this process did not run as the neighbour's silence."""
+        self._heard_ms = min(now_ms, self._heard_ms + stalled_ms)
+        self._up_ms = min(now_ms, self._up_ms + stalled_ms)
 
     def tick(self, now_ms: int) -> None:
         """Update the state as time passes."""

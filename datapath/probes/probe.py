@@ -23,8 +23,9 @@ from hmac import compare_digest
 from datapath.sleeve import frame
 
 HEARS, ASKS, IS_FULL, HEARS_SMALL, HAS_AES, ANSWERS = 1, 2, 4, 8, 16, 32
-"""Flags of a probe. Its sender receives the other's probes; it asks for an answer; the probe has full size; the sender
-receives the other's small probes; AES is fast on the sender's machine; the probe is an answer."""
+"""Flags of a probe. Its sender receives the other's probes; it asks for an answer; the probe has full size, or stands
+in for such a probe on an idle path; the sender receives the other's small probes; AES is fast on the sender's machine;
+the probe is an answer."""
 PROBE, SIZE, SIZE_ACK, STREAM_PROBE = 1, 2, 3, 4
 """Messages: a probe of the sleeve (its value is the flags); a datagram of this size; a datagram of this size has
 arrived; a probe of the TCP stream (flags). The last has a number of its own, so that somebody who has intercepted

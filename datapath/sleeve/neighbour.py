@@ -47,6 +47,8 @@ SMALL_EVERY = 4
 """While full-size probes are not heard, a small one accompanies each fourth, to find out whether the size is the
 reason. When nothing has got through for long, small probes are the rule, and a full-size one accompanies each
 fourth."""
+FULL_SIZE_EVERY = 4
+"""On a path that is up and unused, only every fourth probe has full size. If that one is lost, all do."""
 SMALL_SILENT_MS = 6_000
 """After this time without small probes they count as not heard. They come once a second, or every two seconds when
 nothing else is heard."""
@@ -243,7 +245,7 @@ class Neighbour:
         if source != _ip(self.wanted.address).packed:
             return True
         if found.flags & probe.IS_FULL:
-            # The probe is as large as the neighbour's largest frame, whatever our MTU is, and it has arrived whole.
+            # The neighbour decides how large such a probe must be, whatever our MTU is.
             self._take_probe(self._fast, found.flags, found.pause_ms, now_ms)
             return True
         if not self._hears_small(now_ms):
@@ -256,7 +258,10 @@ class Neighbour:
         """Send the probes that are due and report changes; return when to call this again. Earlier calls are cheap."""
         if now_ms < self.due_ms - EARLY_MS:
             return self.due_ms
-        self._set_paces(now_ms)
+        self._fast.set_pace(WATCHED if self.is_used else RESTING, now_ms)
+        if self.wanted.tries_fastdp:
+            self._fast.tick(now_ms)
+        self._set_fallback_paces(now_ms)
         self._sleeve.tick(now_ms)
         is_joined = self._fast.is_up and self._fast.is_due(now_ms)
         if self._sleeve.is_due(now_ms, JOINED_MS if is_joined else EARLY_MS):
@@ -264,7 +269,6 @@ class Neighbour:
             self._sleeve.sent(now_ms)
         due_ms = self._sleeve.wake_ms
         if self.wanted.tries_fastdp:
-            self._fast.tick(now_ms)
             if self._fast.is_due(now_ms):
                 self._probe_fast(now_ms, worker)
             due_ms = min(due_ms, self._fast.wake_ms)
@@ -283,6 +287,11 @@ class Neighbour:
         self.due_ms = due_ms if self._pmtu.due_ms is None else min(due_ms, self._pmtu.due_ms)
         return self.due_ms
 
+    def excuse(self, stalled_ms: int, now_ms: int) -> None:
+        """Note that this process has not run for a while."""
+        for transport in (self._fast, self._sleeve, self._stream):
+            transport.excuse(stalled_ms, now_ms)
+
     def next_remote(self, now_ms: int) -> Address | None:
         """Return the address to connect a new socket to, if it is time. The last known address and the one that the
         agent has given take turns."""
@@ -299,12 +308,17 @@ class Neighbour:
         self.sending.keys.wipe()
         self.receiving.keys.wipe()
 
-    def _set_paces(self, now_ms: int) -> None:
-        """Set how often to probe the transport that frames take now, and those that may have to replace it."""
-        main = WATCHED if self.is_used else RESTING
+    def _set_fallback_paces(self, now_ms: int) -> None:
+        """Set how often to probe the transports that replace the fast datapath, or may have to."""
         is_fast = self._fast.is_up
-        self._fast.set_pace(main, now_ms)
-        self._sleeve.set_pace(STANDBY if is_fast else main, now_ms)
+        if is_fast and self._fast.is_late:
+            self._sleeve.stand_in_for(self._fast, now_ms)
+        elif is_fast:
+            self._sleeve.set_pace(STANDBY, now_ms)
+        elif self.is_used:
+            self._sleeve.set_pace(WATCHED, now_ms)
+        elif not self._sleeve.is_late:
+            self._sleeve.set_pace(RESTING, now_ms)
         self._stream.set_pace(PATIENT if self._stream.is_up else WATCHED, now_ms)
         self._pmtu.rest(now_ms, is_resting=is_fast or not self.is_used)
 
@@ -370,7 +384,9 @@ class Neighbour:
         self._probes += 1
         # Where nothing at all gets through, a small probe is enough to notice when that is over.
         is_hopeless = fast.is_idle and not hears_small and self._sleeve.announces_pace
-        if is_turn or not is_hopeless:
+        if fast.is_resting and self._probes % FULL_SIZE_EVERY:
+            self._send_fast(flags | probe.IS_FULL, probe.SMALL_SIZE, worker)
+        elif is_turn or not is_hopeless:
             self._send_fast(flags | probe.IS_FULL, self.wanted.mtu, worker)
         if is_hopeless or (is_turn and not fast.is_up):
             self._send_fast(flags, probe.SMALL_SIZE, worker)

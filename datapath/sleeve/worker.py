@@ -60,6 +60,8 @@ TICK_MS = 25
 """Shortest time between two checks of what is due."""
 IDLE_MS = 5_000
 """Longest time between two checks."""
+STALL_MS = 250
+"""A check that is later than this shows that the process was stopped, or starved of CPU time."""
 COUNTERS_MS = 2_000
 """Time between reports of counters that have changed."""
 TUNNELS_MAX = 4_095  # as many as there are short ids
@@ -103,6 +105,8 @@ class Worker:
         self._counters_ms = 0
         self._beat_ms = 0
         self._next_ms = 0
+        self._planned_ms = self.now_ms()
+        """When the last check wanted the next one. Messages may bring `_next_ms` forward."""
         self._poll = select.epoll()
         count = self._drop_counters.count
         self._receiver = FrameReceiver(self._tap, self._tunnels, self, count)
@@ -221,6 +225,9 @@ class Worker:
     # Time, and the agent.
 
     def _tick(self, now_ms: int) -> None:
+        if now_ms - self._planned_ms > STALL_MS:
+            for neighbour in self._tunnels:
+                neighbour.excuse(now_ms - self._planned_ms, now_ms)
         if now_ms >= self._beat_ms:
             every_ms = BEAT_MS if len(self._tunnels) else REST_MS
             # Whole multiples: `Usage` looks at its counters at the same moments.
@@ -239,7 +246,7 @@ class Worker:
             self._must_end = True
         self._decoder.pieces.expire(now_ms)
         self._streams.tick(now_ms)
-        self._next_ms = max(next_ms, now_ms + TICK_MS)
+        self._next_ms = self._planned_ms = max(next_ms, now_ms + TICK_MS)
         if now_ms - self._counters_ms >= COUNTERS_MS:
             self._counters_ms = now_ms
             self._report_counters()

@@ -2,35 +2,30 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
-from datapath.probes.usage import FIND_MS, LOOK_MS, STEADY_LOOKS, STEADY_MS, Usage
+from datapath.probes.usage import BROADCAST, BROADCASTS_MIN, LOOK_MS, STEADY_LOOKS, STEADY_MS, Usage
 from datapath.sleeve.control import SetTunnel
 from datapath.sleeve.neighbour import Neighbour
 from tests.unit.datapath.sleeve.sleeve_pair import SECRET
 
-FAR = 30
-"""A destination that a neighbour relays to."""
-
 
 class FakeKernel:
-    """Counters of a host with the neighbours 1 and 2; what is for `FAR` goes by way of 2."""
+    """The packet counters of a host."""
 
     def __init__(self) -> None:
-        self.hops = {1: 1, 2: 2, FAR: 2}
-        self.sent = dict.fromkeys(self.hops, 0)
+        self.sent = Counter[int]()
         self.is_broken = False
 
-    def next_hops(self) -> dict[int, int]:
+    def sent_packets(self, short_ids: tuple[int, ...]) -> list[int]:
         if self.is_broken:
             raise PermissionError
-        return dict(self.hops)
+        return [self.sent[number] for number in short_ids]
 
-    def sent_to_each(self) -> dict[int, int]:
-        return dict(self.sent)
-
-    def send(self, destination: int) -> None:
-        self.sent[destination] += 1
+    def send(self, next_hop: int, count: int = 1) -> None:
+        self.sent[next_hop] += count
 
 
 class World:
@@ -61,9 +56,9 @@ def world() -> World:
     return made
 
 
-@pytest.mark.parametrize(("destination", "neighbour"), [(1, 1), (2, 2), (FAR, 2)])
-def test_the_first_frame_is_noticed_at_the_next_check(world: World, destination: int, neighbour: int) -> None:
-    world.kernel.send(destination)
+@pytest.mark.parametrize("neighbour", [1, 2])
+def test_the_first_frame_is_noticed_at_the_next_check(world: World, neighbour: int) -> None:
+    world.kernel.send(neighbour)
     assert world.run(LOOK_MS) == [neighbour]
     assert world.run(LOOK_MS) == []
 
@@ -78,22 +73,23 @@ def test_frames_that_come_again_and_again_are_expected_to_go_on(world: World) ->
     assert world.run(LOOK_MS) == []
 
 
-def test_a_new_route_is_known_soon(world: World) -> None:
-    world.kernel.hops[FAR] = 1
-    world.run(FIND_MS + 1_000)
-    world.kernel.send(FAR)
-    assert world.run(LOOK_MS) == [1]
+def test_only_frequent_broadcasts_put_all_paths_in_use(world: World) -> None:
+    for _ in range(2 * STEADY_LOOKS):
+        world.kernel.send(BROADCAST, BROADCASTS_MIN - 1)
+        assert world.run(LOOK_MS) == []
+    world.kernel.send(BROADCAST, BROADCASTS_MIN)
+    assert world.run(LOOK_MS) == [1, 2]
 
 
 def test_every_path_counts_as_used_while_the_counters_cannot_be_read(world: World) -> None:
     world.kernel.is_broken = True
-    assert world.run(FIND_MS + 1_000) == [1, 2]
+    assert world.run(LOOK_MS) == [1, 2]
     world.kernel.is_broken = False
-    assert world.run(FIND_MS + 1_000) == []
+    assert world.run(LOOK_MS) == []
 
 
-def test_the_path_to_a_new_neighbour_counts_as_used_until_its_route_is_known(world: World) -> None:
+def test_the_path_to_a_new_neighbour_is_used_from_its_first_frame(world: World) -> None:
     world.neighbours[3] = world.neighbour(3)
+    assert world.run(LOOK_MS) == []
+    world.kernel.send(3)
     assert world.run(LOOK_MS) == [3]
-    world.kernel.hops[3], world.kernel.sent[3] = 3, 0
-    assert world.run(FIND_MS + 1_000) == []
