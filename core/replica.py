@@ -154,16 +154,18 @@ from core.kernel.desired import in_order
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.policy_objects import PolicyChange
-from core.kernel.reconciler import Reconciler
+from core.kernel.reconciler import RUN_TIMER, Reconciler
 from core.membership.ephemeral_hosts import EphemeralHosts
 from core.membership.incarnations import Incarnations
 from core.membership.kubernetes_nodes import ClusterNodes
 from core.membership.migration import Migration
 from core.mesh.encryption_change import EncryptionChange
+from core.mesh.gossip import Gossip
 from core.mesh.ipsec_rekey import IpsecRekey
 from core.mesh.mesh import Mesh
 from core.mesh.overlay import Overlay
 from core.mesh.peer_addresses import PeerAddresses
+from core.mesh.sparse_graph import SparseGraph
 from core.mesh.underlay import Underlay
 from core.persistence.pending_writes import PendingWrites
 from core.policy.enforcement import Enforcement
@@ -184,6 +186,8 @@ GROWING = Allocate | Claim | NameAdd | SetNames | ServiceSet | ServiceBind | Set
 UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave | HandBack
 """Commands that are refused while nothing can be saved. Otherwise they would be refused later, and still take effect
 once the disk works."""
+SELF_CONTAINED_TIMERS = (*Gossip.timers, *SparseGraph.timers, RUN_TIMER)
+"""Frequent timers that affect other components only through facts and `Mesh.state`."""
 
 
 class Replica:
@@ -444,12 +448,13 @@ class Replica:
     def _catch_up(self, event: Event) -> None:
         """Let every part read the facts that have changed.
 
-        Most messages and commits change no fact; then there is nothing to do. After a command or a timer, any part may
-        have changed something.
+        Most messages, commits and `SELF_CONTAINED_TIMERS` change no fact; then there is nothing to do. After a command
+        or another timer, any part may have changed something.
         """
         self._incarnations.start_new_if_rolled_back()
-        state = (self._context.facts.revision, self.mesh.in_sync, self.mesh.transport_selection.link_policies)
-        if state == self._facts_seen and isinstance(event, Received | Persisted):
+        state = (self._context.facts.revision, *self.mesh.state())
+        is_self_contained = isinstance(event, TimerFired) and event.name in SELF_CONTAINED_TIMERS
+        if state == self._facts_seen and (is_self_contained or isinstance(event, Received | Persisted)):
             return
         self._facts_seen = state
         for part in self._readers:

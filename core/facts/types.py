@@ -59,6 +59,8 @@ class LinkRecord:
     """Frames get through. The link is used for routes when both ends say so."""
     transport: str
     """What carries frames: `fastdp`, `sleeve` or `stream`; empty while none gets through."""
+    silence: str = ""
+    """Set while kernels may keep using a link that one end reports as down; see `core.mesh.silent_links`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -274,10 +274,17 @@ class Dialler(Component):
             entry.peer = self._peer_at(entry.target, by_address)
 
     def _reported_links(self) -> Iterator[tuple[PeerName, LinkRecord]]:
-        """Yield the peers to discover, each with the links that lead to it."""
+        """Yield the peers to discover, each with a link for every address at which other hosts see it."""
         facts, me = self._context.facts, self._context.me
         if self._selected is None:
-            yield from ((read_link_key(key), link) for writer, key, link in facts.all(LinkRecord) if writer != me)
+            # In a full mesh, all hosts report the same few addresses.
+            links = {
+                (key, link.address.rpartition(":")[0]): link
+                for writer in facts.peers()
+                if writer != me
+                for key, link in facts.of(writer, LinkRecord)
+            }
+            yield from ((read_link_key(key), link) for (key, _), link in links.items())
         for peer in self._selected or ():
             for key, _ in facts.of(peer, LinkRecord):
                 if (link := facts.get(read_link_key(key), link_key(peer), LinkRecord)) is not None:

@@ -6,6 +6,11 @@ announcement by a short random time, and omits what the other side has announced
 so a host periodically compares digests with one neighbour (anti-entropy). The store holds only facts that are on disk,
 so only durable facts are announced.
 
+Two rules keep this cheap while hosts join, when every host writes link facts:
+- In a full mesh that is not tiny, a host sends its own facts without announcing them first. The others relay them at
+  once only to hosts that have no link to the origin, and to the rest some seconds later, in case a link has failed.
+- Announcements of links that were added or withdrawn back off (`core.mesh.throttle`). All other facts are urgent.
+
 Besides the merged facts there are two results:
 - `has_caught_up`: this host holds everything that one neighbour held when their session came up.
 - `rolled_back_to`: other hosts hold more of this host's own stream than it does. Its journal has lost commits, so it
@@ -16,17 +21,23 @@ Source: Scuttlebutt (van Renesse et al., 2008), push-pull by version; Dynamo's a
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 from core.component import Component
 from core.context import Context
 from core.effects import Send
 from core.events import Persisted, ProtocolViolated
+from core.facts.keys import read_link_key
+from core.facts.types import NAMES, LinkRecord, parse
 from core.log_level import LogLevel
 from core.mesh.dialler import Dialler
+from core.mesh.own_links import TINY_MAX
 from core.mesh.pending_requests import REQUEST_TIMEOUT_MS, PendingRequests
 from core.mesh.session import Closed
 from core.mesh.sessions import Sessions
+from core.mesh.silent_links import is_silent
+from core.mesh.throttle import Throttle
+from core.mesh.topology import Topology, reports_failure
 from core.protocol.messages import Buckets, Deltas, Digest, Have, Message, Need
 from core.types import LinkId, PeerName
 from crdt.digest import bucket_of
@@ -34,6 +45,7 @@ from crdt.fact import SEQ_MAX, Delta, Origin, size_of
 from crdt.store import Corrupt, Equivocation, Gap, Joined
 
 ANNOUNCE = "mesh/announce"
+RELAY = "mesh/late-relay"
 ROUND = "mesh/digest"
 ASK = "mesh/ask"
 FIRST_MS = (5, 25)
@@ -46,6 +58,8 @@ ANNOUNCE_PEERS = 10
 BURST_MS_PER_ORIGIN, BURST_MS_MAX = 3, 700
 """In a sparse graph it also grows with the last announcement. When all hosts write at once, each message then carries
 several changes of each."""
+RELAY_MS = (2_000, 4_000)
+"""In a full mesh, facts are announced after this time to hosts that should have got them from their origin."""
 ROUND_MS = 10_000
 ROUND_JITTER_MS = 2_500
 """Plus or minus, so that the hosts of a cluster do not all compare at the same moment."""
@@ -60,18 +74,23 @@ ALARMS_MAX = 64
 class Gossip(Component):
     """The exchange of facts with all neighbours."""
 
-    timers = (ANNOUNCE, ROUND, ASK)
+    timers = (ANNOUNCE, RELAY, ROUND, ASK)
 
-    def __init__(self, context: Context, sessions: Sessions, dialler: Dialler) -> None:
+    def __init__(self, context: Context, sessions: Sessions, dialler: Dialler, topology: Topology) -> None:
         self._context = context
         self._sessions = sessions
         self._dialler = dialler
+        self._topology = topology
         self._neighbours: dict[LinkId, PeerName] = {}
         self._to_announce: dict[Origin, dict[LinkId, int]] = {}
-        self._is_announce_armed = False
-        self._announced_ms: int | None = None
+        self._to_relay: dict[Origin, dict[LinkId, int]] = {}
+        self._announce_due_ms: int | None = None
+        self._is_announcement_urgent = False
+        self._throttle = Throttle()
+        self._own_announced = (context.facts.me, context.store.seq(context.facts.me))
         self._announced_count = 0
         self._pending = PendingRequests()
+        self._own_links_version = 0
         self._is_retry_armed = False
         self._comparing: dict[LinkId, None] = {}
         self._to_catch_up: dict[LinkId, dict[Origin, int]] = {}
@@ -110,7 +129,19 @@ class Gossip(Component):
         """Announce our own facts that are on disk now to all neighbours."""
         saved = self._context.saved
         if saved is not None:
-            self._schedule_announcement(saved.origin, {})
+            self._schedule_announcement(saved, {})
+
+    def facts_changed(self) -> None:
+        """Stop waiting for responses over a link that has just failed, perhaps in one direction only."""
+        own_links = self._sessions.own_links
+        version = self._context.facts.version_of_ours(LinkRecord)
+        if version == self._own_links_version:
+            return
+        self._own_links_version = version
+        silent = frozenset(link for link, peer in self._neighbours.items() if is_silent(own_links.get(peer)))
+        self._pending.unreliable = silent
+        if silent:
+            self._ask_others(self._pending.overdue(self._context.at.mono_ms))
 
     def new_incarnation(self) -> None:
         """Compare again with all neighbours, because this host has begun a new incarnation."""
@@ -124,8 +155,11 @@ class Gossip(Component):
 
     def timer(self, name: str) -> None:
         if name == ANNOUNCE:
-            self._is_announce_armed = False
+            self._announce_due_ms = None
             self._send_announcements()
+        elif name == RELAY:
+            to_relay, self._to_relay = self._to_relay, {}
+            self._announce(to_relay, dict.fromkeys(to_relay, ()))
         elif name == ROUND:
             self._arm_round()
             self._compare()
@@ -186,32 +220,71 @@ class Gossip(Component):
             self._context.emit(Send(link, Buckets(store.digest.buckets, False)))
         self._context.emit(Send(link, Have(tuple(heads))))
 
-    def _schedule_announcement(self, origin: Origin, known: dict[LinkId, int]) -> None:
-        """Announce an origin soon. `known` has the neighbours that know it already, and up to which number."""
-        known_there = self._to_announce.setdefault(origin, known)
-        if known_there is not known:
-            known_there.update(known)
-        if not self._is_announce_armed and self._neighbours:
-            self._is_announce_armed = True
-            self._context.timer(ANNOUNCE, self._announce_in_ms())
+    def _schedule_announcement(self, delta: Delta, known: dict[LinkId, int]) -> None:
+        """Announce new facts soon. `known` has the neighbours that know their origin, and up to which number."""
+        context, origin = self._context, delta.origin
+        if self._is_dense and self._served_by(origin).issuperset(self._neighbours.values()):
+            self._relay_later(origin, known)
+            return
+        self._to_announce.setdefault(origin, {}).update(known)
+        is_armed = self._announce_due_ms is not None
+        if not self._neighbours or (is_armed and self._is_announcement_urgent):
+            return
+        self._is_announcement_urgent = context.store.count <= TINY_MAX or not _is_routine(delta)
+        if is_armed and not self._is_announcement_urgent:
+            return
+        due_ms = context.at.mono_ms + self._announce_in_ms()
+        if self._announce_due_ms is None or due_ms < self._announce_due_ms:
+            self._announce_due_ms = due_ms
+            context.timer(ANNOUNCE, due_ms - context.at.mono_ms)
+
+    def _relay_later(self, origin: Origin, known: dict[LinkId, int]) -> None:
+        if not self._to_relay:
+            self._context.timer(RELAY, self._context.entropy.randint(*RELAY_MS))
+        self._to_relay.setdefault(origin, {}).update(known)
 
     def _send_announcements(self) -> None:
         """Announce to each neighbour what it does not know yet, as far as this host can tell."""
-        self._announced_ms, self._announced_count = self._context.at.mono_ms, len(self._to_announce)
-        store = self._context.store
-        # Facts take links only, so their cost does not grow with the number of direct paths.
-        links = (link for link, peer in self._neighbours.items() if self._is_link(peer))
-        news: dict[LinkId, list[tuple[Origin, int]]] = {link: [] for link in links}
-        for origin, known in self._to_announce.items():
-            seq = store.seq(origin)
-            head = (origin, seq)
-            for link, heads in news.items():
-                if known.get(link, 0) < seq:
-                    heads.append(head)
-        self._to_announce = {}
-        for link, heads in news.items():
-            if heads:
-                self._context.emit(Send(link, Have(tuple(heads))))
+        context, me = self._context, self._context.facts.me
+        to_announce, self._to_announce = self._to_announce, {}
+        self._announced_count = len(to_announce)
+        self._throttle.ran(context.at.mono_ms, hold_min_ms=self._gap_ms(), peers=context.store.count)
+        if me in to_announce:
+            (origin, announced), self._own_announced = self._own_announced, (me, context.store.seq(me))
+            if self._is_dense and origin == me and announced:
+                del to_announce[me]
+                for link in self._neighbours:
+                    self._send_missing(link, ((me, announced),))
+        served = {origin: self._served_by(origin) for origin in to_announce}
+        for origin in filter(served.__getitem__, served):
+            self._relay_later(origin, to_announce[origin])
+        self._announce(to_announce, served)
+
+    def _announce(self, news: dict[Origin, dict[LinkId, int]], served: Mapping[Origin, Container[PeerName]]) -> None:
+        """Announce origins to the neighbours that are not known to have their facts, except for those `served`."""
+        heads = [(origin, self._context.store.seq(origin)) for origin in news]
+        for link, peer in self._neighbours.items():
+            unknown = tuple(
+                (origin, seq) for origin, seq in heads if news[origin].get(link, 0) < seq and peer not in served[origin]
+            )
+            # Facts take links only, so their cost does not grow with the number of direct paths.
+            if unknown and self._is_link(peer):
+                self._context.emit(Send(link, Have(unknown)))
+
+    @property
+    def _is_dense(self) -> bool:
+        """Whether this host is part of a full mesh that is not tiny."""
+        return len(self._neighbours) >= TINY_MAX and not self._sessions.own_links.is_sparse
+
+    def _served_by(self, origin: Origin) -> frozenset[PeerName]:
+        """Return the peers that get an origin's facts without this host: in a full mesh, those linked to it."""
+        peer = PeerName(origin.peer)
+        if not self._is_dense or peer == self._context.me or peer not in self._topology.graph.indices:
+            return frozenset()
+        # The graph may be older than the facts, and news of a failed link must get around that link at once.
+        records = self._context.facts.of(peer, LinkRecord)
+        failed = [read_link_key(key) for key, record in records if reports_failure(record)]
+        return frozenset((peer, *self._topology.graph.neighbours(peer))).difference(failed)
 
     def _is_link(self, peer: PeerName) -> bool:
         session = self._sessions.session(peer)
@@ -219,20 +292,24 @@ class Gossip(Component):
 
     def _announce_in_ms(self) -> int:
         """Return how long to collect changes: for a moment after a pause, longer in a burst."""
-        entropy, context = self._context.entropy, self._context
+        entropy, last_ms = self._context.entropy, self._throttle.last_ms
         first_ms = entropy.randint(*FIRST_MS)
-        if self._announced_ms is None:
+        if last_ms is None:
             return first_ms
-        gap_ms = ANNOUNCE_MS + context.store.count // ANNOUNCE_PEERS
+        gap_ms = self._gap_ms() if self._is_announcement_urgent else self._throttle.hold_ms
+        return max(first_ms, last_ms + entropy.randint(gap_ms // 2, gap_ms * 3 // 2) - self._context.at.mono_ms)
+
+    def _gap_ms(self) -> int:
+        """Return the average time between two urgent announcements."""
+        gap_ms = ANNOUNCE_MS + self._context.store.count // ANNOUNCE_PEERS
         if self._sessions.own_links.is_sparse:
             gap_ms += min(BURST_MS_PER_ORIGIN * self._announced_count, BURST_MS_MAX)
-        due_ms = self._announced_ms + entropy.randint(gap_ms // 2, gap_ms * 3 // 2)
-        return max(first_ms, due_ms - context.at.mono_ms)
+        return gap_ms
 
     def _heads_received(self, link: LinkId, heads: tuple[tuple[Origin, int], ...]) -> None:
         """Ask for facts that are new here, and record what the neighbour knows."""
         now, me = self._context.at.mono_ms, self._context.me
-        store, to_announce = self._context.store, self._to_announce
+        store, to_announce, to_relay = self._context.store, self._to_announce, self._to_relay
         if link in self._comparing:
             del self._comparing[link]
             if not self.has_caught_up:
@@ -244,6 +321,8 @@ class Gossip(Component):
             if seq <= known:
                 if origin in to_announce:
                     to_announce[origin][link] = seq
+                if origin in to_relay:
+                    to_relay[origin][link] = seq
                 continue
             if self._is_adopted(origin):
                 self._context.mark("gossip.previous-incarnation-offered")
@@ -314,7 +393,7 @@ class Gossip(Component):
                     if removed:
                         self._context.mark("gossip.stream-replaced")
                     offers[link] = delta.head.seq
-                    self._schedule_announcement(origin, offers)
+                    self._schedule_announcement(delta, offers)
                     self._dialler.peer_facts_arrived(PeerName(origin.peer))
                 case Gap(_, known):
                     self._context.mark("gossip.gap")
@@ -373,6 +452,14 @@ class Gossip(Component):
         if text not in self._alarms and len(self._alarms) < ALARMS_MAX:
             self._alarms[text] = None
             self._context.note(LogLevel.ERROR, text)
+
+
+def _is_routine(delta: Delta) -> bool:
+    """Return whether a delta only adds or withdraws links, so that no traffic waits for it."""
+    if any(fact.kind != NAMES[LinkRecord] for fact in delta.facts):
+        return False
+    records = (parse(fact.kind, fact.body) for fact in delta.facts if fact.body is not None)
+    return not any(isinstance(record, LinkRecord) and reports_failure(record) for record in records)
 
 
 def _batches(deltas: list[Delta]) -> Iterator[tuple[Delta, ...]]:

@@ -41,6 +41,8 @@ CODES = {
 FASTDP_IPV6, ESP_IPV6 = "fastdp-ipv6", "esp-ipv6"
 """Further words in a Hello's transports. The sender takes VXLAN by IPv6; its kernel can decrypt it. Version 0.1.0
 ignores them and never sends them."""
+SILENT_LINKS = "silent-links"
+"""Another such word: the sender acknowledges reports of silence (`core.mesh.silent_links`). 0.6.0 does not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,8 @@ class LinkPolicy:
     or if the neighbour has dialled: then the neighbour asks."""
     is_changing: bool = False
     """The kernel still protects VXLAN as in the session before (`core.mesh.encryption_change`)."""
+    outlasts_silence: bool = False
+    """The kernels keep using VXLAN for a while if the neighbour falls silent."""
 
     @property
     def is_probed(self) -> bool:
@@ -107,6 +111,7 @@ def link_policy_of(config: Config, hello: Hello, connection: Session) -> LinkPol
         no_sleeve=no_sleeve,
         no_stream=no_stream,
         stream_port=remote.port if outbound and not no_stream else 0,
+        outlasts_silence=SILENT_LINKS in offered and not (no_transport or no_fastdp),
     )
 
 
@@ -124,6 +129,7 @@ def transports_of(config: Config) -> str:
         (STREAM, config.sleeve),
         (FASTDP_IPV6, config.fastdp and config.fastdp_ipv6),
         (ESP_IPV6, config.fastdp and config.esp_ipv6),
+        (SILENT_LINKS, config.fastdp),
     )
     return " ".join(name for name, is_on in offers if is_on)
 

@@ -52,9 +52,9 @@ class Mesh(Component):
         self.transport_selection = TransportSelection(context)
         self.sessions = Sessions(context, self.transport_selection)
         self.dialler = Dialler(context, self.sessions)
-        self.gossip = Gossip(context, self.sessions, self.dialler)
-        self.renewal = Renewal(context, self.sessions)
         self.topology = Topology(context)
+        self.gossip = Gossip(context, self.sessions, self.dialler, self.topology)
+        self.renewal = Renewal(context, self.sessions)
         self.relay = Relay(context, self.topology, self.sessions)
         self.short_ids = ShortIds(context)
         self.sparse_graph = SparseGraph(context, self.sessions, self.dialler, self.topology, self.short_ids)
@@ -123,6 +123,9 @@ class Mesh(Component):
     def facts_changed(self) -> None:
         """Renew sessions, read the links between hosts, and get a short id."""
         self.renewal.facts_changed()
+        self.transport_selection.facts_changed()
+        self.sparse_graph.facts_changed()
+        self.gossip.facts_changed()
         # Once in sync, this host may remove routes from the kernel. So the graph must be read again before that.
         is_urgent = self.in_sync and not self._was_in_sync
         self._was_in_sync = self.in_sync
@@ -153,6 +156,12 @@ class Mesh(Component):
         if not self._is_alone and not self.gossip.has_caught_up:
             self._is_alone = not self.dialler.has_untried_targets and self.sessions.count() == 0
         return self._is_alone or self.gossip.has_caught_up
+
+    def state(self) -> tuple[object, ...]:
+        """Return a value that differs whenever sessions or private links do, or whether this host is in sync."""
+        sessions = self.sessions
+        policies = self.transport_selection.link_policies
+        return self.in_sync, policies, sessions.terminations, sessions.own_links.private_version
 
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
         """Send a message to any peer, over other hosts if need be; return False if no session leads towards it."""

@@ -37,6 +37,7 @@ from core.kernel.plan import EXPOSED
 from core.mesh.link_policy import LinkPolicy, can_send_vxlan_to
 from core.mesh.mesh import Mesh
 from core.mesh.routing import TreeRole
+from core.mesh.silent_links import is_silent
 from core.types import HostPort, PeerName, ShortId
 
 TAP_NAME = SLEEVE_DEVICE
@@ -62,7 +63,7 @@ class Overlay(Component):
         """Have the kernel follow if anything differs on which its objects depend."""
         mesh, addresses = self._mesh, self.neighbour_addresses()
         policies = mesh.transport_selection.link_policies
-        routes = (mesh.topology.graph, mesh.sessions.own_links.is_sparse)
+        routes = (mesh.topology.graph, mesh.topology.fallback, mesh.sessions.own_links.is_sparse)
         seen = (mesh.short_ids.of_peers(), *routes, addresses, self._transports, policies, mesh.in_sync)
         direct = self._direct_hops()
         if direct != self._direct or any(new is not old for new, old in zip_longest(seen, self._seen)):
@@ -71,13 +72,16 @@ class Overlay(Component):
 
     def desired_objects(self) -> Iterable[KernelObject]:
         mesh, addresses = self._mesh, self.neighbour_addresses()
+        next_hops, trees, fallback = mesh.topology.next_hops, mesh.topology.trees, mesh.topology.fallback
+        if fallback is not None:
+            next_hops, trees = fallback.next_hops(self._context.me, next_hops), fallback.trees(self._context.me, trees)
         yield from overlay_objects(
             self._context.config,
             mesh.short_ids.mine(),
             mesh.short_ids.of_peers(),
-            {**mesh.topology.next_hops, **self._direct_hops()},
+            {**next_hops, **self._direct_hops()},
             addresses,
-            mesh.topology.trees,
+            trees,
             transports=self._transports,
             link_policies=mesh.transport_selection.link_policies,
         )
@@ -91,11 +95,14 @@ class Overlay(Component):
         will not know of it.
         """
         sessions = self._mesh.sessions
-        working = self.neighbour_addresses() if sessions.own_links.is_sparse else ()
+        working = self._transports if sessions.own_links.is_sparse else ()
         return {peer: peer for peer in working if sessions.own_links.is_private(peer) and peer in sessions.links}
 
     def neighbour_addresses(self) -> Mapping[PeerName, HostPort]:
-        """Return the address and overlay port of each neighbour, held links included. The same object while equal."""
+        """Return the address and overlay port of each neighbour, also of held and silent links.
+
+        It is the same object as long as it is equal.
+        """
         facts, links = self._context.facts, self._mesh.sessions.own_links
         version = (facts.version_of_ours(LinkRecord), links.private_version, *facts.version(PeerRecord))
         if version == self._links_seen:
@@ -106,8 +113,9 @@ class Overlay(Component):
         for peer, record in links.all():
             known = facts.get(peer, peer_key(), PeerRecord)
             host, _, _ = record.address.rpartition(":")
-            if known is not None and record.established:
+            if known is not None and (record.established or is_silent(record)):
                 addresses[peer] = HostPort(host.strip("[]"), known.port + 1)
+            if known is not None and record.established:
                 transports[peer] = record.transport
         if addresses != self._addresses:
             self._addresses = addresses

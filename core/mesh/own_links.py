@@ -2,6 +2,9 @@
 
 A published link is the fact `link/<peer>`, and all hosts route by it. In a large network a link may be private instead:
 then it carries frames between its two ends only. `core.mesh.sparse_graph` decides which links are private.
+
+Unless the network is tiny, a new link is also private until its first transport is up. Every host processes every
+fact, and this halves the facts that a join causes.
 """
 
 from __future__ import annotations
@@ -12,6 +15,9 @@ from core.context import Context
 from core.facts.keys import link_key, read_link_key
 from core.facts.types import LinkRecord, gone, put
 from core.types import PeerName
+
+TINY_MAX = 6
+"""The number of hosts up to which link facts are so few that saving some is not worth any delay."""
 
 
 class OwnLinks:
@@ -31,6 +37,9 @@ class OwnLinks:
     def is_private(self, peer: PeerName) -> bool:
         return peer in self._private
 
+    def private(self) -> tuple[PeerName, ...]:
+        return tuple(self._private)
+
     def published(self) -> dict[PeerName, LinkRecord]:
         return {read_link_key(key): record for key, record in self._context.facts.of(self._context.me, LinkRecord)}
 
@@ -40,7 +49,8 @@ class OwnLinks:
 
     def put(self, peer: PeerName, record: LinkRecord) -> None:
         """Set a record. It stays private or published, as it was."""
-        if self.is_private(peer) or (self.is_sparse and self.get(peer) is None):
+        starts_private = self.is_sparse or (not record.established and len(self._context.facts.peers()) > TINY_MAX)
+        if self.is_private(peer) or (starts_private and self.get(peer) is None):
             self._private[peer] = record
             self.private_version += 1
         else:

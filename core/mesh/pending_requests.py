@@ -36,6 +36,8 @@ class PendingRequests:
         self._asks: dict[Origin, _Ask] = {}
         self._progress: dict[LinkId, tuple[int, int]] = {}
         """Of each neighbour's last answer: when it was asked for, and when it came."""
+        self.unreliable: frozenset[LinkId] = frozenset()
+        """Connections whose probes have just failed. Nobody waits for them if another neighbour has the facts."""
 
     def __bool__(self) -> bool:
         return bool(self._asks)
@@ -89,6 +91,8 @@ class PendingRequests:
         return tuple((origin, self._ask_next(origin, now_ms)) for origin in late)
 
     def _is_late(self, ask: _Ask, now_ms: int) -> bool:
+        if ask.link in self.unreliable and not self.unreliable.issuperset(ask.offers):
+            return True
         asked_ms, answered_ms = self._progress.get(ask.link, (ask.at_ms, ask.at_ms))
         since_ms = max(ask.at_ms, answered_ms) if asked_ms <= ask.at_ms else ask.at_ms
         return now_ms - since_ms >= REQUEST_TIMEOUT_MS

@@ -15,8 +15,9 @@ several such the newest. So the end that has dialled renews a session by diallin
 
 Other hosts see a session as the fact `link/<peer>`. If the neighbour was heard shortly before the connection ended, the
 link is held for `HOLD_MS`: an agent was stopped or killed, its kernel still forwards, and it will be back. So neither
-routes nor kernels change when agents restart. If the connection had been silent, the path is gone, and the fact is
-deleted at once.
+routes nor kernels change when agents restart. If the connection had been silent, the link is down at once; only the
+kernels may keep using it (`core.mesh.silent_links`). Time during which this agent did not run is not counted as a
+neighbour's silence.
 
 An agent may say Hello under the name of a neighbour that has a session. Why it has to wait then: see `duplicate_peers`.
 
@@ -44,7 +45,7 @@ from core.mesh.link_policy import addresses_of, is_trusted_host, link_policy_of,
 from core.mesh.session import RENEWAL_TIMER, RENEWALS_MAX, Closed, Session, SessionListener, SessionState, limit_of
 from core.mesh.status import OURSELF
 from core.mesh.transport_selection import PROBER_DOWN_NOTICE_MS, PROBER_DOWN_TIMER, TransportSelection
-from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
+from core.protocol.messages import NOTHING, PROTOCOL_MAX, PROTOCOL_MIN, Heartbeat, Hello, Message, NameTaken, Renew
 from core.types import LinkId, PeerName
 from crdt.fact import Origin
 
@@ -61,6 +62,8 @@ QUEUED_MAX = 64
 """Messages queued per waiting connection: enough for all that is said right after Hello."""
 HOLD_MS = 60_000
 """How long a link is held. No restart or upgrade of an agent takes longer."""
+UNNEEDED_HOLD_MS = 5_000
+"""How long a private link is held that neither end needs. No route uses it, and its probes would only cost CPU time."""
 CLOSED_SHOWN_MAX = 16
 """Failed inbound connections that status shows."""
 CLOSED_SHOWN_MS = 600_000
@@ -90,6 +93,7 @@ class Sessions(Component):
         self._uid = context.entropy.getrandbits(64)
         self._dials = 0
         self._questions = 0
+        self._heartbeat_due_ms = 0
         self._told_unprobed: tuple[PeerName, ...] = ()
         self.duplicate_peers = DuplicatePeers(context)
         self._failed_inbound: deque[Closed] = deque(maxlen=CLOSED_SHOWN_MAX)
@@ -147,7 +151,7 @@ class Sessions(Component):
 
     def started(self) -> None:
         """Hold the links of this host's last run, and start the heartbeats."""
-        self._context.timer(HEARTBEAT, HEARTBEAT_MS)
+        self._schedule_heartbeats()
         for peer in self.own_links.published():
             self._context.timer(HOLD + peer, HOLD_MS)
 
@@ -292,9 +296,19 @@ class Sessions(Component):
         self._context.emit(Hangup(session.link, reason))
         self._end(session, reason, code, **kind)
 
-    def _send_heartbeats(self) -> None:
+    def _schedule_heartbeats(self) -> None:
+        self._heartbeat_due_ms = self._context.at.mono_ms + HEARTBEAT_MS
         self._context.timer(HEARTBEAT, HEARTBEAT_MS)
+
+    def _silence_ms(self, session: Session) -> int:
+        """Return how long a neighbour has been silent. While the heartbeat timer is overdue, this agent is stalled."""
+        return max(0, min(self._context.at.mono_ms, self._heartbeat_due_ms) - session.heard_ms)
+
+    def _send_heartbeats(self) -> None:
         now = self._context.at.mono_ms
+        for session in self._sessions.values():
+            session.heard_ms = now - self._silence_ms(session)
+        self._schedule_heartbeats()
         for link in tuple(self._by_peer.values()):
             session = self._sessions[link]
             if now - session.heard_ms >= SILENCE_MS:
@@ -366,10 +380,11 @@ class Sessions(Component):
         before = None if existing is None and self.own_links.is_private(hello.peer) else self.own_links.get(hello.peer)
         policy = link_policy_of(self._context.config, hello, session)
         established, transport = self._transports.session_up(hello.peer, policy, before)
-        record = LinkRecord(str(session.remote), session.outbound, established, transport)
+        silence = self._transports.silence(hello.peer, transport)
+        record = LinkRecord(str(session.remote), session.outbound, established, transport, silence)
         if before is not None and (is_renewal or (self.own_links.is_sparse and _is_same_host(before, record))):
             # Who has dialled, and from which port, is not worth a new fact on every host.
-            record = replace(before, established=established, transport=transport)
+            record = replace(before, established=established, transport=transport, silence=silence)
         if before is not None and existing is None:
             self._context.mark("sessions.held-link-resumed")
         if before != record:
@@ -441,18 +456,25 @@ class Sessions(Component):
             del self._by_peer[peer]
             self._transports.session_down(peer)
             self.duplicate_peers.peer_left(session.hello, session.remote)
-            if now - session.heard_ms < FRESH_MS:
-                self._context.timer(HOLD + peer, HOLD_MS)
-            else:
-                self._context.mark("sessions.silent-line-ended")
-                self._context.timer(HOLD + peer, None)
-                self._retract_link(peer)
+            self._hold_or_retract_link(peer, session)
         elif peer is None and not session.outbound:
             self._failed_inbound.append(closed)
         for listener in self.listeners:
             listener.session_down(session.link, closed)
         if was_up and peer is not None:
             self._release_queued(peer)
+
+    def _hold_or_retract_link(self, peer: PeerName, session: Session) -> None:
+        """Decide how long the link of a session that has ended remains."""
+        if self._silence_ms(session) < FRESH_MS:
+            is_unneeded = session.own_need == session.their_need == NOTHING and self.own_links.is_private(peer)
+            hold_ms = UNNEEDED_HOLD_MS if is_unneeded else HOLD_MS
+        else:
+            self._context.mark("sessions.silent-line-ended")
+            hold_ms = self._transports.session_timed_out(peer, session.heard_ms + HOLD_MS)
+        self._context.timer(HOLD + peer, hold_ms or None)
+        if not hold_ms:
+            self._retract_link(peer)
 
     def _retract_link(self, peer: PeerName) -> None:
         self._transports.forget(peer)

@@ -45,6 +45,10 @@ PASSED_MAX = 8
 """Peers that are tried in one direction of a circle."""
 UNNEEDED_MS = 5_000
 """Frames still pass long after that, as on any held link."""
+PENDING_MS = 2_000
+"""A link without a working transport is published after this time, so that it at least carries messages."""
+CUT_OFF_MS = 5_000
+"""A peer is dialled for being unreachable only after this time. A joining peer is briefly unreachable, too."""
 FORMER_MAX = 24
 """Neighbours that a host remembers."""
 CALLERS = 12
@@ -73,7 +77,7 @@ class SparseGraph(Component):
         """The next peers within reach, for each circle and direction."""
         self._framed: frozenset[PeerName] = frozenset()
         """The peers that frames reach."""
-        self._cut_off: list[PeerName] = []
+        self._cut_off_since_ms: dict[PeerName, int] = {}
         self._missed: dict[PeerName, None] = {}
         """Of those that are cut off: neighbours on the circles, and former ones."""
         self._former: dict[PeerName, None] = {}
@@ -87,6 +91,7 @@ class SparseGraph(Component):
         self._spare: list[PeerName] = []
         """Peers whose links neither end needs."""
         self._next_write_ms = 0
+        self._private_version = 0
 
     def graph_changed(self) -> None:
         """Take in a new reading of the links between hosts."""
@@ -102,12 +107,23 @@ class SparseGraph(Component):
             return
         for peer in self._sessions.links:
             self._tell_need(peer)
-            self._links.publish(peer)
+        self._publish_all()
         self._dialler.select(None, frozenset())
+
+    def facts_changed(self) -> None:
+        """Publish new links whose first transport has come up."""
+        if self._links.private_version != self._private_version:
+            if self._links.is_sparse:
+                self._write_links()
+            else:
+                self._publish_all()
+            self._private_version = self._links.private_version
 
     def timer(self, _name: str) -> None:
         if self._links.is_sparse:
             self._review(is_graph_new=False)
+        else:
+            self._publish_all()
 
     def talked(self, event: PeerTrafficSeen) -> None:
         """Take in where frames of this host have gone."""
@@ -118,12 +134,26 @@ class SparseGraph(Component):
         """Say what the connection is needed for. This must be the first message after Hello."""
         self._tell_need(peer)
         if not self._links.is_sparse:
-            self._links.publish(peer)
+            self._publish_all()
 
     def session_down(self, _link: LinkId, closed: Closed) -> None:
         """Hold no link that was about to be withdrawn."""
         if closed.peer is not None and closed.peer in self._spare and self._links.is_sparse:
             self._links.withdraw(closed.peer)
+
+    def _publish_all(self) -> None:
+        """Publish the links of a full mesh, and look again later if some are not ready."""
+        for peer in filter(self._sessions.links.__contains__, self._links.private()):
+            if self._is_ready(peer):
+                self._links.publish(peer)
+            else:
+                self._context.timer(TIMER, PENDING_MS // 4)
+
+    def _is_ready(self, peer: PeerName) -> bool:
+        """Return whether the private link to a neighbour may be published."""
+        record = self._links.get(peer)
+        assert record is not None, "every neighbour has a record"
+        return record.established or self._context.at.mono_ms - self._session(peer).since_ms >= PENDING_MS
 
     def _read_graph(self, linked: list[PeerName], full_mesh_max: int) -> None:
         topology, me = self._topology, self._context.me
@@ -134,8 +164,9 @@ class SparseGraph(Component):
             self._candidates = [(peer,) for peer in sorted(reached) if peer != me]
         else:
             self._candidates = [tuple(islice(filter(reached.__contains__, walk), PASSED_MAX)) for walk in around]
-        self._cut_off = [peer for peer in linked if peer not in self._framed]
-        cut_off = dict.fromkeys(self._cut_off)
+        now_ms, before = self._context.at.mono_ms, self._cut_off_since_ms
+        cut_off = {peer: before.get(peer, now_ms) for peer in linked if peer not in self._framed}
+        self._cut_off_since_ms = cut_off
         self._missed = {peer: None for peer in (*(walk[0] for walk in around), *self._former) if peer in cut_off}
         self._turn = [peer for peer in self._turn if peer in cut_off]
         self._detours = {}
@@ -167,7 +198,9 @@ class SparseGraph(Component):
         self._close_surplus(room)
         self._note_former(published)
         held = (peer for peer in published if peer not in self._sessions.links)
-        wanted = dict.fromkeys((*self._chosen, *held, *self._missed, *self._in_turn(), *self._paths))
+        lost = {peer: None for peer, since_ms in self._cut_off_since_ms.items() if now_ms - since_ms >= CUT_OFF_MS}
+        missed = filter(lost.__contains__, self._missed)
+        wanted = dict.fromkeys((*self._chosen, *held, *missed, *self._in_turn(list(lost)), *self._paths))
         served = self._topology.reached if self._has_enough else frozenset()
         if is_graph_new or not self._dialler.has_selected(wanted, served):
             self._dialler.select(wanted, served)
@@ -181,13 +214,13 @@ class SparseGraph(Component):
         latest = dict.fromkeys((*published, *self._missed, *self._former))
         self._former = dict.fromkeys(islice(latest, FORMER_MAX))
 
-    def _in_turn(self) -> list[PeerName]:
-        """Return some peers that are cut off: so many that each is called by about a dozen hosts."""
+    def _in_turn(self, cut_off: list[PeerName]) -> list[PeerName]:
+        """Return some of the peers that are cut off: so many that each is dialled by about a dozen hosts."""
         context = self._context
-        if self._cut_off and context.at.mono_ms >= self._next_turn_ms:
+        if cut_off and context.at.mono_ms >= self._next_turn_ms:
             self._next_turn_ms = context.at.mono_ms + TURN_MS
-            share = int(CALLERS * len(self._cut_off) / len(self._framed) + context.entropy.random())
-            self._turn = context.entropy.sample(self._cut_off, min(share, TURN_MAX, len(self._cut_off)))
+            share = int(CALLERS * len(cut_off) / len(self._framed) + context.entropy.random())
+            self._turn = context.entropy.sample(cut_off, min(share, TURN_MAX, len(cut_off)))
         return self._turn
 
     def _need(self, peer: PeerName) -> str:
@@ -217,7 +250,7 @@ class SparseGraph(Component):
         sessions = {peer: self._session(peer) for peer in self._sessions.links}
         # Until a neighbour has gone on to other messages, it may still say that it needs less.
         heard = (peer for peer, session in sessions.items() if session.state is SessionState.ACCEPTED)
-        new = [peer for peer in heard if sessions[peer].is_link and links.is_private(peer)]
+        new = [peer for peer in heard if sessions[peer].is_link and links.is_private(peer) and self._is_ready(peer)]
         self._spare = [peer for peer, session in sessions.items() if not session.is_link and not links.is_private(peer)]
         is_urgent = any(peer not in self._framed for peer in new)
         if is_urgent or ((new or self._spare) and now_ms >= self._next_write_ms):

@@ -1,12 +1,12 @@
 """Reads the graph of links between hosts, and derives next hops, broadcast trees and reachable peers for this host.
 
 There are two graphs. In the graph for frames, a link counts if both ends report it as established. In the graph for
-messages, it counts if both ends report it at all. Mostly both graphs are equal, and then they are one object.
+messages, it counts if both ends report a connection. Mostly both graphs are equal, and then they are one object.
 
-The graphs are read from the link and peer facts when those have changed, but only once per `quiet_ms`, because every
-fact changes the graph while a large network forms (mesh #105). Hosts with a datapath, and hosts that discover peers,
-read them as soon as they may; other hosts read them on demand. All properties belong to the same reading, and are
-computed on first use.
+The graphs are read from the link and peer facts when those have changed, but only once per `quiet_ms`. Every fact
+changes the graph while hosts join, so the interval then grows (`core.mesh.throttle`), unless a link has failed. Hosts
+with a datapath, and hosts that discover peers, read the graphs as soon as they may; other hosts read them on demand.
+All properties belong to the same reading, and are computed on first use.
 """
 
 from __future__ import annotations
@@ -18,6 +18,8 @@ from core.facts.index import FactIndex
 from core.facts.keys import link_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.mesh.routing import Graph, TreeRole, members, next_hops, trees
+from core.mesh.silent_links import DISCONNECTED, Fallback, fallback_of, is_silent
+from core.mesh.throttle import Throttle
 from core.types import PeerName
 
 TIMER = "mesh/routes"
@@ -35,8 +37,14 @@ class Topology:
         self._is_eager = context.config.datapath or context.config.discovery
         self._seen: tuple[int, ...] | None = None
         self._relinked = context.facts.watch(LinkRecord)
-        self._computed_ms: int | None = None
-        self._waiting = False
+        self._unexamined = context.facts.watch(LinkRecord) if self._is_eager else {}
+        self._throttle = Throttle()
+        self._due_ms: int | None = None
+        self._silent: dict[PeerName, list[PeerName]] = {}
+        """By peer: the other ends of the links that it reports as silent."""
+        self.fallback: Fallback | None = None
+        """The routes over silent links. A new object whenever they differ."""
+        self._relinked.update(dict.fromkeys(context.facts.peers()))
         self._graph = Graph.of((context.me,), ())
         self._session_graph = self._graph
         self._next_hops: Mapping[PeerName, PeerName] | None = None
@@ -49,19 +57,22 @@ class Topology:
         if not self._is_eager:
             return False
         version = self._context.facts.version(LinkRecord, PeerRecord)
-        if version == self._seen or (self._waiting and not is_urgent):
+        if version == self._seen:
             return False
-        if self._is_quiet_time and not is_urgent:
-            assert self._computed_ms is not None, "a recent reading has a time"
-            self._waiting = True
-            self._context.timer(TIMER, self._computed_ms + self._quiet_ms - self._context.at.mono_ms)
-            return False
-        return self._compute(version)
+        now_ms, last_ms = self._context.at.mono_ms, self._throttle.last_ms
+        hold_ms = self._quiet_ms if self._take_failures() else self._throttle.hold_ms
+        if is_urgent or last_ms is None or now_ms >= last_ms + hold_ms:
+            return self._compute(version)
+        if self._due_ms is None or last_ms + hold_ms < self._due_ms:
+            self._due_ms = last_ms + hold_ms
+            self._context.timer(TIMER, self._due_ms - now_ms)
+        return False
 
     def timer(self) -> bool:
         """Read the graphs after the wait; say whether anything is new."""
-        self._waiting = False
-        return self._compute(self._context.facts.version(LinkRecord, PeerRecord))
+        self._due_ms = None
+        version = self._context.facts.version(LinkRecord, PeerRecord)
+        return version != self._seen and self._compute(version)
 
     @property
     def graph(self) -> Graph:
@@ -123,11 +134,24 @@ class Topology:
     @property
     def _is_quiet_time(self) -> bool:
         """Whether the last reading is too recent for another one."""
-        return self._computed_ms is not None and self._context.at.mono_ms < self._computed_ms + self._quiet_ms
+        last_ms = self._throttle.last_ms
+        return last_ms is not None and self._context.at.mono_ms < last_ms + self._quiet_ms
+
+    def _take_failures(self) -> bool:
+        """Return whether a peer whose links have changed since the last call reports a link failure."""
+        facts, peers = self._context.facts, tuple(self._unexamined)
+        self._unexamined.clear()
+        return any(reports_failure(record) for peer in peers for _, record in facts.of(peer, LinkRecord))
 
     def _compute(self, version: tuple[int, ...]) -> bool:
-        self._seen, self._computed_ms = version, self._context.at.mono_ms
-        graph, session_graph = read_graphs(self._context.facts, (self._graph, self._session_graph), self._relinked)
+        facts = self._context.facts
+        self._seen, self._due_ms = version, None
+        graph, session_graph = read_graphs(facts, (self._graph, self._session_graph), self._relinked)
+        for peer in self._relinked:
+            self._silent[peer] = [read_link_key(key) for key, link in facts.of(peer, LinkRecord) if is_silent(link)]
+        fallback = fallback_of(facts, graph, ((peer, end) for peer, ends in self._silent.items() for end in ends))
+        if fallback != self.fallback:
+            self.fallback = fallback
         self._relinked.clear()
         is_new = graph != self._graph
         if is_new:
@@ -139,6 +163,7 @@ class Topology:
             self._reachable = self._message_hops = None
             is_new = True
         self._session_graph = session_graph
+        self._throttle.ran(self._context.at.mono_ms, hold_min_ms=self._quiet_ms, peers=len(graph.names))
         return is_new
 
     def _read_on_demand(self) -> None:
@@ -147,6 +172,11 @@ class Topology:
             version = self._context.facts.version(LinkRecord, PeerRecord)
             if version != self._seen:
                 self._compute(version)
+
+
+def reports_failure(record: LinkRecord) -> bool:
+    """Return whether a link fact may take a route away from traffic, so that it is urgent."""
+    return not record.established or bool(record.silence)
 
 
 def read_graphs(
@@ -165,13 +195,13 @@ def read_graphs(
     for peer in filter(indices.__contains__, changed):
         index, says_established, says = indices[peer], 0, 0
         for key, record in facts.of(peer, LinkRecord):
-            if (other := indices.get(read_link_key(key), index)) != index:
+            if (other := indices.get(read_link_key(key), index)) != index and record.silence != DISCONNECTED:
                 says |= 1 << other
                 says_established |= record.established << other
         # Links of which this end says what the graphs say are left to the other end.
         for other in members((says ^ reported[index]) | (says_established ^ established[index])):
             back = facts.get(names[other], link_key(peer), LinkRecord) if says >> other & 1 else None
-            _set_link(reported, index, other, is_there=back is not None)
+            _set_link(reported, index, other, is_there=back is not None and back.silence != DISCONNECTED)
             is_established = back is not None and back.established and bool(says_established >> other & 1)
             _set_link(established, index, other, is_there=is_established)
     session_graph = Graph(names, indices, tuple(reported))

@@ -18,6 +18,9 @@ the silence for a failure. Each notice is valid for `PROBER_DOWN_VALID_MS`, so a
 detected. The fast datapath also keeps its state while there is no session, because the neighbour's agent is restarting
 then.
 
+When the fast datapath was the last transport to work, the kernels keep using it for a while, because the neighbour's
+processes may only be stalled (`core.mesh.silent_links`).
+
 On a host without a datapath, and with a neighbour that has no session name, a link is established at once.
 
 Source: Weave Net's `router/overlay_switch.go` (all transports start in parallel, and the best that is up is used).
@@ -31,6 +34,7 @@ from dataclasses import dataclass, replace
 from core.component import Component
 from core.context import Context
 from core.events import PathDown, PathUp
+from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.health.problems import Problem
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
@@ -44,6 +48,7 @@ from core.mesh.path_state import (
     ProberInput,
     ProberState,
 )
+from core.mesh.silent_links import ACKNOWLEDGED, DISCONNECTED, UNRESPONSIVE, is_silent
 from core.types import PeerName
 
 TRANSPORTS = (FASTDP, SLEEVE, STREAM)
@@ -56,9 +61,13 @@ PROBER_DOWN_NOTICE_MS = 1_000
 """The interval between notices that this host's prober is unavailable."""
 PROBER_DOWN_VALID_MS = 3_000
 """How long such a notice is valid: two in a row may be late."""
+RETAIN_MS = 52_000
+"""How long the kernel keeps using a link after its probes have failed. Detecting that takes up to 8 seconds, so a
+silent host gets at most the minute that a killed agent gets."""
 PROBER = "prober"
 """A value of `PathDown.transport`: no transport is down, but the prober's process has ended."""
 TIMER = "mesh/path/"
+RETAIN_TIMER = "mesh/retain/"
 PROBER_DOWN_TIMER = "mesh/unprobed"
 NOT_PROBED = "no answer to probes yet"
 CHANGING = "encryption is being switched on or off; packets pass meanwhile"
@@ -101,6 +110,10 @@ class _Neighbour:
     """The session is up. Otherwise the link is held, because the neighbour may come back."""
     keeps_fastdp: bool = False
     """Frames take VXLAN as in the session before, unprobed, until `EncryptionChange` says otherwise."""
+    retained_until_ms: int = 0
+    """The kernel uses the link until then although it is not established, on the monotonic clock."""
+    has_timed_out: bool = False
+    """The session has ended because the neighbour was silent. Probes cannot establish the link any more."""
 
     def has_path(self, state: PathState) -> bool:
         return any(path.state is state for path in self.paths.values())
@@ -114,7 +127,7 @@ class _Neighbour:
 class TransportSelection(Component):
     """The transports to all neighbours. `Sessions` reports sessions, and the replica passes on the prober's reports."""
 
-    timers = (TIMER,)
+    timers = (TIMER, RETAIN_TIMER)
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -122,6 +135,7 @@ class TransportSelection(Component):
         self._neighbours: dict[PeerName, _Neighbour] = {}
         self._peers: dict[str, PeerName] = {}
         self._link_policies: Mapping[PeerName, LinkPolicy] | None = None
+        self._relinked = context.facts.watch(LinkRecord)
 
     # Events.
 
@@ -130,6 +144,7 @@ class TransportSelection(Component):
 
         `before` is the link's fact, if the link was held.
         """
+        former = self._neighbours.get(peer)
         self.forget(peer)
         if not self._context.config.datapath or not policy.session:
             return True, FASTDP
@@ -143,6 +158,8 @@ class TransportSelection(Component):
         )
         if self._context.config.accepts_none and policy.is_probed and before is not None:
             neighbour.policy, neighbour.keeps_fastdp = replace(policy, is_changing=True), before.transport == FASTDP
+        if former is not None and policy.outlasts_silence and former.policy.remote == policy.remote:
+            self._retain(peer, former.retained_until_ms)
         self._peers[policy.session] = peer
         self._link_policies = None
         if not policy.is_probed:
@@ -162,6 +179,28 @@ class TransportSelection(Component):
         neighbour = self._neighbours.get(peer)
         if neighbour is not None:
             neighbour.is_open = False
+
+    def session_timed_out(self, peer: PeerName, until_ms: int) -> int:
+        """Keep the kernel path to a silent neighbour, at most until a time; return how much longer, or 0 for not."""
+        neighbour, record, now_ms = self._neighbours.get(peer), self.own_links.get(peer), self._context.at.mono_ms
+        if neighbour is None or record is None or not neighbour.policy.outlasts_silence:
+            return 0
+        if record.transport == FASTDP:
+            self._retain(peer, until_ms)
+        if neighbour.retained_until_ms <= now_ms:
+            return 0
+        neighbour.has_timed_out = True
+        self._update_link(neighbour)
+        return neighbour.retained_until_ms - now_ms
+
+    def facts_changed(self) -> None:
+        """Acknowledge that a neighbour reports its link to this host as silent, or that it no longer does."""
+        peers = tuple(self._relinked)
+        self._relinked.clear()
+        for peer in peers:
+            record = self.own_links.get(peer)
+            if record is not None and record.established and record.silence != self.silence(peer, record.transport):
+                self.own_links.put(peer, replace(record, silence=self.silence(peer, record.transport)))
 
     def forget(self, peer: PeerName) -> None:
         """Remove a neighbour whose link is not held any more."""
@@ -261,7 +300,12 @@ class TransportSelection(Component):
             self._restart_assuming(neighbour)
 
     def timer(self, name: str) -> None:
-        """End assumptions that no report has confirmed."""
+        """End assumptions that no report has confirmed, or stop using a silent link."""
+        if name.startswith(RETAIN_TIMER):
+            retained = self._neighbours.get(PeerName(name.removeprefix(RETAIN_TIMER)))
+            if retained is not None and not retained.has_timed_out:
+                self._update_link(retained)
+            return
         peer = PeerName(name.removeprefix(TIMER))
         neighbour = self._neighbours.get(peer)
         if neighbour is None or not neighbour.has_path(PathState.ASSUMED):
@@ -285,6 +329,18 @@ class TransportSelection(Component):
         if self._link_policies is None:
             self._link_policies = {peer: neighbour.policy for peer, neighbour in sorted(self._neighbours.items())}
         return self._link_policies
+
+    def silence(self, peer: PeerName, transport: str) -> str:
+        """Return `LinkRecord.silence` for a link that uses a transport, or none."""
+        context, neighbour = self._context, self._neighbours.get(peer)
+        if transport:
+            # Without a session or a probe result, this host may be the one that has just been stalled.
+            is_unsure = neighbour is not None and not (neighbour.is_open and neighbour.has_path(PathState.UP))
+            is_reported = is_silent(context.facts.get(peer, link_key(context.me), LinkRecord))
+            return ACKNOWLEDGED if is_reported and not is_unsure else ""
+        if neighbour is not None and neighbour.has_timed_out:
+            return DISCONNECTED
+        return UNRESPONSIVE if neighbour is not None and context.at.mono_ms < neighbour.retained_until_ms else ""
 
     def mtu(self, peer: PeerName) -> int:
         """Return the largest packet of a container that reaches a neighbour whole by the transport in use, in bytes."""
@@ -322,6 +378,13 @@ class TransportSelection(Component):
         )
 
     # Helpers.
+
+    def _retain(self, peer: PeerName, until_ms: int) -> None:
+        """Let the kernel use the link to a neighbour until a time, even if it is not established."""
+        left_ms = until_ms - self._context.at.mono_ms
+        if left_ms > 0:
+            self._neighbours[peer].retained_until_ms = until_ms
+            self._context.timer(RETAIN_TIMER + peer, left_ms)
 
     def _restart_assuming(self, neighbour: _Neighbour) -> None:
         """Give the prober the full time again to confirm assumptions."""
@@ -397,8 +460,13 @@ class TransportSelection(Component):
         context, peer = self._context, self._peers[neighbour.policy.session]
         before = self.own_links.get(peer)
         assert before is not None, "every neighbour has a record"
-        transport = self._best(neighbour)
-        if transport == before.transport and not has_lost_frames:
+        transport = "" if neighbour.has_timed_out else self._best(neighbour)
+        if transport:
+            neighbour.retained_until_ms = 0
+        elif before.established and not neighbour.has_timed_out and self._has_just_lost_fastdp(neighbour, before):
+            self._retain(peer, context.at.mono_ms + RETAIN_MS)
+        silence = self.silence(peer, transport)
+        if (transport, silence) == (before.transport, before.silence) and not has_lost_frames:
             return
         if has_lost_frames:
             context.mark("paths.told-again")
@@ -408,7 +476,13 @@ class TransportSelection(Component):
             context.mark("paths.lost")
         elif before.transport not in ("", transport):
             context.mark("paths.changed")
-        self.own_links.put(peer, replace(before, established=bool(transport), transport=transport))
+        self.own_links.put(peer, replace(before, established=bool(transport), transport=transport, silence=silence))
+
+    def _has_just_lost_fastdp(self, neighbour: _Neighbour, before: LinkRecord) -> bool:
+        """Return whether a link that is going down used the fast datapath, now or until a moment ago."""
+        lost_ms = neighbour.paths[FASTDP].lost_ms
+        is_recent = lost_ms is not None and self._context.at.mono_ms - lost_ms < ASSUMED_MS
+        return neighbour.policy.outlasts_silence and (before.transport == FASTDP or is_recent)
 
 
 def _path_of(why: str) -> _Path:

@@ -123,6 +123,8 @@ class Pause(HostAction):
 
     for_ms: int
     """How long, in milliseconds."""
+    with_sleeve: bool = False
+    """The sleeve process is stalled as well, so probes are not answered. The kernel keeps forwarding."""
     phrases = ("an agent stands still", "agents stand still {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -130,10 +132,12 @@ class Pause(HostAction):
         if host.replica is None or self.for_ms <= 0:
             return False
         simulation.world.pause(host, min(self.for_ms, PAUSE_MAX_MS) * 1000)
+        if self.with_sleeve:
+            simulation.world.tunnels.stall(host)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"pause {self.for_ms / 1000:g} s"
+        return f"{'stall' if self.with_sleeve else 'pause'} {self.for_ms / 1000:g} s"
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,7 +257,8 @@ def pauses(context: GeneratorContext) -> Iterator[Action]:
     """Let an agent stand still: its machine is busy or frozen."""
     host = context.host()
     if host is not None:
-        yield Pause(HostIndex(host.index), context.entropy.randint(*context.entropy.choice(PAUSES_MS)))
+        for_ms = context.entropy.randint(*context.entropy.choice(PAUSES_MS))
+        yield Pause(HostIndex(host.index), for_ms, with_sleeve=for_ms % 2 == 1)
 
 
 def name_server_restarts(context: GeneratorContext) -> Iterator[Action]:

@@ -11,6 +11,8 @@ the NAT's entry alive. When the entry is lost, packets come out of another port,
 While neither gets through, the dialler asks for a stream over TCP, which gets through where connections do. It stays
 for a while after it is needed.
 
+A stalled sleeve process sends no probes and carries no frames. It reports nothing about the time of the stall.
+
 Not here: loss, which probes are made to bear, and the format of probes.
 """
 
@@ -32,6 +34,9 @@ UP_US = {FASTDP: (1_200_000, 2_200_000), SLEEVE: (500_000, 1_300_000), STREAM: (
 """A stream is asked for when the others have been silent for long enough, one after the other perhaps."""
 DOWN_US = {FASTDP: (2_200_000, 2_900_000), SLEEVE: (2_200_000, 2_900_000), STREAM: (9_000_000, 11_000_000)}
 """What TCP still repeats is not lost, so a stream's silence means less."""
+IDLE_DOWN_US = (2_500_000, 7_500_000)
+"""The same for all transports to a stalled host, which its neighbours notice at different times if they are idle."""
+STALL_POLL_US = 100_000
 LINGER_US = (29_000_000, 31_000_000)
 """How long a stream stays that nobody needs any more."""
 FIRST_US = 2_600_000
@@ -84,6 +89,9 @@ class Tunnels:
         self._tell = tell
         self._states: dict[Watch, _State] = {}
         self._moves: dict[int, int] = {}
+        self._stalls: dict[int, int] = {}
+        """By host whose sleeve process is stalled: the number of that stall."""
+        self._stall_count = 0
         self._by_address = {of(host.index): host for host in hosts for of in (address_of, nat_address_of)}
 
     # What frames ask.
@@ -105,6 +113,8 @@ class Tunnels:
         # Of an old tunnel and a new one, whichever both ends know carries frames.
         for near in self._hosts[source].kernel.tunnels():
             target, far = self._far_end(near) if near.number == number else (-1, None)
+            if source in self._stalls or target in self._stalls:
+                continue
             if far is not None and (
                 self._carries_sleeve(source, target, far) or self._carries_stream(source, target, far)
             ):
@@ -123,6 +133,11 @@ class Tunnels:
                 far = held[target].get(tunnel.session)
                 if far is not None:
                     host.kernel.answered[tunnel.session] = None
+                if host.index in self._stalls:
+                    watches = ((host.index, tunnel.session, transport) for transport in TRANSPORTS)
+                    seen.update((watch, self._states[watch]) for watch in watches if watch in self._states)
+                    continue
+                far = None if target in self._stalls else far
                 is_open = {}
                 for transport in TRANSPORTS:
                     if transport != FASTDP or tunnel.tries_fastdp:
@@ -135,12 +150,28 @@ class Tunnels:
                     if transport == STREAM and is_spared:
                         seen[watch] = self._state(watch, is_open=False, is_spared=gets_through)
                     else:
-                        seen[watch] = self._state(watch, is_open=gets_through)
+                        seen[watch] = self._state(watch, is_open=gets_through, stall=self._stalls.get(target))
         self._states = seen
 
     def recheck_after(self, delay_us: int) -> None:
         """Look again when something ends by itself."""
         self._schedule(delay_us, self.look)
+
+    def stall(self, host: Host) -> None:
+        """Stall the sleeve process of a host for as long as its agent is paused."""
+
+        def end() -> None:
+            if host.is_paused:
+                self._schedule(STALL_POLL_US, end)
+            else:
+                del self._stalls[host.index]
+                self.look()
+
+        if host.index not in self._stalls:
+            self._stall_count += 1
+            self._stalls[host.index] = self._stall_count
+            self.look()
+            end()
 
     def moved(self, host: int) -> None:
         """Let the NAT before a host send its sleeve out of other ports, which its neighbours follow."""
@@ -153,7 +184,7 @@ class Tunnels:
 
     # Helpers.
 
-    def _state(self, watch: Watch, *, is_open: bool, is_spared: bool = False) -> _State:
+    def _state(self, watch: Watch, *, is_open: bool, is_spared: bool = False, stall: int | None = None) -> _State:
         """Return what there will be to say of a transport, and see to it that it is said."""
         before = self._states.get(watch)
         if before is not None and (before.is_open, before.is_spared) == (is_open, is_spared):
@@ -167,6 +198,10 @@ class Tunnels:
             first_us = (FIRST_US, FIRST_US) if state.told is None else silent_us
             entropy = self._stream_entropy if watch[2] == STREAM else self._entropy
             delay_us = entropy.randint(*(UP_US[watch[2]] if is_open else first_us))
+            if stall is not None and state.told:
+                # All transports expire together, and the sleeve is reported first.
+                delay_us = random.Random(f"{self._seed}/stall/{stall}/{watch[0]}").randint(*IDLE_DOWN_US)
+                delay_us += watch[2] == FASTDP
             if state.told is None and is_open and watch[2] != STREAM:
                 delay_us += self._late_us(watch[1])
                 if delay_us > FIRST_US:
@@ -188,6 +223,10 @@ class Tunnels:
 
         def report() -> None:
             if self._states.get(watch) is not state:
+                return
+            if watch[0] in self._stalls:
+                # The neighbour gets the full time again once this process runs.
+                self._schedule(max(delay_us, STALL_POLL_US), report)
                 return
             state.told = state.is_open
             index, session, transport = watch

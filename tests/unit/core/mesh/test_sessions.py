@@ -9,7 +9,7 @@ from core.events import DialFailed, LinkDown, ProtocolViolated
 from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.mesh.duplicate_peers import DISPUTE_MS, RESERVED_MS
-from core.mesh.sessions import CLOSED_SHOWN_MS, HEARTBEAT, QUEUED_MAX
+from core.mesh.sessions import CLOSED_SHOWN_MS, HEARTBEAT, HEARTBEAT_MS, QUEUED_MAX
 from core.protocol.messages import Buckets, Digest, Heartbeat, Hello, NameTaken
 from core.types import LinkId, PeerName
 from tests.unit.core.playbook import HIGH, LOW, ME, Playbook, config, hello, of, sent
@@ -249,9 +249,21 @@ def test_a_silent_connection_is_closed_and_its_link_removed() -> None:
     book = Playbook()
     book.start()
     book.session(1, HIGH)
-    book.passes(30_000)
-    assert "nothing received" in of(book.fires("mesh/heartbeat"), Hangup)[0].reason
+    assert reasons_to_hang_up(book, HEARTBEAT_MS) == reasons_to_hang_up(book, HEARTBEAT_MS) == []
+    assert "nothing received" in reasons_to_hang_up(book, HEARTBEAT_MS)[0]
     assert link_fact(book, HIGH) is None
+
+
+def test_a_stall_of_this_agent_is_not_the_silence_of_a_neighbour() -> None:
+    book = Playbook()
+    book.start()
+    book.session(1, HIGH)
+    assert [bool(reasons_to_hang_up(book, ms)) for ms in (100_000, HEARTBEAT_MS, HEARTBEAT_MS)] == [False, False, True]
+
+
+def reasons_to_hang_up(book: Playbook, after_ms: int) -> list[str]:
+    book.passes(after_ms)
+    return [hangup.reason for hangup in of(book.fires(HEARTBEAT), Hangup)]
 
 
 def test_the_connection_limit_holds_in_both_directions() -> None:
