@@ -141,7 +141,9 @@ class Journal:
             self._queue.append(_Entry(persist, done, size, refusal))
             self._queue_size += size
             self._is_urgent = self._is_urgent or persist.sync
-            self._changed.notify()
+            # Otherwise the thread is already waiting for the end of the batch.
+            if persist.sync or len(self._queue) == 1:
+                self._changed.notify()
 
     @property
     def history_trouble(self) -> str:

@@ -6,7 +6,9 @@ Reading interfaces can block for seconds on a busy host, so all of it runs on wo
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 
 from adapters.agent.part import AgentPart
 from adapters.shared.options.settings import MTU_OVERHEAD
@@ -64,10 +66,20 @@ class PeriodicJob(AgentPart):
 
     async def run(self) -> None:
         """Run the job now, and then at each interval."""
-        while True:
-            previous, self._problem = self._problem, await asyncio.to_thread(self._job)
-            if self._problem != previous:
-                self._log(
-                    LogLevel.WARNING if self._problem else LogLevel.INFO, self._problem or f"resolved: {previous}"
-                )
-            await asyncio.sleep(self._pause_s)
+        thread, stop = ThreadPoolExecutor(1, "periodic"), threading.Event()
+        try:
+            while True:
+                previous = self._problem
+                self._problem = await asyncio.wrap_future(thread.submit(self._repeat_until_change, stop))
+                level = LogLevel.WARNING if self._problem else LogLevel.INFO
+                self._log(level, self._problem or f"resolved: {previous}")
+                await asyncio.sleep(self._pause_s)
+        finally:
+            stop.set()
+            thread.shutdown(wait=False)
+
+    def _repeat_until_change(self, stop: threading.Event) -> str:
+        """Repeat the job until its result changes. Waking the event loop for each run would cost more than the job."""
+        while (problem := self._job()) == self._problem and not stop.wait(self._pause_s):
+            pass
+        return problem
