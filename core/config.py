@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from core.defaults import BRIDGE, CONNECTION_LIMIT, DNS_DOMAIN, DNS_TTL_S, MTU_DEFAULT, PORT
 from core.ipam.universe import Universe
 from core.types import PeerName, Subnet
 from core.version import VERSION
@@ -51,24 +52,24 @@ class Config:
     """Its nickname."""
     version: str = VERSION
     """Software version; other hosts show it."""
-    port: int = 6783
+    port: int = PORT
     """Control port; the overlay uses the next one."""
     targets: tuple[str, ...] = ()
     """Peers to connect to, as typed."""
     discovery: bool = True
     """Connect to peers of peers, too."""
-    connection_limit: int = 200
+    connection_limit: int = CONNECTION_LIMIT
     """Connections in and out together; 0 for no limit."""
     universe: Universe | None = None
     """The address range, the same on every host; None switches allocation off."""
     default_subnet: tuple[Subnet, ...] = ()
     """The default subnets, at most one of each family. A family without one uses its part of the range."""
     seed: SeedMode = field(default_factory=lambda: SeedMode("consensus"))
-    mtu: int = 1376
+    mtu: int = MTU_DEFAULT
     """Bytes on containers' interfaces."""
     learns_mtu: bool = False
     """Nobody has set the MTU, so it follows the links between hosts."""
-    bridge: str = "weave"
+    bridge: str = BRIDGE
     resume: bool = False
     """Use the targets of the last run instead of `targets`."""
     datapath: bool = True
@@ -94,9 +95,9 @@ class Config:
     """The kernel can encrypt VXLAN by IPv6, too."""
     dns: bool = True
     """Run a DNS server."""
-    domain: str = "weave.local."
+    domain: str = DNS_DOMAIN
     """The weave domain, absolute and in lower case."""
-    dns_ttl_s: int = 1
+    dns_ttl_s: int = DNS_TTL_S
     """How long resolvers may keep an answer unless its name says otherwise."""
     no_masq_local: bool = False
     """Containers in this host's own ranges see the real address of who talks to them from outside, not the host's."""

@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
-from core.defaults import DNS_SERVER_DEVICE, DOCKER_BRIDGE
+from core.defaults import BRIDGE, DNS_SERVER_DEVICE, DOCKER_BRIDGE, VXLAN_PORT
 from core.health.drop_counters import Counters
 from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
 from core.kernel.nat_objects import BridgeAddress, NatRules, Services
@@ -111,8 +111,8 @@ class KernelDriver:
 
     def __init__(
         self,
-        bridge: str = "weave",
-        port: int = 6784,
+        bridge: str = BRIDGE,
+        port: int = VXLAN_PORT,
         *,
         host: str = "",
         docker_bridge: str = DOCKER_BRIDGE,

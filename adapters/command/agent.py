@@ -29,7 +29,9 @@ from adapters.shared.command_line import (
     tell,
     warn,
 )
+from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.launch_options import data_directory, last_settings, settings_of
+from core.defaults import DOCKER_NETWORK, PROXY_SOCKET
 
 PROXY_IN_USE = """\
 WARNING: It appears that your environment is configured to use the Weave Docker API proxy.
@@ -112,7 +114,7 @@ def reset(args: list[str]) -> int:
     if pid is None and running.is_weave_net_running(settings.config.port):
         text = "Weave Net is running on this host, and a reset would disconnect its containers"
         raise Failure(f"{text}; migrate it with 'weave import'")
-    has_journal = any(settings.data.glob("journal.db"))
+    has_journal = (settings.data / JOURNAL_FILE).exists()
     if pid is None and has_journal and not args:
         text = "ERROR: weave is not running; unable to remove from cluster.\n"
         raise Failure(text + "Re-launch weave before reset or use --force to override.")
@@ -191,7 +193,7 @@ def _save_configuration(runtime: Path) -> bool:
 
 def _remind_of_shells() -> None:
     """Warn at a terminal that the proxy stops. Under sudo, there is no way to know whether this shell uses it."""
-    if is_terminal() and ((runtime_directory() / "weave.sock").exists() or "ORIG_DOCKER_HOST" in os.environ):
+    if is_terminal() and ((runtime_directory() / PROXY_SOCKET).exists() or "ORIG_DOCKER_HOST" in os.environ):
         tell(PROXY_ENDS)
 
 
@@ -205,7 +207,7 @@ def _warn_of_attached(options: list[str]) -> None:
         plugin = settings_of(options).of(PluginOptions)
     except Failure:
         return
-    attached = containers_on(plugin.docker, "weave") if plugin is not None and plugin.network and plugin.docker else ()
+    attached = containers_on(plugin.docker, DOCKER_NETWORK) if plugin and plugin.network and plugin.docker else ()
     if attached:
         print(
             STILL_ATTACHED.format(" ".join(container_id[:SHORT_ID_SIZE] for container_id in attached)), file=sys.stderr

@@ -21,8 +21,8 @@ from adapters.command.common import (
 from adapters.command.progress import WaitReporter
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
+from core.defaults import IFNAME
 
-DEVICE = "ethwe"
 ADDRESS_LIKE = r"(?i)(ip:|net:)?(\d+(\.\d+){1,}|[0-9a-f]*:[0-9a-f:.]*)(/\w*)?|(ip:|net:).*"
 """Matches arguments that the user probably intended as an address."""
 
@@ -61,7 +61,7 @@ def attach(args: list[str]) -> str:
     if parsed.rewrite:
         _rewrite_hosts(container, addresses, parsed.hosts)
     multicast = str(parsed.multicast).lower()
-    form = [("container", container.name), ("ifname", DEVICE), ("netns", container.netns), ("multicast", multicast)]
+    form = [("container", container.name), ("ifname", IFNAME), ("netns", container.netns), ("multicast", multicast)]
     form += [("hand", "true"), *container.workload]
     if container.fqdn and parsed.names:
         form.append(("name", container.fqdn))
@@ -83,7 +83,7 @@ def detach(args: list[str]) -> str:
     if len(rest) != 1 or rest[0].startswith("-"):
         raise usage_error("detach", rest)
     container = container_of(rest[0], must_exist=False)
-    form = [("container", container.name), ("ifname", DEVICE), *(("address", address) for address in addresses)]
+    form = [("container", container.name), ("ifname", IFNAME), *(("address", address) for address in addresses)]
     return f"{bare(request_or_fail('POST', '/detach', form))}\n"
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from adapters.shared.agent_client import AgentError, ask
 from adapters.shared.command_line import Failure
+from core.defaults import CONTROL_SOCKET, RUNTIME_DIRECTORY
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -80,14 +81,12 @@ def control_socket() -> Path:
 
 
 def _runtime_directory() -> str:
-    from core.defaults import RUNTIME_DIRECTORY
-
     return os.environ.get("WEAVE_RUNTIME_DIR") or RUNTIME_DIRECTORY
 
 
 def _control_socket() -> str:
     http_address = os.environ.get("WEAVE_HTTP_ADDR", "")
-    return http_address if http_address.startswith("/") else os.path.join(_runtime_directory(), "control.sock")
+    return http_address if http_address.startswith("/") else os.path.join(_runtime_directory(), CONTROL_SOCKET)
 
 
 def is_address(arg: str) -> bool:

@@ -15,11 +15,8 @@ from adapters.command.common import Container, UsageError, ask_raw, container_of
 from adapters.shared.agent_client import AgentError, RouteNotFound
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
+from core.defaults import DNS_DOMAIN, EXTERN
 
-EXTERN = "weave:extern"
-"""Holder of names that belong to no container."""
-DOMAIN = "weave.local."
-"""The domain that is printed if the agent cannot be queried."""
 OPTIONS = {"-h": "names", "--ttl": "ttls", "--port": "ports", "--txt": "texts"}
 
 
@@ -101,7 +98,7 @@ def args(_args: list[str]) -> str:
     except AgentError as error:
         if isinstance(error, RouteNotFound) and not domain:
             return ""
-        print(f"--dns= --dns-search={domain or DOMAIN}", end="", flush=True)
+        print(f"--dns= --dns-search={domain or DNS_DOMAIN}", end="", flush=True)
         raise Failure(str(error)) from error
 
 

@@ -11,9 +11,8 @@ from pathlib import Path
 
 from adapters.command.common import UsageError, expect_no_args, request_or_fail
 from adapters.shared.command_line import Failure
-from core.defaults import DOCKER_BRIDGE
+from core.defaults import BRIDGE, DOCKER_BRIDGE
 
-BRIDGE = "weave"
 DEVICES = Path("/proc/net/dev")
 """Lists the devices of this process's network namespace, whereas /sys shows those of the namespace that mounted it."""
 NO_BRIDGE = "Weave bridge not found. Please run 'weave launch' and try again"

@@ -19,14 +19,13 @@ from pathlib import Path
 from adapters.command.common import UsageError, docker_state, request_or_fail
 from adapters.command.container_names import with_names
 from adapters.shared.command_line import Failure
+from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.sandbox import control_groups
 from adapters.shared.http_message import quoted
+from core.defaults import DOCKER_IDENT_PREFIX
 
 YOUNG_S = 60
 """Younger leases are kept, because Docker may still be pulling the image or starting the container."""
-DOCKER_ID = re.compile(r"[0-9a-f]{64}")
-PLUGIN = "docker-"
-"""Prefix of the holders of addresses on Docker's networks."""
 OVER = ("exited", "dead")
 """Docker container states without a network namespace. `created` is excluded, because it may start at any moment."""
 
@@ -92,7 +91,7 @@ def find_holder(ident: str) -> Verdict:
         if Path(f"/proc/{number}").exists():
             return Verdict(False, f"process {number} exists")
         return Verdict(True, f"process {number} no longer exists")
-    if ident.startswith(PLUGIN):
+    if ident.startswith(DOCKER_IDENT_PREFIX):
         return Verdict(False, "Docker's network plugin allocated it, and releases it when it is unused")
     if DOCKER_ID.fullmatch(ident):
         return _find_in_docker(ident)

@@ -17,13 +17,13 @@ from adapters.shared.agent_client import AgentError, ask
 from adapters.shared.agent_queries import Router, fetch_peers
 from adapters.shared.command_line import is_terminal
 from adapters.shared.container_ids import SHORT_ID_SIZE
+from core.defaults import EXPOSED_HOLDER
 
 Remark = Callable[[str], str]
 """Takes the output of the command and returns the remark; empty for none."""
 TIMEOUT_S = 2.0
 """For requests that only the remark needs."""
 PROBLEMS_MAX = 5
-EXPOSED = "weave:expose"
 
 
 def remark_on(verb: str, args: list[str]) -> Remark:
@@ -96,7 +96,9 @@ def _on_hide(args: list[str]) -> Remark:
     attached, listed = _fetch("/ps"), _fetch("/services?format=json")
     if attached is None:
         return lambda _printed: ""
-    exposed = [cidr for line in attached.splitlines() if line.startswith(f"{EXPOSED} ") for cidr in line.split()[2:]]
+    exposed = [
+        cidr for line in attached.splitlines() if line.startswith(f"{EXPOSED_HOLDER} ") for cidr in line.split()[2:]
+    ]
     requested = [arg.removeprefix("ip:") for arg in args if not arg.startswith("net:")]
     missing = [cidr for cidr in requested if cidr not in exposed]
     services = _served_here(json.loads(listed or "[]"))

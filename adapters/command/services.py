@@ -13,9 +13,8 @@ from adapters.command.common import UsageError, ask_raw, container_of, request_o
 from adapters.shared.agent_client import AgentError, RouteNotFound
 from adapters.shared.command_line import Failure
 from adapters.shared.http_message import quoted
+from core.defaults import EXPORT_HOLDER
 
-SERVICES = "weave:export"
-"""The owner of the DNS records that exports create."""
 OPTIONS = {"--on": "hosts", "--to": "targets", "--check": "checks", "--port": "ports"}
 
 
@@ -184,7 +183,7 @@ def _is_name(host: str) -> bool:
     except AgentError as error:
         raise Failure(str(error)) from error
     candidates = (f"{host}.".lower(), f"{host}.{domain}".lower())
-    return any(entry["Hostname"].lower() in candidates and entry["ContainerID"] != SERVICES for entry in entries)
+    return any(entry["Hostname"].lower() in candidates and entry["ContainerID"] != EXPORT_HOLDER for entry in entries)
 
 
 def _is_address(text: str) -> bool:

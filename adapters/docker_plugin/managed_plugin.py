@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 
 from adapters.shared.docker.plugin_listener import ListenError, open_listener
 from adapters.shared.password import FD_OPTION, VARIABLE, PasswordError, split, to_pipe, without_passwords
+from core.defaults import CONTROL_SOCKET, METRICS_ADDRESS
 
 if TYPE_CHECKING:
     from adapters.shared.options.docker_plugin import PluginOptions
@@ -45,7 +46,7 @@ def agent_args(env: Mapping[str, str]) -> list[str]:
     # The driver watches Docker itself, so the agent runs neither the proxy nor the plugin. Metrics are served on all
     # addresses, on the port that the status API uses on loopback by default.
     args = ["--proxy=false", "--docker-api=", "--plugin=false", "--no-dns"]
-    args += ["--status-addr=", "--metrics-addr", "0.0.0.0:6782"]
+    args += ["--status-addr=", "--metrics-addr", METRICS_ADDRESS]
     args += ["--log-level", env.get("LOG_LEVEL") or "info"]
     args += ["--name", derived_peer_name(DATA, HOST), "--nickname", nickname()]
     if env.get("IPALLOC_RANGE"):
@@ -62,7 +63,7 @@ def driver_options(env: Mapping[str, str], listener: int) -> PluginOptions:
     return PluginOptions(
         drivers=(DriverSocket(DRIVER, GLOBAL, SOCKET, listener),),
         docker=f"unix://{HOST}/run/docker.sock",
-        agent=str(RUNTIME / "control.sock"),
+        agent=str(RUNTIME / CONTROL_SOCKET),
         state=str(DATA / STATE),
         multicast=bool(env.get("WEAVE_MULTICAST")),
         find_peers=True,

@@ -13,11 +13,11 @@ from collections.abc import Awaitable, Callable
 
 from adapters.docker_plugin.networks import GENERIC, Networks, wants_multicast
 from adapters.docker_plugin.request_fields import Body, PluginError, identity, mapping, text
-from adapters.shared.agent_client import IFNAME, Agent, AgentError
+from adapters.shared.agent_client import Agent, AgentError
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_plugin import LOCAL
-from core.defaults import DNS_SERVER_SUBNET
+from core.defaults import DNS_SERVER_SUBNET, IFNAME
 from core.kernel.desired import inner_ifname
 from core.log_level import LogLevel, WriteLog
 

@@ -18,6 +18,7 @@ from typing import Any
 
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.shared.docker.client import Docker, DockerError
+from core.defaults import DOCKER_NETWORK
 from core.log_level import LogLevel, WriteLog
 
 MULTICAST = "works.weave.multicast"
@@ -32,7 +33,7 @@ ROUTED_MAX = 1_024
 TRUE = ("", "1", "t", "T", "true", "TRUE", "True")
 FALSE = ("0", "f", "F", "false", "FALSE", "False")
 """The values that Go's ParseBool accepts. An option without a value counts as true."""
-NAME = "weave"
+NAME = DOCKER_NETWORK
 KEPT = ("IPAMConfig", "Links", "Aliases", "DriverOpts")
 """The user-defined endpoint settings."""
 

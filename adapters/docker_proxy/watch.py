@@ -6,19 +6,17 @@ Each event causes a few requests about its own container only, regardless of the
 from __future__ import annotations
 
 import asyncio
-import re
 
 from adapters.docker_proxy.attacher import Attacher, AttachError
 from adapters.docker_proxy.create import has_shim
 from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS
 from adapters.docker_proxy.named_addresses import StaticAddresses
 from adapters.shared.agent_client import Agent
+from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker, DockerEvent
 from adapters.shared.docker.events import RETRY_FACTOR, RETRY_FIRST_S, RETRY_MAX_S, EventWatcher, Work
 from adapters.shared.docker.sandbox import control_groups
 from core.log_level import LogLevel, WriteLog
-
-DOCKER_ID = re.compile("[0-9a-f]{64}")
 
 
 class Watch(EventWatcher):

@@ -12,14 +12,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from adapters.shared.http_client import connected, exchange, exchange_async
 from adapters.shared.http_message import BAD, NOT_FOUND, Answer, RequestError, quoted
+from core.defaults import IFNAME
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from core.ipam.obstacles import Obstacle
 
-IFNAME = "ethwe"
-"""Name of the interface in a container. Docker appends a number to it on its own networks."""
 VERSION, VERSION_IN_REPORT = "/version", "/report?format=%7B%7B.Version%7D%7D"
 WITH_FALLBACK = (VERSION, VERSION_IN_REPORT, "/peers", "/waiting")
 """Routes for which a 404 needs no version hint, because the caller falls back to the report."""

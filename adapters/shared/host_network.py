@@ -15,12 +15,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from core.defaults import BRIDGE
+
 SIOCGIFADDR = 0x8915
 NAME_SIZE_MAX = 15
 """Bytes of an interface name: IFNAMSIZ without the terminating zero."""
 ROUTES = Path("/proc/net/route")
 SOCKETS = Path("/proc/self/net")
-BRIDGE = "weave"
 UP = 1
 """RTF_UP: the route is usable. Source: linux/route.h."""
 CATCH_ALL_BITS = 8

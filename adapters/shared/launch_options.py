@@ -12,9 +12,10 @@ from adapters.shared import saved_config
 from adapters.shared.agent_process import MARKER_VARIABLE, last_options
 from adapters.shared.command_line import Failure
 from adapters.shared.defaults_file import ARGUMENTS, SECRETS
-from adapters.shared.options.settings import DATA_DIRECTORY, Settings, parse, runtime_directory
+from adapters.shared.options.settings import Settings, parse, runtime_directory
 from adapters.shared.options.values import SettingsError
 from adapters.shared.saved_config import Launch
+from core.defaults import DATA_DIRECTORY
 
 SAVED_VARIABLES = (
     *("DOCKER_HOST", "ORIG_DOCKER_HOST", "DOCKER_BRIDGE", "DOCKER_TLS", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"),

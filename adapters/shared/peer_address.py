@@ -7,10 +7,9 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 
+from core.defaults import PORT
 from core.types import host_port_of
 
-PORT = 6783
-"""Weave Net uses the same port."""
 PATIENCE_S = 2.0
 """The total timeout for all lookups. An unresponsive resolver would take much longer to fail."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from core.defaults import EXPORT_HOLDER
 from core.dns.fqdn import key_of
 from core.facts.index import FactIndex
 from core.facts.types import NameRecord, PortRecord, TextRecord
@@ -11,7 +12,7 @@ from core.types import Address, PeerName
 
 Record = NameRecord | PortRecord | TextRecord
 KINDS: tuple[type[Record], ...] = (NameRecord, PortRecord, TextRecord)
-EXPORTED, IMPORTED = "weave:export", "weave:import"
+EXPORTED, IMPORTED = EXPORT_HOLDER, "weave:import"
 """The `container` in facts about names of services: exports lead to containers, imports to hosts."""
 TEXT_SIZE_MAX = 255
 """Bytes of one text (RFC 1035 §3.3.14)."""

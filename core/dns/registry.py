@@ -15,6 +15,7 @@ from typing import Protocol
 
 from core.component import Component
 from core.context import Context
+from core.defaults import EXTERN
 from core.dns.fqdn import TTL_MAX_S, InvalidDnsName, absolute, key_of
 from core.dns.local_names import LocalNames
 from core.dns.records import NUMBER_MAX, TEXT_SIZE_MAX, Record, Selection
@@ -35,8 +36,6 @@ from crdt.fact import FACT_BODY_SIZE_MAX
 ATTACH, EXPOSE, DNS_ADD = Reason(Cause.ATTACH), Reason(Cause.EXPOSE), Reason(Cause.DNS_ADD)
 ALIAS = ATTACH.marked(Mark.ALIAS)
 """For all names of a container but the first, which is the one that reverse lookups return."""
-EXTERN = "weave:extern"
-"""The `container` of records that were registered without one."""
 NAMES_MAX = 4096
 """The limit of DNS facts per host. A tenth of it would already be a lot for one machine."""
 REMOVALS_MAX = 256

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from core.defaults import EXPOSED_HOLDER
 from core.kernel.anti_spoofing import AgentPortFirewall, ReservedMacs
 from core.kernel.nat_objects import BridgeAddress, NatRules, Services
 from core.kernel.objects import (
@@ -45,7 +46,7 @@ Objects = dict[Key, KernelObject]
 HELD_BACK_MS = 100
 AttachmentId = tuple[str, str]
 """The container ID and the interface name inside the container."""
-EXPOSED: AttachmentId = ("weave:expose", "weave")
+EXPOSED: AttachmentId = (EXPOSED_HOLDER, "weave")
 """The attachment of the host itself (`weave expose`). Its interface is the bridge, whatever the bridge's name."""
 
 

@@ -36,7 +36,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from core.defaults import DOCKER_BRIDGE
+from core.defaults import BRIDGE, DEFAULT_RANGE, DOCKER_BRIDGE
 from core.kernel.nat_objects import NatRules
 from datapath.firewall import iptables_accept, nftables
 from datapath.firewall.nftables import Command, match
@@ -109,7 +109,7 @@ def ensure(desired: NatRules, docker_bridge: str = DOCKER_BRIDGE) -> None:
         TCP_BE_LIBERAL.write_text("1", encoding="ascii")
 
 
-def remove(bridge: str = "weave") -> bool:
+def remove(bridge: str = BRIDGE) -> bool:
     """Remove the table; return whether it existed. IP forwarding stays enabled, because other software may rely on it.
 
     Raises: OSError.
@@ -120,7 +120,7 @@ def remove(bridge: str = "weave") -> bool:
 
 def trial_script() -> list[Command]:
     """Return a script for `nft --check` that uses every kernel feature that these rules need. It is never applied."""
-    return _script(NatRules("weave", ("10.32.0.0/12",), ("10.32.0.0/12",)), DOCKER_BRIDGE, with_marks=True)
+    return _script(NatRules(BRIDGE, (DEFAULT_RANGE,), (DEFAULT_RANGE,)), DOCKER_BRIDGE, with_marks=True)
 
 
 def is_forwarding(version: int) -> bool:

@@ -42,6 +42,7 @@ ASKS_AGENT = (
     "adapters/shared/agent_client.py",
     "adapters/shared/command_line.py",
     "adapters/shared/http_message.py",
+    "core/defaults.py",
 )
 
 # fmt: off

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from adapters.command.launch.container import image
-from adapters.shared.options.settings import DEFAULT_RANGE
+from core.defaults import DEFAULT_RANGE
 
 MANIFEST = (Path(__file__).parents[2] / "packaging" / "kubernetes" / "weavenet.yaml").read_text()
 

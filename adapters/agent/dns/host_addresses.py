@@ -8,7 +8,8 @@ from collections.abc import Collection
 from typing import Protocol
 
 from adapters.shared.host_network import listening_sockets
-from adapters.shared.options.dns import DNS_PORT, ServerOptions
+from adapters.shared.options.dns import ServerOptions
+from core.defaults import DNS_PORT
 
 ADDRESSES_MAX = 64
 """The maximum number of host addresses on which the DNS server listens. A bridge has one or two."""

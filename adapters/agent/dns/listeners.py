@@ -25,8 +25,8 @@ from adapters.shared.dns.sockets import (
     socket_address,
     socket_names,
 )
-from adapters.shared.options.dns import DNS_PORT, ServerOptions
-from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_HOST_PORT
+from adapters.shared.options.dns import ServerOptions
+from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_PORT, DNS_SERVER_HOST_PORT
 
 T = TypeVar("T")
 Pair = tuple[socket.socket, socket.socket]

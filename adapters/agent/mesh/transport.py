@@ -31,7 +31,8 @@ from adapters.agent.mesh.framing import Channel, FrameReader, PlaintextChannel, 
 from adapters.agent.mesh.handshake import HandshakeSucceeded, Refused, StreamRequested
 from adapters.agent.mesh.keyring import GRACE_S, Keyring
 from adapters.agent.part import AgentPart, StartError
-from adapters.shared.peer_address import PORT, parse_target
+from adapters.shared.peer_address import parse_target
+from core.defaults import PORT
 from core.effects import Dial, Effect, Hangup, Send
 from core.errors import PeerFault
 from core.events import DialFailed, Event, LinkDown, LinkUp, ProtocolViolated, Received

@@ -23,7 +23,7 @@ from types import TracebackType
 from adapters.command.lab import kernel
 from adapters.command.lab.file import Container, Host, LabError, LabFile, Link
 from adapters.command.lab.kernel import Namespace
-from core.defaults import NAME_SERVER
+from core.defaults import DNS_DOMAIN, NAME_SERVER
 
 UNDERLAY = ipaddress.IPv4Network("198.18.0.0/15")
 LINK_PREFIX = 30
@@ -33,7 +33,7 @@ ATTACH_TIMEOUT_S = 60.0
 SETUP_TIMEOUT_S = 60.0
 COPY_NAME = "lab.toml"
 RESOLVER_NAME = "resolv.conf"
-DOMAIN = "weave.local"
+DOMAIN = DNS_DOMAIN.removesuffix(".")
 # The bind mount is private to the command, so the machine's own file is unchanged.
 WITH_RESOLVER = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
 

@@ -32,7 +32,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import KEY_FILE_OPTION, VARIABLE
-from core.defaults import DOCKER_ADDRESS
+from core.defaults import DOCKER_ADDRESS, PROXY_SOCKET
 from core.version import VERSION
 
 OPTION = "--container"
@@ -233,7 +233,7 @@ def limits(release: str) -> list[dict[str, object]]:
 def _docker(settings: Settings, env: Mapping[str, str]) -> str:
     """Return the path of Docker's socket. Raises: LaunchError."""
     address = settings.proxy.docker if settings.proxy is not None else env.get("DOCKER_HOST") or ""
-    if not address or address == f"unix://{settings.runtime}/weave.sock":
+    if not address or address == f"unix://{settings.runtime}/{PROXY_SOCKET}":
         address = DOCKER_ADDRESS
     if not address.startswith("unix://"):
         raise LaunchError(f"--container works only with Docker on this host, on a Unix socket, not {address}")

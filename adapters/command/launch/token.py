@@ -19,7 +19,8 @@ from adapters.shared.host_network import ipv4_of
 from adapters.shared.join_token import DAMAGED, FORM, decode, encode, resembles_token
 from adapters.shared.password import OLD_OPTION, OLD_VARIABLE
 from adapters.shared.password import OPTION as PASSWORD
-from adapters.shared.peer_address import PORT, parse_target
+from adapters.shared.peer_address import parse_target
+from core.defaults import PORT
 
 if TYPE_CHECKING:
     from adapters.shared.options.settings import Settings

@@ -15,7 +15,7 @@ import stat
 from collections.abc import Collection
 from pathlib import Path
 
-from adapters.shared.options.dns import DNS_PORT
+from core.defaults import DNS_PORT
 from core.formats.text_encoding import text_of
 
 CHECK_MS = 1_000

@@ -5,9 +5,8 @@ from __future__ import annotations
 import json
 from dataclasses import asdict, dataclass
 
-from core.defaults import DOCKER_BRIDGE
+from core.defaults import BRIDGE, DNS_DOMAIN, DNS_PORT, DNS_TTL_S, DOCKER_BRIDGE
 
-DNS_PORT = 53
 FALLBACK_TIMEOUT_MS = 5_000
 """As in Weave Net. Resolvers wait as long."""
 RESOLV_CONF = "/etc/resolv.conf"
@@ -17,9 +16,9 @@ RESOLV_CONF = "/etc/resolv.conf"
 class ServerOptions:
     """All options of the DNS server, with their defaults."""
 
-    domain: str = "weave.local."
+    domain: str = DNS_DOMAIN
     """The weave domain, absolute and in lower case."""
-    ttl_s: int = 1
+    ttl_s: int = DNS_TTL_S
     """The negative caching TTL."""
     host: str = ""
     """The IP address to listen on; 0.0.0.0 or :: for all.
@@ -28,7 +27,7 @@ class ServerOptions:
     """
     port: int = DNS_PORT
     """For UDP and TCP."""
-    bridge: str = "weave"
+    bridge: str = BRIDGE
     """Name of weavenet's bridge."""
     timeout_ms: int = FALLBACK_TIMEOUT_MS
     """The timeout for each upstream server."""

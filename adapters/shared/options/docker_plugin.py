@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass
 
 from adapters.shared.options import docker_proxy as docker_options
 from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
-from core.defaults import DOCKER_ADDRESS
+from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS
 from core.types import IPV4
 
 SOCKETS = "/run/docker/plugins"
@@ -116,7 +116,7 @@ class DockerPlugin(Feature):
                 DriverSocket(MESH_DRIVER, LOCAL, parsed.plugin_mesh_socket),
             ),
             docker=docker if is_local else "",
-            agent=str(runtime / "control.sock"),
+            agent=str(runtime / CONTROL_SOCKET),
             state=str(context.data / STATE),
             subnet=subnet,
             network=bool(subnet),

@@ -14,10 +14,10 @@ from pathlib import Path
 from adapters.shared import saved_config
 from adapters.shared.docker.tls import Tls, of_client, running_daemon
 from adapters.shared.options.values import docker_bridge
-from core.defaults import DOCKER_ADDRESS
+from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS, DOCKER_BRIDGE, PROXY_PORT, PROXY_SOCKET
 
-SOCKET = "weave.sock"
-TCP_DEFAULT = "tcp://127.0.0.1:12375"
+SOCKET = PROXY_SOCKET
+TCP_DEFAULT = f"tcp://127.0.0.1:{PROXY_PORT}"
 """Where the proxy listens if the daemon is on TCP."""
 TLS_FILES = ("tlscacert", "tlscert", "tlskey")
 
@@ -97,14 +97,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         dest="proxy_listen",
         action="append",
         metavar="ADDRESS",
-        help="address that the proxy listens on (weave.sock; 127.0.0.1:12375 if the daemon is on TCP)",
+        help=f"address that the proxy listens on ({PROXY_SOCKET}; 127.0.0.1:{PROXY_PORT} if the daemon is on TCP)",
     )
     add(
         "--docker-api",
         metavar="ADDRESS",
         help=f"address of the Docker daemon, empty for none ({DOCKER_ADDRESS}, or DOCKER_HOST)",
     )
-    add("--docker-bridge", metavar="NAME", help="Docker's default bridge (docker0, or DOCKER_BRIDGE)")
+    add("--docker-bridge", metavar="NAME", help=f"Docker's default bridge ({DOCKER_BRIDGE}, or DOCKER_BRIDGE)")
     add("--no-multicast-route", action="store_true", help="do not add a multicast route to containers")
     add("--no-rewrite-hosts", action="store_true", help="do not change /etc/hosts of containers")
     add("--no-default-ipalloc", action="store_true", help="attach only containers that set WEAVE_CIDR")
@@ -135,7 +135,7 @@ def read_options(
     parsed: argparse.Namespace, env: Mapping[str, str], *, runtime: Path, data: Path, domain: str
 ) -> ProxyOptions | None:
     """Return the proxy's options; None if Docker is not used. Raises: OptionsError."""
-    socket = f"unix://{runtime / SOCKET}"
+    socket = f"unix://{runtime / PROXY_SOCKET}"
     docker = daemon(parsed, env, runtime)
     if not docker and parsed.all_containers:
         raise OptionsError("--all-containers requires Docker: remove --docker-api=")
@@ -173,7 +173,7 @@ def read_options(
     return ProxyOptions(
         docker=docker,
         listen=listen,
-        control=str(runtime / "control.sock"),
+        control=str(runtime / CONTROL_SOCKET),
         shim=str(data / "shim"),
         bridge=docker_bridge(parsed, env),
         dns_domain="" if parsed.no_dns else domain,
@@ -199,7 +199,7 @@ def daemon(parsed: argparse.Namespace, env: Mapping[str, str], runtime: Path) ->
     if parsed.docker_api is not None:
         return str(parsed.docker_api)
     # After `eval $(weave env)`, DOCKER_HOST points at the proxy itself.
-    own = (f"unix://{runtime / SOCKET}", TCP_DEFAULT)
+    own = (f"unix://{runtime / PROXY_SOCKET}", TCP_DEFAULT)
     client = env.get("DOCKER_HOST", "")
     client = env.get("ORIG_DOCKER_HOST", "") if client in own else client
     return DOCKER_ADDRESS if client in ("", *own) else client

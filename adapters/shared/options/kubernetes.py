@@ -16,6 +16,7 @@ from dataclasses import dataclass, replace
 from adapters.shared.options.feature import Feature, FeatureContext, FeatureOptions
 from adapters.shared.options.values import nickname
 from core.config import Config
+from core.defaults import METRICS_ADDRESS
 
 FLAG, NODE = "--kubernetes", "--node"
 VALUES = {
@@ -25,7 +26,6 @@ VALUES = {
     "WEAVE_EXPOSE_IP": "--expose",
 }
 """Variables that map to options with a value."""
-METRICS_ADDRESS = "0.0.0.0:6782"
 CLUSTER_FILE = "kubernetes-cluster"
 """The file in the data directory that records which cluster the journal belongs to."""
 

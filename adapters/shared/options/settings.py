@@ -46,10 +46,22 @@ from adapters.shared.options.values import (
     trusted_subnets,
 )
 from adapters.shared.password import OLD_OPTION, OLD_VARIABLE, OPTION, VARIABLE
-from adapters.shared.peer_address import PORT
 from core.config import EPHEMERAL_MS, WEAVE_NET, Config
+from core.defaults import (
+    BRIDGE,
+    CONNECTION_LIMIT,
+    CONTROL_SOCKET,
+    DATA_DIRECTORY,
+    DEFAULT_RANGE,
+    DNS_DOMAIN,
+    DNS_TTL_S,
+    HTTP_ADDRESS,
+    MTU_DEFAULT,
+    PORT,
+    RUNTIME_DIRECTORY,
+    STATUS_ADDRESS,
+)
 from core.defaults import MTU_OVERHEAD as MTU_OVERHEAD
-from core.defaults import RUNTIME_DIRECTORY
 from core.dns.fqdn import TTL_MAX_S
 from core.ipam.universe import Universe
 from core.types import Subnet
@@ -58,16 +70,9 @@ FEATURES: tuple[Feature, ...] = (Recording(), DockerPlugin(), Kubernetes())
 """The optional features of the agent."""
 Kind = TypeVar("Kind", bound=FeatureOptions)
 
-DEFAULT_RANGE = "10.32.0.0/12"
-HTTP_ADDRESS = "127.0.0.1:6784"
-STATUS_ADDRESS = "127.0.0.1:6782"
-DATA_DIRECTORY = "/var/lib/weave"
-SOCKET = "control.sock"
-MTU_DEFAULT = 1500 - MTU_OVERHEAD
 MIB = 1024 * 1024
 HISTORY_MIB, HISTORY_MIB_MAX = 64, 4096
 """By default enough for some 200,000 changes; at most a week is kept. `weave at` reads a sixteenth of the file."""
-DNS_DOMAIN = "weave.local."
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,7 +118,7 @@ class Settings:
     @property
     def socket(self) -> Path:
         """The path of the control socket."""
-        return self.runtime / SOCKET
+        return self.runtime / CONTROL_SOCKET
 
 
 class _Parser(argparse.ArgumentParser):
@@ -222,13 +227,13 @@ def _parser(verb: str = "launch") -> _Parser:
     add = parser.add_argument
     add("--name", metavar="MAC", help="unique peer name of this host (derived from the machine ID)")
     add("--nickname", metavar="NAME", help="display name of this host (its host name)")
-    add("--port", metavar="PORT", help="TCP and UDP port for peers; VXLAN uses the next port (6783)")
+    add("--port", metavar="PORT", help=f"TCP and UDP port for peers; VXLAN uses the next port ({PORT})")
     add("--host", metavar="IP", default="", help="address to listen on for peers (all)")
     about = "keep the saved peers and key; without other options, also restore the options of the last launch"
     add("--resume", action="store_true", help=about)
     add("--no-discovery", action="store_true", help="connect only to the listed peers; do not discover others")
-    about = "maximum number of connections, at most 256; 0 means 256 (200)"
-    add("--conn-limit", metavar="N", default=200, help=about)
+    about = f"maximum number of connections, at most 256; 0 means 256 ({CONNECTION_LIMIT})"
+    add("--conn-limit", metavar="N", default=CONNECTION_LIMIT, help=about)
     about = f"address range for containers, the same on all hosts: IPv4, IPv6 or both ({DEFAULT_RANGE})"
     add("--ipalloc-range", "--iprange", metavar="CIDR[,CIDR]", help=about)
     about = "subnet for containers that do not request one (the whole range)"
@@ -253,7 +258,7 @@ def _parser(verb: str = "launch") -> _Parser:
     add("--no-fastdp", action="store_true", help="forward packets in userspace (sleeve), not in the kernel")
     about = "preserve the source address of external traffic to containers on an exposed host"
     add("--no-masq-local", action="store_true", help=about)
-    add("--weave-bridge", metavar="NAME", default="weave", help="name of the bridge (weave)")
+    add("--weave-bridge", metavar="NAME", default=BRIDGE, help=f"name of the bridge ({BRIDGE})")
     about = (
         "address of the web UI and the read-only API, empty to disable; "
         f"a path creates a second control socket ({HTTP_ADDRESS})"
@@ -273,7 +278,7 @@ def _parser(verb: str = "launch") -> _Parser:
     add("--no-dns", action="store_true", help="disable the DNS server")
     about = f"DNS domain of containers, the same on all hosts ({DNS_DOMAIN})"
     add("--dns-domain", metavar="NAME", default=DNS_DOMAIN, help=about)
-    add("--dns-ttl", metavar="SECONDS", default=1, help="TTL of DNS records (1)")
+    add("--dns-ttl", metavar="SECONDS", default=DNS_TTL_S, help=f"TTL of DNS records ({DNS_TTL_S})")
     about = "additional address of the DNS server (Docker's bridge, or else weave's; port 53)"
     add("--dns-listen-address", metavar="IP[:PORT]", default="", help=about)
     about = "timeout for upstream DNS servers (5s)"

@@ -10,16 +10,16 @@ import ipaddress
 import re
 from collections.abc import Mapping, Sequence
 
-from adapters.shared.options.dns import DNS_PORT
 from adapters.shared.peer_address import parse_target
 from core.config import TARGETS_MAX, WEAVE_NET, SeedMode
-from core.defaults import DOCKER_BRIDGE, MTU_MIN_IPV6
+from core.defaults import DNS_PORT, DOCKER_BRIDGE, MTU_MIN_IPV6
+from core.defaults import MTU_MIN as MTU_MIN
 from core.dns.fqdn import problem_of
 from core.ipam.universe import Universe, subnets_of
 from core.types import IPV4, IPV6, PORT_MAX, PeerName, Subnet, address_of
 
-MTU_MIN, MTU_MAX = 576, 65_485
-"""Every IPv4 host accepts 576 bytes. Above the maximum, packet and outer headers exceed 65,535 bytes."""
+MTU_MAX = 65_485
+"""Above this, the packet and its outer headers exceed 65,535 bytes."""
 RANGE_PREFIX_MAX = {IPV4: 30, IPV6: 126}
 """At least four addresses, because the first and the last are never assigned."""
 NAME_SIZE = 6

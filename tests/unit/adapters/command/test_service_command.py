@@ -13,6 +13,7 @@ from adapters.command import services
 from adapters.command.common import Container, UsageError
 from adapters.command.services import service
 from adapters.shared.command_line import Failure
+from core.defaults import EXPORT_HOLDER
 from core.dns.records import EXPORTED
 from core.events import Command, CommandReceived, EndpointsChecked, NameAdd, ServiceBind, ServiceSet
 from core.types import RequestId
@@ -144,7 +145,7 @@ def test_words_that_make_no_sense_show_how_it_is_called(words: str) -> None:
 
 
 def test_names_that_services_give_containers_are_not_taken_for_their_own() -> None:
-    assert services.SERVICES == EXPORTED
+    assert EXPORT_HOLDER == EXPORTED == "weave:export"
 
 
 def test_an_empty_word_is_no_service() -> None:
