@@ -31,6 +31,7 @@ class Surroundings:
 
     history_trouble = ""
     name_server_namespace = None
+    program_fds = None
 
     def __init__(self) -> None:
         self.asked = list[Event]()
