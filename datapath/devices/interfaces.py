@@ -33,6 +33,7 @@ WITHOUT_STATISTICS = attribute(IFLA_EXT_MASK, struct.pack("=I", RTEXT_FILTER_SKI
 TABLE_MAIN, TABLE_LOCAL = 254, 255
 SCOPE_UNIVERSE: int = rt_scope["universe"]
 """The scope of addresses that other hosts can reach, which excludes IPv6 link-local addresses."""
+IP_FAMILIES = (socket.AF_INET, socket.AF_INET6)
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
@@ -167,8 +168,16 @@ def interfaces(*, master: int = 0, kind: str = "") -> tuple[Interface, ...]:
 def addresses(index: int = 0) -> tuple[IpAddress, ...]:
     """Return the IP addresses of one interface, or of all. Raises: OSError."""
     messages = _dump_of_interface(RTM_GETADDR, iproute.message(ifaddrmsg, index=index))
-    parsed = (_parse_address(each) for each in messages if each["family"] in (socket.AF_INET, socket.AF_INET6))
+    parsed = (_parse_address(each) for each in messages if each["family"] in IP_FAMILIES)
     return tuple(dict.fromkeys(address for address in parsed if index in (0, address.index)))
+
+
+def global_addresses() -> tuple[IpAddress, ...]:
+    """Return the IP addresses of all interfaces that have global scope. Raises: OSError."""
+    dump = client.dump(socket.NETLINK_ROUTE, RTM_GETADDR, iproute.encode(iproute.message(ifaddrmsg)))
+    # Every veth has a link-local address, so check the family and scope fields before decoding.
+    payloads = (each for each in dump.bodies if each[0] in IP_FAMILIES and each[3] == SCOPE_UNIVERSE)
+    return tuple(dict.fromkeys(_parse_address(iproute.decode(ifaddrmsg, each)) for each in payloads))
 
 
 def routes(family: int, index: int = 0) -> tuple[Route, ...]:
@@ -207,7 +216,7 @@ def routing_rules(family: int) -> tuple[RoutingRule, ...]:
 def parse_rule(body: bytes) -> RoutingRule | None:
     """Return the routing rule in a notification; None if it is not an IPv4 or IPv6 rule. Raises: OSError."""
     message = iproute.decode(fibmsg, body)
-    return _parse_rule(message) if message["family"] in (socket.AF_INET, socket.AF_INET6) else None
+    return _parse_rule(message) if message["family"] in IP_FAMILIES else None
 
 
 def parse(body: bytes) -> Interface:

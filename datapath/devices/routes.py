@@ -14,11 +14,11 @@ from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TEMPORARY
 from core.types import host_port_of
 from datapath.devices.host_devices import is_overlay
 from datapath.devices.interfaces import (
-    SCOPE_UNIVERSE,
     TABLE_MAIN,
     Interface,
     addresses,
     find_by_index,
+    global_addresses,
     interfaces,
     route_to,
     routes,
@@ -60,8 +60,7 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
     """
     used = dict.fromkeys(egress_ifindex(host.partition("%")[0]) for host in neighbours)
     outward = {*used, egress_ifindex(ANYWHERE)}
-    own = [item for item in addresses() if item.scope == SCOPE_UNIVERSE]
-    own = [item for item in own if not (":" in item.cidr and item.flags & IFA_F_TEMPORARY)]
+    own = [item for item in global_addresses() if not (":" in item.cidr and item.flags & IFA_F_TEMPORARY)]
     candidates = map(find_by_index, filter(None, dict.fromkeys((*used, *(item.index for item in own)))))
     links = [link for link in candidates if link is not None and _may_be_uplink(link, bridge)]
     known = [link for link in links if link.index in outward or link.kind not in LOCAL_KINDS]
@@ -80,7 +79,7 @@ def underlay_mtu(peers: Iterable[str], *, ignore_device: str = "weave") -> int:
     hosts = list(dict.fromkeys(map(_host_of, peers))) or [ANYWHERE]
     mtus = [links[index].mtu for index in map(egress_ifindex, hosts) if index in links]
     if not mtus:
-        addressed = {item.index: None for item in addresses() if item.scope == SCOPE_UNIVERSE}
+        addressed = {item.index: None for item in global_addresses()}
         mtus = [link.mtu for index, link in links.items() if index in addressed]
     return min(mtus, default=ETHERNET_MTU)
 

@@ -101,7 +101,7 @@ def test_addresses_are_read_as_they_were_added() -> None:
     assert [host_addresses.read(name) for name in ("missing", "", "longer-than-any-interface")] == [(), (), ()]
     for cidr in read:
         changes.remove_address(ETH0, cidr)
-    assert [item.cidr for item in interfaces.addresses() if item.scope == interfaces.SCOPE_UNIVERSE] == ["192.0.2.1/32"]
+    assert [item.cidr for item in interfaces.global_addresses()] == ["192.0.2.1/32"]
     assert interfaces.addresses(999) == ()
 
 
