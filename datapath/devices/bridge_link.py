@@ -1,8 +1,7 @@
-"""`weave attach-bridge`: joins our bridge to another bridge of this host by a veth pair.
+"""`weave attach-bridge`: connects our bridge to another local bridge with a veth pair.
 
-The agent calls `try_join` when the command asks for it, and `weave reset` removes all such pairs. The replica does not
-know them; `datapath.devices.bridge_loops` blocks one that closes a loop. Our bridge treats frames from the other bridge
-like frames from the host itself.
+These pairs are not part of the replicated state. `weave reset` removes them, and `datapath.devices.bridge_loops` blocks
+one that creates a loop. Our bridge treats frames from the other bridge like frames from the host.
 """
 
 from __future__ import annotations
@@ -23,32 +22,32 @@ NAME_SIZE_MAX = 15
 
 
 class BridgeLinkError(Exception):
-    """The bridges cannot be joined; the text says why and what to do."""
+    """The bridges cannot be connected. The message gives the reason and a remedy."""
 
 
 def try_join(bridge: str, other: str) -> str:
-    """Join two bridges; return why they cannot be joined, empty if they are."""
+    """Connect two bridges; return an error message, or an empty string on success."""
     try:
         join(bridge, other)
     except BridgeLinkError as error:
         return str(error)
     except OPERATING_ERRORS as error:
-        return f"{bridge} and {other} cannot be joined: {os.strerror(number_of(error)).lower()}; try again"
+        return f"{bridge} and {other} cannot be connected: {os.strerror(number_of(error)).lower()}; try again"
     return ""
 
 
 def join(bridge: str, other: str) -> None:
-    """Join two bridges; does nothing if they are joined already. Raises: BridgeLinkError, OSError."""
+    """Connect two bridges, unless they are already connected. Raises: BridgeLinkError, OSError."""
     if len(OURS + other) > NAME_SIZE_MAX or "/" in other:
-        raise BridgeLinkError(f"{other}: {NAME_SIZE_MAX - len(OURS)} characters are the most that its name may have")
+        raise BridgeLinkError(f"{other}: the bridge name must have at most {NAME_SIZE_MAX - len(OURS)} characters")
     if other == bridge:
-        raise BridgeLinkError(f"{bridge} cannot be joined with itself")
+        raise BridgeLinkError(f"cannot connect {bridge} to itself")
     indices = {}
     for name in (bridge, other):
         link = find(name)
         if link is None or link.kind != "bridge":
-            what = "there is none" if link is None else f"it is of kind {link.kind or 'hardware'}"
-            raise BridgeLinkError(f"{name} is no bridge: {what}; see those there are with 'ip link show type bridge'")
+            what = "no such device" if link is None else f"its type is {link.kind or 'physical'}"
+            raise BridgeLinkError(f"{name} is not a bridge: {what}; list bridges with 'ip link show type bridge'")
         indices[name] = (link.index, link.mtu)
     _create(other, indices[bridge], indices[other])
 
@@ -68,9 +67,9 @@ def _create(other: str, ours: tuple[int, int], theirs: tuple[int, int]) -> None:
     near, far = OURS + other, THEIRS + other
     link = find(near)
     if link is not None and (link.kind != "veth" or link.alias != ALIAS):
-        raise BridgeLinkError(f"{near} exists and is not ours: remove or rename it")
+        raise BridgeLinkError(f"{near} exists but was not created by weave: remove or rename it")
     if link is not None and find(far) is None:
-        # Somebody has moved the other end to another namespace.
+        # The peer was moved to another namespace.
         delete(link.index)
         link = None
     if link is None:

@@ -180,7 +180,7 @@ def test_bridges_are_joined_by_a_cable(lab: Lab) -> None:
     status, out, err = weave(lab, "docker-bridge-ip")
     assert (status, out) == (1, "")
     assert "docker0 has no IPv4 address" in err
-    assert "docker0 is no bridge: there is none" in weave(lab, "attach-bridge")[2]
+    assert "docker0 is not a bridge: no such device" in weave(lab, "attach-bridge")[2]
     host = lab.namespace("A")
     lab_kernel.ip("link", "add", "docker0", "type", "bridge", namespace=host)
     lab_kernel.ip("addr", "add", "172.30.0.1/16", "dev", "docker0", namespace=host)
@@ -192,8 +192,8 @@ def test_bridges_are_joined_by_a_cable(lab: Lab) -> None:
     for _ in range(2):
         assert weave(lab, "attach-bridge") == (0, "", "")
     assert lab.run("A", "ping", "-c3", "-i0.2", "-W5", "172.30.0.2").returncode == 0
-    assert "ethwe is no bridge" in weave(lab, "attach-bridge", "ethwe")[2]
-    assert "7 characters are the most" in weave(lab, "attach-bridge", "longname")[2]
+    assert "ethwe is not a bridge" in weave(lab, "attach-bridge", "ethwe")[2]
+    assert "at most 7 characters" in weave(lab, "attach-bridge", "longname")[2]
 
 
 def test_the_end(lab: Lab) -> None:
