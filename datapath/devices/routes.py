@@ -11,6 +11,7 @@ from collections.abc import Iterable
 
 from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TEMPORARY
 
+from core.defaults import BRIDGE, ETHERNET_MTU
 from core.types import host_port_of
 from datapath.devices.host_devices import is_overlay
 from datapath.devices.interfaces import (
@@ -26,7 +27,6 @@ from datapath.devices.interfaces import (
 
 ANYWHERE = "198.51.100.1"
 """A documentation address (RFC 5737), which matches only the default route."""
-ETHERNET_MTU = 1500
 OUR_ALIASES = "weave"
 """Prefix of all our aliases: on containers' interfaces, on the sleeve's device, and on links to other bridges."""
 LOCAL_KINDS = ("bridge", "dummy")
@@ -68,7 +68,7 @@ def read_underlay(neighbours: Iterable[str], bridge: str) -> tuple[tuple[str, ..
     return cidrs, min((link.mtu for link in links if link.index in used), default=0)
 
 
-def underlay_mtu(peers: Iterable[str], *, ignore_device: str = "weave") -> int:
+def underlay_mtu(peers: Iterable[str], *, ignore_device: str = BRIDGE) -> int:
     """Return the smallest MTU on the routes to peers, in bytes, as far as this host knows it.
 
     For peers given by name, the default route counts. Without a route to any peer, it is the smallest MTU of all links

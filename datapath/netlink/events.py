@@ -26,7 +26,7 @@ from operator import or_
 from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_XFRM, rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_UP
 
-from core.defaults import DNS_SERVER_DEVICE
+from core.defaults import BRIDGE, DNS_SERVER_DEVICE, VXLAN_PORT
 from core.kernel.desired import HOST_IFNAME_PREFIX
 from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from datapath.devices import interfaces, tap
@@ -80,7 +80,7 @@ LinkProperties = tuple[str, str, str, str, int, int, int]
 class Monitor:
     """A subscription to changes in this network namespace."""
 
-    def __init__(self, bridge: str = "weave", port: int = 6784) -> None:
+    def __init__(self, bridge: str = BRIDGE, port: int = VXLAN_PORT) -> None:
         """Subscribe. `port` is the UDP port of the overlay. Raises: OSError."""
         self._names = (bridge, f"vxlan-{port}", tap.NAME, DNS_SERVER_DEVICE)
         self._sockets = [subscribe(socket.NETLINK_ROUTE, GROUPS)]
