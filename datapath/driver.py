@@ -14,6 +14,7 @@ import contextlib
 import errno
 import functools
 import os
+import socket
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -264,6 +265,10 @@ class KernelDriver:
     def bridge_names(self) -> tuple[str, ...]:
         """Return the names of all bridges but ours. Any thread may call this. Raises: OSError."""
         return tuple(link.name for link in interfaces.interfaces(kind="bridge") if link.name != self._bridge)
+
+    def subscribe_to_links(self) -> socket.socket:
+        """Return a non-blocking socket that becomes readable whenever an interface changes. Raises: OSError."""
+        return interfaces.subscribe()
 
     def set_runtime_bridges(self, names: tuple[str, ...]) -> None:
         """Note the bridges that container runtimes report, for the next observation. Any thread may call this."""

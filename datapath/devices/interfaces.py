@@ -13,7 +13,7 @@ import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE, RTM_GETRULE, rt_scope
+from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE, RTM_GETRULE, RTMGRP_LINK, rt_scope
 from pyroute2.netlink.rtnl.fibmsg import fibmsg
 from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOOPBACK, IFF_UP
@@ -163,6 +163,11 @@ def interfaces(*, master: int = 0, kind: str = "") -> tuple[Interface, ...]:
     by_index = {link.index: link for link in map(parse, dump.bodies)}
     # An inconsistent dump may contain deleted interfaces.
     return tuple(link for link in by_index.values() if dump.is_consistent or is_there(link.index))
+
+
+def subscribe() -> socket.socket:
+    """Return a non-blocking socket that receives link notifications. Raises: OSError."""
+    return client.subscribe(socket.NETLINK_ROUTE, RTMGRP_LINK)
 
 
 def addresses(index: int = 0) -> tuple[IpAddress, ...]:

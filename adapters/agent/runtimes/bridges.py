@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, Protocol
@@ -27,6 +28,8 @@ from core.kernel.part import HOST_SCOPE
 POLL_S = 0.5
 POLLS_MAX = 60
 """The longest interval between two queries to the runtimes, in polls."""
+NOTIFICATIONS_MAX = 4_096
+"""Link notifications discarded in one poll."""
 DOCKER_TIMEOUT_S = 5.0
 FILE_SIZE_MAX = 1024 * 1024
 BRIDGE_NAME_OPTION = "com.docker.network.bridge.name"
@@ -40,6 +43,9 @@ class Driver(Protocol):
 
     def bridge_names(self) -> tuple[str, ...]:
         """Return the names of all bridges but ours. Raises: OSError."""
+
+    def subscribe_to_links(self) -> socket.socket:
+        """Return a non-blocking socket that becomes readable whenever an interface changes. Raises: OSError."""
 
     def set_runtime_bridges(self, names: tuple[str, ...]) -> None:
         """Note the bridges that container runtimes report."""
@@ -55,10 +61,16 @@ class RuntimeBridges(AgentPart):
 
     async def run(self) -> None:
         """Follow the bridges of this host. Raises: OSError."""
+        with self._driver.subscribe_to_links() as notifications:
+            await self._follow(notifications)
+
+    async def _follow(self, notifications: socket.socket) -> None:
         present, reported = tuple[str, ...](), tuple[str, ...]()
         polls = 0
         while True:
-            before, present = present, await asyncio.to_thread(self._driver.bridge_names)
+            before = present
+            if _drain(notifications) or not polls:
+                present = await asyncio.to_thread(self._driver.bridge_names)
             polls = polls + 1 if present == before else 1
             if reported != present and (polls.bit_count() == 1 or polls % POLLS_MAX == 0):
                 names = await asyncio.to_thread(self._query)
@@ -71,6 +83,19 @@ class RuntimeBridges(AgentPart):
     def _query(self) -> list[str]:
         docker = () if self._docker is None else docker_bridges(self._docker)
         return [*docker, *configured_bridges(Path(podman.NETWORKS), Path(cni.NETWORKS))]
+
+
+def _drain(notifications: socket.socket) -> bool:
+    """Discard queued notifications; return whether there were any."""
+    for count in range(NOTIFICATIONS_MAX):
+        try:
+            notifications.recv(1)
+        except BlockingIOError:
+            return count > 0
+        except OSError:
+            # ENOBUFS: the kernel has dropped some, which also means that links have changed.
+            continue
+    return True
 
 
 def docker_bridges(options: ProxyOptions) -> list[str]:
