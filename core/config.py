@@ -1,7 +1,7 @@
-"""The settings that a replica gets at its start, and what the journal held.
+"""The inputs with which a replica starts: its configuration, and the contents of its journal.
 
-The agent makes them from the command line and from disk, the simulator from a scenario. Only the MTU changes while the
-replica runs (`core.mesh.underlay`).
+The agent builds them from the command line and the disk, and the simulator from a scenario. Only the MTU changes at run
+time (`core.mesh.underlay`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ WEAVE_NET = PeerName("weave-net")
 """The placeholder peer that owns the ranges of hosts that still run Weave Net (`core.membership.migration`). It never
 connects."""
 TARGETS_MAX = 4096
-"""Hosts that an operator can name to dial: as many as there can be peers."""
+"""The limit of configured connection targets, which equals the limit of peers."""
 EPHEMERAL_MS = 600_000
 """How long an ephemeral host may be unreachable before the others remove it: longer than a reboot takes."""
 
@@ -57,70 +57,70 @@ class Config:
     targets: tuple[str, ...] = ()
     """Peers to connect to, as typed."""
     discovery: bool = True
-    """Connect to peers of peers, too."""
+    """Also connect to the peers of peers."""
     connection_limit: int = CONNECTION_LIMIT
-    """Connections in and out together; 0 for no limit."""
+    """The limit of inbound and outbound connections together; 0 for none."""
     universe: Universe | None = None
-    """The address range, the same on every host; None switches allocation off."""
+    """The allocation range, which is the same on every host; None disables IPAM."""
     default_subnet: tuple[Subnet, ...] = ()
     """The default subnets, at most one of each family. A family without one uses its part of the range."""
     seed: SeedMode = field(default_factory=lambda: SeedMode("consensus"))
     mtu: int = MTU_DEFAULT
-    """Bytes on containers' interfaces."""
+    """The MTU of container interfaces, in bytes."""
     learns_mtu: bool = False
-    """Nobody has set the MTU, so it follows the links between hosts."""
+    """No MTU was configured, so it is derived from the underlay links."""
     bridge: str = BRIDGE
     resume: bool = False
     """Use the targets of the last run instead of `targets`."""
     datapath: bool = True
-    """Use a kernel; off for hosts that only take part in gossip."""
+    """Program the kernel. False for hosts that only take part in gossip."""
     fastdp: bool = True
-    """VXLAN may carry frames to neighbours."""
+    """The VXLAN transport is enabled."""
     sleeve: bool = True
-    """The sleeve may carry frames to neighbours, and probes which transports get through."""
+    """The sleeve is enabled. It also probes which transports work."""
     has_password: bool = False
-    """There is a password. Neighbours prove that they know it, and what passes between them is encrypted. The password
-    itself is not here."""
+    """Neighbours must authenticate with the password, and traffic is encrypted. The replica never sees the password
+    itself."""
     has_two_passwords: bool = False
-    """The password is being changed: neighbours may have the new or the old one."""
+    """A password rotation is in progress: neighbours may use the new or the old one."""
     accepts_none: bool = False
-    """One of these two is "none": neighbours without a password are let in, and nothing is encrypted with them."""
+    """One of the two is "no password": such neighbours are accepted, and their traffic is not encrypted."""
     trusted: tuple[str, ...] = ()
-    """Trusted subnets: their hosts get frames unencrypted if they trust us, too."""
+    """Traffic to hosts in these subnets is not encrypted, provided that they also trust this host."""
     fastdp_ipv6: bool = False
-    """VXLAN may also carry frames by IPv6. Recordings of older versions, which could not do that, do not say so."""
+    """VXLAN can also run over IPv6. The default applies to recordings of versions without that feature."""
     esp: bool = False
     """The kernel can encrypt VXLAN."""
     esp_ipv6: bool = False
-    """The kernel can encrypt VXLAN by IPv6, too."""
+    """The kernel can also encrypt VXLAN over IPv6."""
     dns: bool = True
     """Run a DNS server."""
     domain: str = DNS_DOMAIN
     """The weave domain, absolute and in lower case."""
     dns_ttl_s: int = DNS_TTL_S
-    """How long resolvers may keep an answer unless its name says otherwise."""
+    """The default TTL of DNS records."""
     no_masq_local: bool = False
-    """Containers in this host's own ranges see the real address of who talks to them from outside, not the host's."""
+    """Containers in this host's own ranges see the real source address of external clients, instead of the host's."""
     is_node: bool = False
-    """The host is a node of a Kubernetes cluster, whose API server says which other nodes there are."""
+    """The host is a Kubernetes node, and discovers its peers through the API server."""
     rotate_ms: int = 3_600_000
-    """Lifetime of a key that encrypts VXLAN."""
+    """The lifetime of an ESP key."""
     rotate_bytes: int = 1 << 36
-    """Bytes after which such a key is replaced. 64 GiB are 2^32 blocks of AES. With them AES-GCM's margin (blocks
-    squared over 2^129) stays at 2^-65; what passes until the kernel is looked at again, a minute at worst, costs some
-    bits of that. They are also at most 2^30 packets, because a VXLAN packet has at least 64 bytes."""
+    """The volume after which an ESP key is replaced. 64 GiB are 2^32 AES blocks, which keeps AES-GCM's distinguishing
+    bound (blocks squared over 2^129) at 2^-65. Traffic until the next kernel dump, at most a minute later, costs a few
+    bits of that. It is also at most 2^30 packets, because a VXLAN packet has at least 64 bytes."""
     name_server_addresses: tuple[str, ...] = ()
     """Where attached containers reach the DNS server, ascending; empty without one."""
     guards_macs: bool = False
-    """Containers cannot send from MAC addresses of others. Recordings of older versions do not say so."""
+    """MAC anti-spoofing is enabled. The default applies to recordings of versions without that feature."""
     guards_ports: bool = False
-    """Containers cannot reach the ports at which hosts join the network. That takes nftables."""
+    """Containers are blocked from the agents' ports. This requires nftables."""
     runs_gateway: bool = False
     """This host runs the gateway of a migration from Weave Net (`core.membership.migration`)."""
     full_mesh_max: int = 32
-    """Hosts up to which each is linked to each (`core.mesh.sparse_graph`)."""
+    """The number of hosts up to which the topology is a full mesh (`core.mesh.sparse_graph`)."""
     circles: int = 6
-    """Beyond that, a host has two links for each of so many circles (`core.mesh.neighbour_choice`)."""
+    """In a larger network, a host has two links for each of this many hash rings (`core.mesh.neighbour_choice`)."""
     former_peers: tuple[Origin, ...] = ()
     """The agents of this node's previous Kubernetes cluster. Their inbound connections are refused."""
     ephemeral_ms: int = 0
@@ -137,7 +137,7 @@ class Config:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What the journal held at the start."""
+    """The contents of the journal at startup."""
 
     origin: Origin
     """The name of our own stream; a new incarnation if the journal was lost."""

@@ -1,6 +1,6 @@
-"""The default ports, addresses, paths and names, each defined once for the agent, the CLI and the simulator.
+"""Default names, paths and addresses that the agent, the commands and other programs on the host share.
 
-This module has no imports, so that every command can load it without delay.
+This module imports only the standard library, so that it adds nothing to a command's startup time.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ IFNAME = "ethwe"
 DATA_DIRECTORY = "/var/lib/weave"
 """The directory of the journal and the saved configuration, unless WEAVE_DATA_DIR is set."""
 RUNTIME_DIRECTORY = "/var/run/weave"
-"""The directory of the sockets, unless WEAVE_RUNTIME_DIR is set."""
+"""The directory of the Unix sockets, unless WEAVE_RUNTIME_DIR overrides it."""
 CONTROL_SOCKET, PROXY_SOCKET = "control.sock", "weave.sock"
 """The sockets of the agent and of the Docker proxy, in the runtime directory."""
 
 DOCKER_BRIDGE = "docker0"
-"""Docker's default bridge, unless DOCKER_BRIDGE is set."""
+"""Docker's default bridge, unless DOCKER_BRIDGE overrides it."""
 OTHER_DOCKER_BRIDGES = ("docker_gwbridge", "br-*")
 """The bridges of Docker's other networks."""
 DOCKER_ADDRESS = "unix:///var/run/docker.sock"
-"""The address of the Docker daemon, unless DOCKER_HOST is set."""
+"""The address of the Docker daemon, unless DOCKER_HOST overrides it."""
 DOCKER_NETWORK = "weave"
 """The Docker network that the plugin creates."""
 
@@ -58,13 +58,13 @@ DNS_DOMAIN = "weave.local."
 DNS_TTL_S = 1
 DNS_PORT = 53
 NAME_SERVER, NAME_SERVER_IPV6 = "169.254.53.53", "fd77:6561:7665::53"
-"""The DNS server's addresses for containers, the same on every host. `datapath/bpf/weave.bpf.c` has them too."""
+"""The DNS server's address for containers, on every host. `datapath/bpf/weave.bpf.c` also defines these addresses."""
 DNS_NO_RECURSION_ADDRESS = "169.254.53.54"
-"""At this address, queries for external names are refused, so that a container falls back to its own DNS servers."""
+"""At this address the DNS server refuses external names, so that a container falls back to its own DNS servers."""
 DNS_SERVER_SUBNET = "169.254.53.52/30"
 """Contains both IPv4 addresses."""
 DNS_SERVER_DEVICE = "weave-names"
-"""The bridge port behind which these addresses are."""
+"""The bridge port behind which these addresses are reached."""
 DNS_SERVER_HOST_PORT = 6753
 """The port of the DNS server's sockets at the host's own addresses. Clients see port 53."""
 

@@ -1,63 +1,64 @@
 """The replica: the pure state machine that makes every decision of one host. Start reading the project here.
 
-`Replica.apply(event, at)` takes one event and the time, and returns the effects that follow. It does no input or output
-and reads no clock; its random numbers come from a generator that it is given. So the agent, the simulator and the
-replay of recordings all run this code, and the same events give the same effects.
+`Replica.apply(event, at)` takes one event and the current time, and returns the resulting effects. It performs no I/O
+and reads no clock, and its random number generator is injected. The agent, the simulator and the replay of recordings
+therefore all run this code, and the same events always produce the same effects.
 
-- In: `core/events.py` lists everything that can happen to a host: messages, requests, timers, reports of disk and
-  kernel.
-- Out: `core/effects.py` lists everything a host can do: send, save, change the kernel, answer, set a timer.
-- Between: facts (`core/facts/types.py`). Each host writes facts into its own stream and sends them to the others. Every
-  host computes its view of the network from the facts of all (`docs/explanation/crdt.md`).
-- Around: `adapters/agent/loop.py` reports events and carries out effects; `sim/world` does both for simulated hosts.
+- Input: `core/events.py` lists all events: messages, requests, timers, and reports from the disk and the kernel.
+- Output: `core/effects.py` lists all effects: send, persist, change the kernel, respond, set a timer.
+- State: facts (`core/facts/types.py`). Each host writes facts to its own stream and gossips them. Every host derives
+  its view of the network from the facts of all hosts (`docs/explanation/crdt.md`).
+- I/O: `adapters/agent/loop.py` reports events and executes effects; `sim/world` does both for simulated hosts.
 
-The parts, in the order in which they first read changed facts:
+The components, in the order in which they first process changed facts:
 
-| Part | What it decides |
+| Component | Responsibility |
 |---|---|
-| `core/mesh` | whom to connect to, what to tell neighbours, which routes and transports frames take, ESP keys |
-| `core/membership/incarnations.py` | what to write again after this host's journal was lost or rolled back |
-| `core/dns` | which names this host registers, and what its name server answers |
-| `core/ipam` | which host owns which addresses, and which container gets one |
-| `core/services` | which ports lead to which endpoints |
-| `core/attach` | which interfaces containers have, with which addresses, and whom they may reach |
-| `core/mesh/underlay.py` | the MTU of containers; it publishes this host's own addresses |
-| `core/policy/workloads.py` | nothing: it publishes which pod a container belongs to |
-| `core/policy` | who may talk to whom |
-| `core/membership/kubernetes_nodes.py` | on a Kubernetes node: whom to connect to, and whose addresses to take over |
-| `core/membership/ephemeral_hosts.py` | when ephemeral hosts are removed, and when one stops allocating |
-| `core/kernel` | what the kernel should hold, and the operations that lead there |
-| `core/persistence/pending_writes.py` | when facts go to the journal, and which effects wait for that |
-| `core/views` | nothing: it explains the state to people |
+| `core/mesh` | connections, gossip, routing, transport selection and ESP keys |
+| `core/membership/incarnations.py` | recovery after this host's journal was lost or rolled back |
+| `core/dns` | this host's DNS records, and the zone that its DNS server serves |
+| `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
+| `core/services` | service ports and their endpoints |
+| `core/attach` | container interfaces, their addresses, and subnet isolation |
+| `core/mesh/underlay.py` | the container MTU, and this host's underlay addresses |
+| `core/policy/workloads.py` | the pod metadata of local containers |
+| `core/policy` | network policy |
+| `core/membership/kubernetes_nodes.py` | on a Kubernetes node: peer discovery, and removal of deleted nodes |
+| `core/membership/ephemeral_hosts.py` | removal of ephemeral hosts, and suspension of partitioned ones |
+| `core/kernel` | the desired kernel state, and its reconciliation |
+| `core/persistence/pending_writes.py` | journal commits, and the effects that wait for them |
+| `core/views` | read-only status and explanations |
 
-Each part is a `Component` (`core/component.py`), which names its own timers. This file keeps the other lists:
+Each one is a `Component` (`core/component.py`), which declares its own timers. This file holds the other dispatch
+tables:
 
-- `_list_event_handlers`: who handles each event, in order. Begin here to find out what happens to an event.
-- `_list_command_handlers`: who carries out each command of people and scripts.
-- `_list_readers`: who reads changed facts, in order, and says what the kernel should hold.
+- `_list_event_handlers`: the handlers of each event, in order. Start here to trace an event.
+- `_list_command_handlers`: the handler of each API command.
+- `_list_readers`: the components that process changed facts and provide desired kernel objects, in order.
 
-One `apply` has four steps. The event goes to its handlers, as do events that follow from it. Every reader takes in the
-facts that have changed. `_flush` turns written facts into one `Persist`. Last, the `Reconciler` starts the operations
-that the kernel lacks now.
+One `apply` has four steps. The event and any follow-up events go to their handlers. Every reader processes the changed
+facts. `_flush` turns the written facts into one `Persist`. Finally, the `Reconciler` starts any kernel operations that
+are needed.
 
-The way of `weave attach`, from the event that starts it to the effect that ends it:
+The path of `weave attach`, from its event to its response:
 
-1. `AttachRequested` arrives: `adapters/agent/http/attach_routes.py` has received the request of the command.
-2. `Attachments.attach` checks it, publishes the container's labels, and asks the `Allocator` for addresses. If this
-   host has none left, the allocator asks other hosts (`Send`), and step 3 waits for their answer. Meanwhile the veth
-   pair is made (`Interfaces.begin`); it has no address and is down.
-3. `Attachments` writes the attachment and its names as facts. `_flush` emits `Persist`.
-4. `Persisted` arrives. The facts enter the store, and neighbours are told of them (`Send`). The `Reconciler` compares
-   `Replica.desired` with what the kernel holds, and emits `Execute` with the operations that are missing: network
-   policy, addresses, interface up (`core/kernel/plan.py`).
-5. `OpsDone` arrives. `Attachments.settle` finds fact and interface complete, and emits `Answer` with the addresses.
+1. `adapters/agent/http/attach_routes.py` receives the request and reports `AttachRequested`.
+2. `Attachments.attach` validates it, publishes the container's labels, and requests addresses from the `Allocator`. If
+   this host has none left, the allocator requests space from other hosts (`Send`), and step 3 waits for it. Meanwhile
+   the veth pair is created (`Interfaces.begin`), down and without addresses.
+3. `Attachments` writes the attachment and its DNS records as facts. `_flush` emits `Persist`.
+4. On `Persisted`, the facts enter the store and are announced to the neighbours (`Send`). The `Reconciler` compares
+   `Replica.desired` with the kernel, and emits `Execute` with the missing operations: network policy, addresses, link
+   up (`core/kernel/plan.py`).
+5. On `OpsDone`, `Attachments.settle` finds the fact and the interface complete, and emits `Answer` with the addresses.
 
-Rules of this file: it passes events on and keeps the order. It decides nothing that a part could decide.
+This file only dispatches events and maintains their order. It makes no decision that a component could make.
 
-The order of effects is a contract. A fact of ours goes to the journal first. Only when the commit is confirmed does it
-enter the store; only then do neighbours hear of it (law S1) and requests get their answer. Until we know what others
-know of us (`Mesh.in_sync`), our facts do not even get numbers: so a rolled-back journal is found out before a number is
-used twice. While the disk takes nothing, the host works on with what it has, and tells others nothing new.
+The order of effects is a contract. A local fact goes to the journal first. Only after the commit is confirmed does it
+enter the store, and only then is it gossiped and the request answered, so a crash never reuses a sequence number. Until
+this host has learned what its peers hold of its stream (`Mesh.in_sync`), its facts get no sequence numbers, so a
+rolled-back journal is detected first. While the journal is unwritable, the host keeps running with its current state
+and publishes nothing new.
 """
 
 from __future__ import annotations
@@ -182,22 +183,22 @@ EventHandlers = dict[type[Event], tuple[Callable[[Any], None], ...]]
 CommandHandlers = dict[type[Command], Callable[[RequestId, Any], None]]
 
 GROWING = Allocate | Claim | NameAdd | SetNames | ServiceSet | ServiceBind | SetWorkload | PolicySet
-"""Commands that add facts to our stream, whose size is limited."""
+"""The commands that add facts to this host's stream, whose size is limited."""
 UNDURABLE = Allocate | Claim | RemovePeers | FinishMigration | Leave | HandBack
-"""Commands that are refused while nothing can be saved. Otherwise they would be refused later, and still take effect
-once the disk works."""
+"""The commands that are rejected up front while the journal is unwritable. Otherwise they would get an error later, and
+still take effect once the disk recovers."""
 SELF_CONTAINED_TIMERS = (*Gossip.timers, *SparseGraph.timers, RUN_TIMER)
 """Frequent timers that affect other components only through facts and `Mesh.state`."""
 
 
 class Replica:
-    """The decisions of one host."""
+    """The control plane of one host."""
 
     make_reconciler: type[Reconciler] = Reconciler
-    """Another one replays recordings of earlier versions, see `sim.recording`."""
+    """Overridden to replay recordings of earlier versions; see `sim.recording`."""
 
     def __init__(self, config: Config, recovered: Recovered, entropy: random.Random, pool: Pool | None = None) -> None:
-        """Continue from what the journal held. Hosts of a simulation share their streams in a `pool`."""
+        """Start from the contents of the journal. Simulated hosts share their streams through a `pool`."""
         store, facts = Store(pool), FactIndex(recovered.origin)
         for delta in recovered.streams:
             result = store.join(delta)
@@ -259,10 +260,10 @@ class Replica:
         self._timers = {prefix: part for part in parts if isinstance(part, Component) for prefix in part.timers}
         self._facts_seen: tuple[object, ...] | None = None
 
-    # The lists.
+    # Dispatch tables.
 
     def _list_readers(self) -> tuple[Component, ...]:
-        """Return the parts that read changed facts, in order. Some of them have work only on hosts with a datapath."""
+        """Return the components that process changed facts, in order. Some are active only on hosts with a datapath."""
         always: tuple[Component, ...] = (
             self.mesh,
             self._stale_exposure,
@@ -296,7 +297,7 @@ class Replica:
         return (*always, *with_datapath) if self._context.config.datapath else always
 
     def _list_event_handlers(self) -> EventHandlers:
-        """Return who handles each event, in order."""
+        """Return the handlers of each event type, in order."""
         mesh, attachments, waiting = self.mesh, self.attachments, self._waiting_requests
         return {
             Started: (
@@ -367,7 +368,7 @@ class Replica:
         }
 
     def _list_command_handlers(self) -> CommandHandlers:
-        """Return who carries out and answers each command."""
+        """Return the handler of each command type."""
         requests, names, services = self._address_requests, self.names, self.services.commands
         return {
             Connect: self.mesh.dialler.connect,
@@ -395,10 +396,10 @@ class Replica:
             **dict.fromkeys((PolicySet, PolicyRemove, PolicyExplain, PolicyDropsExplain), self.policy.perform),
         }
 
-    # What happens.
+    # Event handling.
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        """Handle an event at a time, and return the effects to carry out, from left to right."""
+        """Handle an event at the given time, and return the effects to execute, in order."""
         context = self._context
         context.at = at
         context.following.append(event)
@@ -415,7 +416,7 @@ class Replica:
         return effects
 
     def _received(self, event: Received) -> None:
-        """Pass a message on to the part that it is for."""
+        """Dispatch a message to its component."""
         mesh, message = self.mesh, event.message
         if not mesh.sessions.received(event.link, message):
             return
@@ -428,14 +429,14 @@ class Replica:
             mesh.gossip.received(event.link, message)
 
     def _timer_fired(self, event: TimerFired) -> None:
-        """Tell the part that has set a timer. Recordings of earlier versions have some that nobody sets any more."""
+        """Dispatch a timer to its component. Recordings of earlier versions contain timers that no longer exist."""
         for prefix, part in self._timers.items():
             if event.name.startswith(prefix):
                 part.timer(event.name)
                 return
 
     def _commanded(self, event: CommandReceived) -> None:
-        """Have a command carried out, unless there is no room for what it adds, or it cannot be saved."""
+        """Dispatch a command, unless it would exceed the stream's limits or the journal is unwritable."""
         request, command = event.request, event.command
         excess = self._context.excess() if isinstance(command, GROWING) else ""
         if excess:
@@ -446,10 +447,10 @@ class Replica:
             self._command_handlers[type(command)](request, command)
 
     def _catch_up(self, event: Event) -> None:
-        """Let every part read the facts that have changed.
+        """Let every component process the facts that have changed.
 
-        Most messages, commits and `SELF_CONTAINED_TIMERS` change no fact; then there is nothing to do. After a command
-        or another timer, any part may have changed something.
+        Most messages and commits change no fact, and need no work. After a command or a timer, any component may have
+        changed its state.
         """
         self._incarnations.start_new_if_rolled_back()
         state = (self._context.facts.revision, *self.mesh.state())
@@ -469,7 +470,7 @@ class Replica:
         self._pending_writes.flush()
         self._incarnations.flushed()
 
-    # What parts ask of the whole host.
+    # Callbacks for components.
 
     @property
     def may_remove(self) -> bool:
@@ -480,21 +481,20 @@ class Replica:
         return self._incarnations.is_complete and self._context.has_claimed
 
     def desired(self, owners: tuple[AttachmentId, ...] | None = None) -> tuple[KernelObject, ...]:
-        """Return what the kernel should hold: everything, or only the objects of some attachments (`EXPOSED` for the
-        host itself).
+        """Return the desired kernel objects: all of them, or those of some attachments (`EXPOSED` for the host itself).
 
-        It contains no interface until our own facts are certain to be complete: until then a missing fact proves
-        nothing.
+        Interfaces are omitted until this host's own facts are known to be complete, because a missing fact proves
+        nothing before that.
         """
         if not self._context.config.datapath:
             return ()
-        found = [*self.orphans.objects(owners)]
+        objects = [*self.orphans.objects(owners)]
         if self._incarnations.is_complete:
-            found.extend(self.interfaces.desired(owners))
+            objects.extend(self.interfaces.desired(owners))
         if owners is None or EXPOSED in owners:
             for part in self._readers:
-                found.extend(part.desired_objects())
-        return in_order(found)
+                objects.extend(part.desired_objects())
+        return in_order(objects)
 
     def take_policy_change(self) -> PolicyChange | None:
         """Return what has changed in the tables of network policy since the last call; None if nothing has."""
@@ -507,7 +507,7 @@ class Replica:
         self._workloads.clear()
         self.attachments.detach_all(then)
 
-    # What others read.
+    # Read-only accessors.
 
     @property
     def config(self) -> Config:
@@ -534,11 +534,11 @@ class Replica:
         return {**self._pending_writes.queues(), "addresses": self.allocator.waiting}
 
     def voters(self) -> tuple[PeerName, ...]:
-        """Return the peers that must answer before any peer is removed, this host included, sorted by name."""
+        """Return the peers that must agree to a removal, including this host, sorted by name."""
         return required_voters(self._context, ())
 
     def describe(self, at: Instant) -> Status:
-        """Take a snapshot for people and scripts. O(all facts)."""
+        """Return a snapshot of the status. O(all facts)."""
         context = self._context
         context.at = at
         ipam = self.allocator.describe(self._ephemeral_hosts.warnings())
@@ -548,7 +548,7 @@ class Replica:
         if self._incarnations.alarm:
             alarms = (self._incarnations.alarm, *alarms)
         if self._pending_writes.trouble:
-            alarms = (f"nothing can be saved: {self._pending_writes.trouble}", *alarms)
+            alarms = (f"cannot write to the journal: {self._pending_writes.trouble}", *alarms)
         return Status(
             config=context.config,
             incarnation=context.facts.me.incarnation,

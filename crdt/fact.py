@@ -1,7 +1,7 @@
 """Immutable types for facts and for the deltas that replicate them, with their size limits.
 
 A fact is one origin's value for one key. Its sequence number identifies it permanently: an origin never issues two
-facts with the same number (law S1). To guarantee this, an origin writes its facts to disk before it publishes them, and
+facts with the same number. To guarantee this, an origin writes its facts to disk before it publishes them, and
 starts a new incarnation if its journal is lost.
 
 Source: Scuttlebutt reconciliation (van Renesse et al., 2008); the chitchat gossip library.

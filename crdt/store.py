@@ -5,8 +5,8 @@ keeping the stream with the higher sequence number.
 
 Rules:
 - This module is independent of fact types. If a merge seems to need them, the key or the writer is wrong.
-- The store is a join-semilattice, because sequence numbers are never reused (S1) and a stream's content is determined
-  by `(origin, seq)` (S2).
+- The store is a join-semilattice, because sequence numbers are never reused and a stream's content is determined
+  by `(origin, seq)`.
 - Every join verifies its result against the fingerprint in the delta's head, so corruption, incorrect compaction and
   reused sequence numbers are detected at the first exchange.
 
@@ -85,7 +85,7 @@ JoinResult = Joined | Stale | Gap | Equivocation | Corrupt
 class Pool:
     """Interns streams across the stores of one process, for simulations with many hosts. Unused streams are freed.
 
-    Origin and sequence number determine a stream's content (S2). Once one store has joined and verified a stream, the
+    Origin and sequence number determine a stream's content. Once one store has joined and verified a stream, the
     others can reuse it, so a thousand converged replicas share one copy. Real hosts use no pool, because each must
     verify what a possibly faulty peer has sent.
     """

@@ -1,7 +1,7 @@
 """An immutable snapshot of one origin's facts at one sequence number.
 
 Rules:
-- A stream's content is a function of `(origin, seq)` (law S2). The floor therefore advances only together with an
+- A stream's content is a function of `(origin, seq)`. The floor therefore advances only together with an
   append, and deltas are applied atomically.
 - Only the newest fact for each key is kept. A tombstone (a fact without a body) is kept until the floor passes it.
 - Facts are stored in sequence order, so those newer than a given number are found at the end.

@@ -1,11 +1,10 @@
-"""All kinds of facts: the fields of each, and functions that write (`put`, `gone`) and parse them.
+"""The schema of all kinds of facts, and the functions that encode (`put`, `gone`) and parse them.
 
-`docs/reference/facts.md` is generated from the docstrings here, so every field has one. Rules:
-
-- The name of a kind contains the version of its schema (`ring.2`).
-- A body is a MessagePack map. Fields that this version does not know are ignored, and stay in the stored bytes.
-- A body that does not fit its kind is parsed as None. Peers may be newer, and a view must accept any facts.
-- What a fact means is described in the module that reads it, not here.
+`docs/reference/facts.md` is generated from the docstrings in this module, so every field has one. Rules:
+- The name of a kind includes its schema version (`ring.2`).
+- A body is a MessagePack map. Unknown fields are ignored, and are preserved in the stored bytes.
+- A body that does not match its kind is parsed as None. Peers may run newer versions, so views must accept any facts.
+- The semantics of a fact are documented in the module that reads it.
 """
 
 from __future__ import annotations
@@ -35,14 +34,14 @@ NOBODY = PeerName("-")
 
 @dataclass(frozen=True, slots=True)
 class PeerRecord:
-    """`peer/self`: who wrote this stream."""
+    """`peer/self`: the identity of the stream's writer."""
 
     nickname: str
-    """The name of the host for people."""
+    """The host's display name."""
     version: str
     """Software version."""
     port: int
-    """The port on which it accepts connections of other hosts; discovery connects to it."""
+    """The port on which it accepts connections from other hosts; peer discovery uses it."""
     adopts: int
     """Highest previous incarnation whose facts this one has adopted; 0 for none."""
 
@@ -54,18 +53,18 @@ class LinkRecord:
     address: str
     """`host:port` of the other end, as the writer sees it."""
     outbound: bool
-    """The writer made the connection."""
+    """The writer dialled the connection."""
     established: bool
-    """Frames get through. The link is used for routes when both ends say so."""
+    """Container traffic passes. The link is used for routing when both ends report this."""
     transport: str
-    """What carries frames: `fastdp`, `sleeve` or `stream`; empty while none gets through."""
+    """The transport in use: `fastdp`, `sleeve` or `stream`; empty while none works."""
     silence: str = ""
     """Set while kernels may keep using a link that one end reports as down; see `core.mesh.silent_links`."""
 
 
 @dataclass(frozen=True, slots=True)
 class ShortIdRecord:
-    """`id/self`: the writer's short id, its number in the datapath."""
+    """`id/self`: the writer's short ID, which identifies it in the datapath."""
 
     short_id: int
     """1..4095. If two hosts have the same one, the lowest peer name keeps it."""
@@ -73,24 +72,24 @@ class ShortIdRecord:
 
 @dataclass(frozen=True, slots=True)
 class RingClaim:
-    """`ring/<ring id>/<lo in hex>`: the owner of a range, by the writer."""
+    """`ring/<ring ID>/<lo in hex>`: the owner of an address range, according to the writer."""
 
     lo: int
     """First address."""
     hi: int
     """One past the last address."""
     generation: int
-    """Raised by takeovers only."""
+    """Incremented only by takeovers."""
     epoch: int
-    """Raised by the owner at each change."""
+    """Incremented by the owner at each change."""
     owner: str
     """Peer name."""
     free: int
     """Log2 of the free addresses in it, rounded down; -1 when full."""
     why: str
-    """The reason of the claim, for people: `seed`, `given by … to … on its request`, `taken over by … from …`."""
+    """The reason, for display: `seed`, `given by … to … on its request`, `taken over by … from …`."""
     at_ms: int
-    """When the writer first made the claim, on the writer's wall clock; for people."""
+    """When the writer first made the claim, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +99,7 @@ class HomeRecord:
     universe: str
     """CIDRs of the address range; empty when it allocates none."""
     ring: str
-    """Ring id; empty while there is none."""
+    """Ring ID; empty while there is none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,11 +117,11 @@ class FounderRecord:
     """`founder/self`: the writer was launched without peers and without `--ipalloc-init`, and founded a ring alone."""
 
     ring: str
-    """Ring id."""
+    """Ring ID."""
     at_ms: int
     """When, on the writer's wall clock. Only the writer reads it, after a restart."""
     is_final: bool
-    """The writer has shared the ring, or founded it too long ago, so it no longer gives way to another."""
+    """The writer has shared the ring, or founded it too long ago, so it will no longer abandon it for another."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +131,7 @@ class SeedPromise:
     round: int
     """Round of the promised ballot."""
     proposer: str
-    """Who proposed it. Of two ballots with equal rounds, the one with the higher name counts."""
+    """The proposer. Of two ballots with the same round, the one with the higher name wins."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +141,7 @@ class SeedAccepted:
     round: int
     """Round of the accepted ballot."""
     proposer: str
-    """Who proposed it."""
+    """The proposer."""
     value: tuple[str, ...]
     """Names of the peers among which the address range is first divided."""
 
@@ -166,9 +165,10 @@ class AddressRecord:
     prefix: int
     """Prefix length of the subnet."""
     why: Reason
-    """The cause, then after commas what has happened since: `claim, ended`. Decides when the address is released."""
+    """The cause and later state changes, separated by commas: `claim, ended`. It determines when the address is
+    released."""
     at_ms: int
-    """When it was first leased, on the writer's wall clock; for people."""
+    """When it was first leased, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,17 +186,17 @@ class AttachmentRecord:
     why: str
     """The last command that changed it, for people: `attach`, `expose`, or `detach` if addresses were removed."""
     at_ms: int
-    """When it was last changed, on the writer's wall clock; for people."""
+    """When it was last changed, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class TurnRecord:
-    """`turn/<address in hex>`: the writer gave a container an address that other hosts had, too, as far as it knew."""
+    """`turn/<address in hex>`: the writer assigned an address that, as far as it knew, other hosts were also using."""
 
     turn: int
     """A counter. The highest wins the address, then the lowest peer name; a host without this fact has 0."""
     holder: str
-    """Key of the writer's attachment that has the address, in case several want it."""
+    """The key of the writer's attachment that holds the address, in case several request it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +206,7 @@ class UnmaskedRecord:
     subnet: str
     """CIDR, without host bits."""
     at_ms: int
-    """When that was requested, on the writer's wall clock; for people."""
+    """When that was requested, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,12 +216,12 @@ class ClosedRecord:
     subnet: str
     """CIDR, without host bits."""
     at_ms: int
-    """Since when, on the writer's wall clock; for people."""
+    """Since when, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class TargetRecord:
-    """`target/<host:port>`: the operator asked this host to connect there."""
+    """`target/<host:port>`: a connection target that the operator has configured."""
 
     name: str
     """As the operator typed it."""
@@ -229,15 +229,15 @@ class TargetRecord:
 
 @dataclass(frozen=True, slots=True)
 class TargetList:
-    """`targets/<number>`: further targets of a host that has more than 32."""
+    """`targets/<number>`: additional connection targets of a host that has more than 32."""
 
     names: bytes
-    """As the operator typed them, each followed by a line feed; compressed with zlib (RFC 1950)."""
+    """As the operator typed them, each followed by a newline; compressed with zlib (RFC 1950)."""
 
 
 @dataclass(frozen=True, slots=True)
 class ForgottenRecord:
-    """`forgotten/<peer>`: the operator told this host not to connect to that peer any more."""
+    """`forgotten/<peer>`: the operator has removed that peer from this host's connection targets."""
 
     target: str
     """As the operator typed it."""
@@ -252,25 +252,25 @@ class RetiredRecord:
     seq: int
     """The last sequence number of that incarnation that was known to the hosts that were asked."""
     at_ms: int
-    """When, on the writer's wall clock; for people."""
+    """When, on the writer's wall clock; for display."""
     missing: tuple[str, ...]
     """Hosts that had not answered when the takeover was forced."""
 
 
 @dataclass(frozen=True, slots=True)
 class TakeoverRecord:
-    """`takeover/self`: the writer wants to take over the addresses of dead peers, and asks all hosts for fences."""
+    """`takeover/self`: the writer is taking over the addresses of dead peers, and requests fences from all hosts."""
 
     targets: tuple[str, ...]
-    """The peers that are dead, as the operator says; ascending."""
+    """The peers that the operator has declared dead, ascending."""
     nonce: int
     """A random number that distinguishes this attempt from others."""
     ballot: str
     """Hash of the attempt and of the hosts that must answer it, see `core.ipam.quorum`."""
     force: bool
-    """It goes on without the hosts that do not answer."""
+    """It proceeds without the hosts that do not respond."""
     since_ms: int
-    """When it began, on the writer's wall clock; for people."""
+    """When it began, on the writer's wall clock; for display."""
     attempts: tuple[int, ...] = ()
     """A random number for each target, which stays when the ballot changes; empty if the takeover has a time limit."""
 
@@ -295,25 +295,26 @@ class FenceRecord:
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:
-    """`dns/<name in lower case>/<container>/<address in hex>`: a name of a container on the writer's host."""
+    """`dns/<name in lower case>/<container>/<address in hex>`: an A or AAAA record of a container on the writer's
+    host."""
 
     container: str
-    """Its identity; `weave:extern` for an address outside of containers, `weave:expose` for the host itself."""
+    """The container ID; `weave:extern` for an external address, `weave:expose` for the host itself."""
     name: str
-    """The absolute name as it was registered, in upper and lower case."""
+    """The fully qualified name, in the case in which it was registered."""
     address: int
-    """The address of the name."""
+    """The address to which the name resolves."""
     ttl_s: int
-    """How long resolvers may cache it; -1 for the setting of the name server that answers."""
+    """The TTL in seconds; -1 for the default of the responding DNS server."""
     why: Reason
     """The cause: `attach`, `expose`, `dns-add` or `service`. A name from an attachment is deleted with it."""
     at_ms: int
-    """When, on the writer's wall clock; for people."""
+    """When, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class PortRecord:
-    """`srv/<_service._protocol.name in lower case>/<container>/<port>`: where a service of a container listens."""
+    """`srv/<_service._protocol.name in lower case>/<container>/<port>`: an SRV record of a container."""
 
     container: str
     """As in `NameRecord`."""
@@ -330,28 +331,28 @@ class PortRecord:
     ttl_s: int
     """As in `NameRecord`."""
     at_ms: int
-    """When, on the writer's wall clock; for people."""
+    """When, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class TextRecord:
-    """`txt/<name in lower case>/<container>`: the texts of a name."""
+    """`txt/<name in lower case>/<container>`: the TXT records of a name."""
 
     container: str
     """As in `NameRecord`."""
     name: str
-    """Absolute."""
+    """The fully qualified name."""
     texts: tuple[str, ...]
     """At most 255 bytes each."""
     ttl_s: int
     """As in `NameRecord`."""
     at_ms: int
-    """When, on the writer's wall clock; for people."""
+    """When, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceRecord:
-    """`svc/<name>`: the definition of a service. The highest revision counts, then the highest name of the writer."""
+    """`svc/<name>`: the definition of a service. The highest revision wins, then the highest writer name."""
 
     name: str
     """One label, lower case."""
@@ -366,18 +367,18 @@ class ServiceRecord:
     hosts: tuple[str, ...]
     """Peers on which it listens; empty for all."""
     targets: tuple[str, ...]
-    """Where it leads, each `host:port`."""
+    """The targets to which it forwards, each `host:port`."""
     former: tuple[str, ...]
-    """The targets before the last change, which are used until one of `targets` answers."""
+    """The targets before the last change, which are used until one of `targets` is healthy."""
     check: str
     """How endpoints are checked, see `core.services.health_checks`."""
     at_ms: int
-    """When it was defined, on the writer's wall clock; for people."""
+    """When it was defined, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class EndpointRecord:
-    """`ep/<service>/<target>/<address in hex>/<port>`: an endpoint of a service on the writer's host that answers."""
+    """`ep/<service>/<target>/<address in hex>/<port>`: a healthy endpoint of a service on the writer's host."""
 
     service: str
     """Name of the service."""
@@ -390,28 +391,28 @@ class EndpointRecord:
     port: int
     """1..65535."""
     at_ms: int
-    """Since when, on the writer's wall clock; for people."""
+    """Since when, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
 class WorkloadRecord:
-    """`workload/<container>`: what runs in a container on the writer's host, as the orchestrator calls it.
+    """`workload/<container>`: the orchestrator's metadata for a container on the writer's host.
 
-    Labels and ports that do not fit into one fact go on in `workload/<container>/1` and so on, without names.
+    Labels and ports that do not fit into one fact continue in `workload/<container>/1` and so on, without the names.
     """
 
     namespace: str
-    """Kubernetes' namespace of the pod."""
+    """The pod's Kubernetes namespace."""
     name: str
-    """Name of the pod; another pod may have it later."""
+    """The pod's name, which a later pod may reuse."""
     uid: str
-    """Identity of the pod, which no other ever has. For a Docker container it is that of the container."""
+    """The pod's UID, or the ID of a Docker container."""
     labels: tuple[str, ...]
     """`key=value` each, ascending."""
     ports: tuple[str, ...]
-    """Ports that have a name, `http=8080/tcp` each, ascending."""
+    """The named ports, `http=8080/tcp` each, ascending."""
     at_ms: int
-    """When this was last changed, on the writer's wall clock; for people."""
+    """When this was last changed, on the writer's wall clock; for display."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -419,51 +420,54 @@ class NodeRecord:
     """`node/self`: the writer is a node of a Kubernetes cluster."""
 
     cluster: str
-    """Identity of the cluster."""
+    """The cluster's ID."""
     name: str
     """Name of the node."""
     uid: str
-    """Identity of the node; it gets another one when it is deleted and added again."""
+    """The node's UID, which changes when the node is deleted and added again."""
     version: int
-    """How new the list was in which the writer found itself. Older lists do not prove that the node is gone."""
+    """The resource version of the node list in which the writer appeared. Older lists do not prove that the node was
+    deleted."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptRecord:
-    """`kept/<key of a fact>`: a fact about what people gave a Docker container, for the container's next start."""
+    """`kept/<key of a fact>`: a saved copy of an address or name that a user gave a Docker container, restored at its
+    next start."""
 
     container: str
-    """Its identity."""
+    """The container ID."""
     key: str
     """Key of the fact while the container runs."""
     kind: str
     """Kind of the fact."""
     body: bytes
-    """Body of the fact. An interface is kept with only those addresses that people asked for."""
+    """The body of the fact. An interface is saved with only the addresses that a user requested."""
     is_own: bool
-    """Only for names: the name stands for the container's own address, and changes when the container gets another."""
+    """For names only: the name resolves to the container's own address, and follows that address when it changes."""
     ended_ms: int
-    """When the container ended, on the writer's wall clock; 0 while it runs."""
+    """When the container exited, on the writer's wall clock; 0 while it runs."""
 
 
 @dataclass(frozen=True, slots=True)
 class InterfaceRecord:
-    """`interface/<container>/<ifname>`: what a container's interface on the writer's host has beside its addresses."""
+    """`interface/<container>/<ifname>`: the routes, MTU and bandwidth limits of a container interface on the writer's
+    host."""
 
     network: str
-    """Name of the CNI network for which a runtime asked for it; empty if somebody else did."""
+    """The name of the CNI network for which it was created; empty if it was not created through CNI."""
     routes: tuple[str, ...]
     """Routes through gateways, each `<CIDR> <address of the gateway>`."""
     mtu: int
     """Its MTU in bytes; 0 for that of the network."""
     limits: tuple[int, ...]
-    """Rate and burst in bits of what the container receives, then of what it sends; a rate of 0 is no limit. Empty for
-    none at all."""
+    """The container's ingress rate and burst, then its egress rate and burst, in bits. A rate of 0 is unlimited. Empty
+    if there are no limits."""
 
 
 @dataclass(frozen=True, slots=True)
 class PolicyRecord:
-    """`policy/<namespace>/<name>`: a network policy. The highest revision counts, then the highest name of the writer.
+    """`policy/<namespace>/<name>`: a network policy. The highest revision wins, then the highest writer name.
 
     The namespace is empty for a ClusterNetworkPolicy. The name is empty for the labels of the namespace itself.
     """
@@ -473,13 +477,14 @@ class PolicyRecord:
     document: str
     """JSON of the object as Kubernetes writes it: kind, apiVersion, metadata and spec. Empty: it was removed."""
     author: str
-    """Who applied it, for people: `anna`, or `kubernetes` for a copy of what the API server has."""
+    """The user who applied it, or `kubernetes` for a copy from the API server."""
     at_ms: int
-    """When, on the writer's wall clock; for people."""
+    """When, on the writer's wall clock; for display."""
     cluster: str = ""
-    """Identity of the Kubernetes cluster whose API server has it. Empty if people applied it; 0.2.0 leaves it out."""
+    """The ID of the Kubernetes cluster that it comes from. Empty if a user applied it; version 0.2.0 omits it."""
     compressed: bytes = b""
-    """The whole document by zlib, if it is long. `document` then allows nothing; version 0.2.0 reads only that."""
+    """A long document, compressed with zlib. `document` is then a deny-all placeholder, which is all that version 0.2.0
+    reads."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -487,19 +492,19 @@ class EnforcedRecord:
     """`enforced/self`: the network policies that the writer's kernel enforces."""
 
     digest: str
-    """Of all their names and contents, in hex. Hosts with equal digests enforce the same."""
+    """A hash of their names and contents, in hex. Hosts with equal digests enforce the same policies."""
 
 
 @dataclass(frozen=True, slots=True)
 class UnderlayRecord:
-    """`underlay/self`: the writer's own addresses, and the size of its packets."""
+    """`underlay/self`: the writer's underlay addresses and MTU."""
 
     addresses: Cidrs
-    """Addresses by which other machines know the host. Network policies recognise it by them."""
+    """The host's addresses on the underlay network. Network policies identify the host by them."""
     mtu_max: int
     """The largest MTU of containers that fits its links to other hosts; 0 if that is unknown, or `--mtu` is set."""
     mtu: int
-    """The MTU of its containers, with which its next agent begins."""
+    """The current container MTU, with which the agent starts after a restart."""
 
 
 @dataclass(frozen=True, slots=True)

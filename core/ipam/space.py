@@ -176,7 +176,7 @@ class Space:
         return bool(runs)
 
     def grant_free(self, peer: PeerName, why: str) -> int:
-        """Grant all our free addresses to a peer; return their count. `why` is for people."""
+        """Grant all our free addresses to a peer; return their count. `why` is for display."""
         runs = [run for part in self._ring.universe.parts for run in self.free_runs(part.lo, part.hi)]
         for lo, hi in runs:
             self._write_grant(lo, hi, peer, why)

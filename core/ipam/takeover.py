@@ -212,7 +212,7 @@ class Takeover:
             self._is_late = True
             self._context.timer(TIMER, FORCE_MS - ANSWER_MS)
             minutes = (FORCE_MS - ANSWER_MS) // 60_000
-            self._answer_early(missing, f"or in {minutes} minutes without: addresses may then be used twice")
+            self._answer_early(missing, f"or in {minutes} minutes regardless, at the risk of duplicate addresses")
 
     def target_returned_timer(self) -> None:
         """End the removal of targets that have stayed reachable."""

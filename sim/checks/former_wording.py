@@ -20,6 +20,7 @@ FORMER_WORDING = {
     " is already removing ": " is removing ",
     ": 'weave status ipam' shows the progress": " already: 'weave status ipam' shows how far it is",
     "may have received addresses from it": "may own addresses that came from there",
+    "minutes regardless, at the risk of duplicate addresses": "minutes without: addresses may then be used twice",
     "if they are also gone": "if they are dead, too",
 }
 """Fragments of current messages, and their wording up to version 0.6.0."""

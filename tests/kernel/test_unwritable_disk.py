@@ -77,7 +77,7 @@ def test_the_agent_starts_and_saves_again_once_it_can(world: World, disk: Path, 
     attach = ("weave", "attach", world.path("B.new"))
     refused = world.try_to("B", *attach)
     assert (refused.returncode, os.strerror(fault).lower() in refused.stderr) == (1, True), refused.stderr
-    assert "nothing can be saved" in world.weave("B", "status")
+    assert "cannot write to the journal" in world.weave("B", "status")
 
     (disk / "logs").unlink() if fault == errno.ENOSPC else remount(disk, "rw")
     eventually(lambda: world.try_to("B", *attach).returncode == 0)

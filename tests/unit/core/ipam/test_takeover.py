@@ -311,7 +311,7 @@ def test_a_forced_removal_waits_ten_minutes_and_says_so() -> None:
     dead.is_up = two.is_up = False
     reply = remove(one, "h3", force=True, span_ms=60_000)
     assert reply is not None
-    assert reply.startswith("IPs of h3 will be taken over when h2 has answered, or in 9 minutes without")
+    assert reply.startswith("IPs of h3 will be taken over when h2 has answered, or in 9 minutes regardless")
     assert shares(one)[0] == ("h1", 32)
     status = one.allocator.describe()
     assert status is not None

@@ -111,7 +111,7 @@ def test_force_applies_only_to_peers_that_it_names() -> None:
     cluster = waiting()
     switch(cluster, down=(5, 6, 7))
     assert rmpeer(cluster, 2, "h5", force=True).endswith("'weave rmpeer --force h5 h7'")
-    assert "or in 9 minutes without" in rmpeer(cluster, 2, "h7", force=True)
+    assert "or in 9 minutes regardless" in rmpeer(cluster, 2, "h7", force=True)
     cluster.settle(600_000)
     assert switch(cluster, down=(5, 6, 7)) == [7]
 
