@@ -3,15 +3,14 @@
     python -m bench.many_agents HOSTS
     python -m bench.many_agents HOSTS WEAVE    launch with this older command, and upgrade each host under pings
 
-Root only; more than 32 hosts. An agent and its sleeve need some 70 MB. Each join costs every host some work, so two
-processors bear about 40. All hosts share this machine's ARP table, so `net.ipv4.neigh.default.gc_thresh3` must be the
+Needs root and more than 32 hosts. `bench.control_plane` measures the CPU time of joins and stalls.
+All hosts share this machine's ARP table, so `net.ipv4.neigh.default.gc_thresh3` must be the
 square of their number.
 """
 
 from __future__ import annotations
 
 import json
-import os
 import re
 import signal
 import sys
@@ -21,26 +20,11 @@ from collections.abc import Callable
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from bench.idle import QUIET_S, SECONDS, processes, processor_ns, sent_bytes
+from bench.switched_hosts import WAIT_MAX_S, lab_text, seconds_until
 from core.mesh.direct_paths import BUSY_MS
 
-WAIT_MAX_S = 600.0
 CONTAINERS = 10
-"""Broadcasts of a new container make all hosts probe their links often for a while. One machine bears few of these."""
-
-
-def lab_text(hosts: list[str]) -> str:
-    """Return a lab in which each host has a container, and a cable to a switch."""
-    ports = [f"ip addr flush to-{host}; ip link set to-{host} master ports" for host in hosts]
-    setups = {"switch": ["ip link add ports up type bridge", *ports]}
-    lines = [f'[lab]\nname = "many{os.getpid()}"']
-    for number, host in enumerate(hosts, 1):
-        setups[host] = [f"ip addr flush to-switch; ip addr add 198.19.0.{number}/24 dev to-switch"]
-        lines += [f'[[link]]\na = "{host}"\nb = "switch"', f'[[container]]\nhost = "{host}"\nname = "c"']
-    lines += [
-        f'[[host]]\nname = "{name}"\nlaunch = false\npeers = []\nsetup = {json.dumps(setup)}'
-        for name, setup in setups.items()
-    ]
-    return "\n".join(lines)
+"""Only so many hosts get a container, which keeps the run short."""
 
 
 def run(lab: Lab, host: str, *words: str) -> str:
@@ -58,15 +42,6 @@ def neighbours(lab: Lab, host: str) -> list[str]:
 def routes(lab: Lab, host: str) -> int:
     """Return to how many hosts a host has a route, itself included."""
     return len(json.loads(run(lab, host, "weave", "report"))["Router"]["UnicastRoutes"])
-
-
-def seconds_until(is_so: Callable[[], bool]) -> float:
-    """Wait for something."""
-    began_s = time.monotonic()
-    while not is_so():
-        assert time.monotonic() - began_s < WAIT_MAX_S
-        time.sleep(0.3)
-    return time.monotonic() - began_s
 
 
 def ping_all(lab: Lab, host: str, addresses: dict[str, str]) -> None:

@@ -24,6 +24,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_client, agent_process
 from bench.cni import cni_figures
+from bench.control_plane import SIZES, control_plane_results, control_plane_table
 from bench.figures import Figures, cpu_seconds, inside, resident_mb, with_filters, without_coalescing, without_filters
 from bench.kernel_encryption import kernel_encryption
 from bench.names import names_figures
@@ -70,8 +71,10 @@ def main() -> int:
     agent.update(names_figures())
     print("The page", flush=True)
     agent.update(page_figures())
-    result = {"machine": machine(), "figures": figures.values, "agent": agent}
-    print(f"\n{agent_lines(agent)}")
+    print("Control plane", flush=True)
+    control_plane = control_plane_results(SIZES)
+    result = {"machine": machine(), "figures": figures.values, "agent": agent, "control_plane": control_plane}
+    print(f"\n{agent_lines(agent)}\n\n{control_plane_table(control_plane)}")
     RESULTS.mkdir(exist_ok=True)
     file = RESULTS / f"{datetime.now(UTC):%Y%m%d-%H%M%S}.json"
     file.write_text(json.dumps(result, indent=2))

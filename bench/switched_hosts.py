@@ -156,7 +156,7 @@ class SwitchedHosts:
 @contextmanager
 def switched_hosts(count: int, weaver: str = "") -> Iterator[SwitchedHosts]:
     """Create `count` hosts on which nothing runs yet."""
-    text = _lab_text([f"h{number}" for number in range(1, count + 1)])
+    text = lab_text([f"h{number}" for number in range(1, count + 1)])
     with Lab(parse(text), text=text, say=lambda _: None) as lab:
         hosts = SwitchedHosts(lab, weaver)
         try:
@@ -174,7 +174,8 @@ def seconds_until(condition: Callable[[], bool]) -> float:
     return time.monotonic() - began_s
 
 
-def _lab_text(hosts: list[str]) -> str:
+def lab_text(hosts: list[str]) -> str:
+    """Return a lab in which each host has a container, and a link to one switch."""
     ports = [f"ip addr flush to-{host}; ip link set to-{host} master ports" for host in hosts]
     setups = {"switch": ["ip link add ports up type bridge", *ports]}
     lines = [f'[lab]\nname = "many{os.getpid()}"']
