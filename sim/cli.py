@@ -78,7 +78,7 @@ def help_text() -> str:
 
 def _explore(asked: argparse.Namespace) -> int:
     if asked.resume and asked.out is None:
-        raise Failure("--resume needs --out FILE: the file to go on with")
+        raise Failure("--resume needs --out FILE, the results file to continue")
     seeds, out = asked.seeds, asked.out
     progress = Progress(len(seeds), sys.stderr, time.monotonic)
     engine = _engine(asked)
@@ -100,8 +100,8 @@ def _explore(asked: argparse.Namespace) -> int:
             ledger.close()
     print(campaign)
     if campaign.is_interrupted or campaign.lost:
-        how = "add --resume to the same command" if out is not None else "with --out FILE and --resume it can"
-        print(f"{campaign.total - campaign.tally.seeds} seeds are left; to go on from here, {how}", file=sys.stderr)
+        how = "add --resume to the same command" if out is not None else "use --out FILE and --resume"
+        print(f"{campaign.total - campaign.tally.seeds} seeds are left; to continue, {how}", file=sys.stderr)
     if campaign.is_interrupted:
         return INTERRUPTED
     return 0 if campaign.is_clean else 1
@@ -116,16 +116,18 @@ def _shrink(asked: argparse.Namespace) -> int:
     try:
         small = shrink(scenario, fails, runs_max=asked.max_runs, watch=_Shrinking(sys.stderr.isatty()))
     except NoViolationError as error:
-        what = str(error) if asked.mark is None else f"it does not pass {asked.mark}"
+        what = str(error) if asked.mark is None else f"the run does not reach the coverage mark {asked.mark}"
         raise Failure(f"{word}: {what}; nothing to shrink") from error
     title = f"{headline(small.violation)} (seed {scenario.seed})"
     if scenario.title and not scenario.title.startswith("Seed "):
         title = scenario.title
     _write(out, replace(small.scenario, title=title))
     steps, hosts = len(small.scenario.steps), len(small.scenario.hosts)
-    print(f"{small.runs} runs: {len(scenario.steps)} steps on {len(scenario.hosts)} hosts are now {steps} on {hosts}")
+    print(
+        f"{small.runs} runs: reduced {len(scenario.steps)} steps on {len(scenario.hosts)} hosts to {steps} on {hosts}"
+    )
     if not small.is_smallest:
-        print("there may be smaller ones: shrink the result again")
+        print("the result may not be minimal: run 'weave sim shrink' on it again")
     print(headline(small.violation))
     print(f"    weave sim replay {out}\n    weave sim timeline {out} --html {out.with_suffix('.html')}")
     return 0
@@ -138,7 +140,7 @@ def _replay(asked: argparse.Namespace) -> int:
         return replay_recording(path, until_ms, sys.stdout)
     scenario = _load(path)
     if until_ms is not None and until_ms > scenario.until_ms:
-        text = f"faults end at {scenario.until_ms / 1000} s; leave out --until to see what comes of it"
+        text = f"faults end at {scenario.until_ms / 1000} s; omit --until to see the final result"
         raise Failure(f"{path}: {text}")
     run = Run(scenario)
     if asked.trace:
@@ -175,12 +177,12 @@ def _timeline(asked: argparse.Namespace) -> int:
 
 def _record(asked: argparse.Namespace) -> int:
     report = run_seed(asked.seed, profile=asked.profile)
-    title = f"Seed {asked.seed}: {headline(report.violation) or 'all is well'}"
+    title = f"Seed {asked.seed}: {headline(report.violation) or 'all invariants hold'}"
     try:
         with asked.file.open("x", encoding="utf-8", errors=UNWRITABLE) as file:
             file.write(dump(replace(report.scenario, title=title)))
     except FileExistsError as error:
-        raise Failure(f"{asked.file} is there already: remove it, or choose another name") from error
+        raise Failure(f"{asked.file} already exists: remove it, or choose another name") from error
     except OSError as error:
         raise Failure(f"cannot write {asked.file}: {error.strerror}") from error
     print(f"{asked.file}: {len(report.scenario.steps)} steps, {title}")
@@ -198,7 +200,7 @@ def _told(scenario: Scenario, report: Report, *, is_traced: bool) -> int:
         _say(scenario.title)
     idle = len(scenario.steps) - len(report.scenario.steps)
     if idle:
-        print(f"{idle} of {len(scenario.steps)} steps made no sense when their time came")
+        print(f"{idle} of {len(scenario.steps)} steps were skipped because they did not apply at their scheduled time")
     _say(str(report))
     return 1 if report.violation else 0
 
@@ -208,7 +210,7 @@ def _violation(scenario: Scenario) -> str:
 
 
 def _passed(mark: str, scenario: Scenario) -> str:
-    return f"mark: {mark} is passed" if play(scenario).marks.get(mark) else ""
+    return f"mark: {mark} was reached" if play(scenario).marks.get(mark) else ""
 
 
 class _Shrinking:
@@ -232,12 +234,12 @@ def _engine(asked: argparse.Namespace) -> Engine | None:
     """Return where seeds shall run; None for processes of this machine."""
     if asked.engine == "local":
         if asked.scheduler is not None:
-            raise Failure("--scheduler is for --engine dask: say that, too, or leave it out")
+            raise Failure("--scheduler needs --engine dask")
         return None
     if asked.scheduler is None:
         raise Failure("--engine dask needs --scheduler ADDRESS, like tcp://10.1.2.3:8786")
     if asked.jobs is not None:
-        raise Failure("--jobs is for this machine: how many run in a cluster is up to its workers")
+        raise Failure("--jobs applies only to --engine local: start more Dask workers instead")
     return Cluster(asked.scheduler, asked.profile)
 
 
@@ -266,18 +268,18 @@ def _read(path: Path) -> bytes:
     except OSError as error:
         raise Failure(f"cannot read {path}: {error.strerror}") from error
     if len(data) > size_max:
-        raise Failure(f"{path} has more than {size_max} bytes, which is the limit")
+        raise Failure(f"{path} exceeds the size limit of {size_max} bytes")
     return data
 
 
 def _load(path: Path) -> Scenario:
     data = _read(path)
     if data.startswith(RECORDING):
-        raise Failure(f"{path} is a recording of one agent: 'weave sim replay' plays it")
+        raise Failure(f"{path} is a recording of one agent, not a scenario: use 'weave sim replay'")
     try:
         return load(text_of(data))
     except UnicodeDecodeError as error:
-        raise Failure(f"{path} is neither a scenario nor a recording: not text at byte {error.start}") from error
+        raise Failure(f"{path} is neither a scenario nor a recording: invalid text at byte {error.start}") from error
     except ScenarioError as error:
         raise Failure(f"{path}: {error}") from error
 
@@ -295,7 +297,7 @@ def _write(path: Path, scenario: Scenario) -> None:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="weave sim",
-        description="Run whole networks in the simulator. A seed, which is a number, decides everything that happens.",
+        description="Run whole networks in a deterministic simulator. A numeric seed determines every event of a run.",
         epilog="Example: weave sim explore --seeds 0:100",
     )
     verbs = parser.add_subparsers(metavar="VERB", required=True)
@@ -306,8 +308,10 @@ def _parser() -> argparse.ArgumentParser:
         return found
 
     one = verb("explore", _explore, "Run many seeds, and write a scenario file for each that fails.")
-    one.add_argument("--seeds", type=_seeds, required=True, metavar="A:B", help="from A to B, without B")
-    one.add_argument("--jobs", type=_count, metavar="N", help="number of processes (that of the processors)")
+    one.add_argument(
+        "--seeds", type=_seeds, required=True, metavar="A:B", help="seeds from A up to, but not including, B"
+    )
+    one.add_argument("--jobs", type=_count, metavar="N", help="number of worker processes (one per CPU)")
     one.add_argument("--out", type=Path, metavar="FILE", help="write a JSON line per seed")
     one.add_argument("--resume", action="store_true", help="continue FILE: skip the seeds in it")
     text = "where to run: local (processes on this machine) or dask, a cluster (local)"
@@ -316,11 +320,11 @@ def _parser() -> argparse.ArgumentParser:
     _add_profile(one)
     one = verb("shrink", _shrink, "Make a failing scenario as small as possible.")
     one.add_argument("scenario", metavar="FILE|SEED", help="scenario file, or a seed")
-    one.add_argument("-o", "--out", type=Path, metavar="OUT", help="file to write (that of the scenario, with -small)")
-    text = "look for the shortest scenario that reaches this mark, not a violation"
+    one.add_argument("-o", "--out", type=Path, metavar="OUT", help="output file (the scenario's name with -small)")
+    text = "shrink while this coverage mark is reached, instead of a violation"
     one.add_argument("--mark", choices=sorted(MARKS), metavar="NAME", help=text)
     one.add_argument(
-        "--max-runs", type=_count, default=RUNS_MAX, metavar="N", help=f"largest number of runs ({RUNS_MAX})"
+        "--max-runs", type=_count, default=RUNS_MAX, metavar="N", help=f"maximum number of runs ({RUNS_MAX})"
     )
     _add_profile(one)
     one = verb("replay", _replay, "Run a scenario or a recording of `weave launch --record`, and print the result.")
@@ -329,10 +333,10 @@ def _parser() -> argparse.ArgumentParser:
         "--until", type=_seconds, metavar="SECONDS", help="stop at this time, and show the state of every host"
     )
     one.add_argument("--trace", action="store_true", help="print every event and its effects")
-    one = verb("timeline", _timeline, "Show what happened in a run, as text or as a picture.")
+    one = verb("timeline", _timeline, "Show the timeline of a run, as text, HTML or SVG.")
     one.add_argument("scenario", metavar="FILE|SEED", help="scenario file, or a seed")
-    one.add_argument("--html", type=Path, metavar="OUT", help="write a web page in one file")
-    one.add_argument("--svg", type=Path, metavar="OUT", help="write the picture alone")
+    one.add_argument("--html", type=Path, metavar="OUT", help="write a self-contained web page")
+    one.add_argument("--svg", type=Path, metavar="OUT", help="write an SVG image")
     text = "only events from this time on"
     one.add_argument("--from", dest="begin", type=_seconds, default=0.0, metavar="SECONDS", help=text)
     one.add_argument("--until", type=_seconds, metavar="SECONDS", help="only events before this time")
@@ -345,7 +349,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _add_profile(parser: argparse.ArgumentParser) -> None:
-    text = f"what to test most: {', '.join(PROFILES)} ({PROFILES[0]})"
+    text = f"area to focus on: {', '.join(PROFILES)} ({PROFILES[0]})"
     parser.add_argument("--profile", choices=PROFILES, default=PROFILES[0], metavar="NAME", help=text)
 
 
@@ -354,19 +358,19 @@ def _seeds(text: str) -> range:
     begin = _seed(first)
     end = _seed(last) if colon else begin + 1
     if begin >= end:
-        raise argparse.ArgumentTypeError(f"no seed is in {text!r}: expected A:B with A less than B, like 0:300")
+        raise argparse.ArgumentTypeError(f"the range {text!r} is empty: expected A:B with A less than B, like 0:300")
     return range(begin, end)
 
 
 def _seed(text: str) -> int:
     if not (text.isascii() and text.isdigit()) or int(text) >= SEED_MAX:
-        raise argparse.ArgumentTypeError(f"{text!r} is no seed: expected a number from 0 on")
+        raise argparse.ArgumentTypeError(f"invalid seed {text!r}: expected a non-negative integer")
     return int(text)
 
 
 def _count(text: str) -> int:
     if not (text.isascii() and text.isdigit()) or not int(text):
-        raise argparse.ArgumentTypeError(f"expected a number from 1 on, found {text!r}")
+        raise argparse.ArgumentTypeError(f"expected a positive integer, found {text!r}")
     return int(text)
 
 

@@ -37,7 +37,7 @@ def crash_points(scenario: Scenario, host: HostIndex) -> Iterator[Scenario]:
                 doom = Step(0, Doom(host, gap, power, spared))
                 restarts = [Step(at_ms, Start(host)) for at_ms in range(DOWN_MS, scenario.until_ms, DOWN_MS)]
                 steps = heapq.merge([doom, *late.steps], restarts, key=lambda step: step.at_ms)
-                what = "power cut" if power else "crash"
+                what = "power failure" if power else "crash"
                 title = f"{what} of {scenario.hosts[host].nickname} after {gap} effects of its event {spared}"
                 yield replace(late, steps=tuple(steps), title=title)
 

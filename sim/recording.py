@@ -137,7 +137,7 @@ class Replay:
         try:
             self.replica = make(self.begun.config, self._recording.recovered, entropy)
         except Exception as error:
-            raise RecordingError(f"no replica can be made of what the journal held: {error!r}") from error
+            raise RecordingError(f"cannot create a replica from the recorded journal: {error!r}") from error
         self.outcome = Outcome(0, 0, "", "")
 
     def steps(self, until_ms: int | None = None) -> Iterator[Step]:
@@ -185,7 +185,7 @@ class Replay:
         recording = self._recording
         if recording.ended is not None:
             return recording.ended
-        torn = f"; {recording.torn_size} bytes of an unfinished record are left out" if recording.torn_size else ""
+        torn = f"; ignored {recording.torn_size} bytes of an incomplete record" if recording.torn_size else ""
         return f"the agent was killed, or is still running{torn}"
 
 
@@ -226,7 +226,7 @@ def _tell(data: bytes, until_ms: int | None, say: Callable[[str], None]) -> int:
         say(_head(replay.begun))
         for step in replay.steps(until_ms):
             if not last:
-                say(f"time counts from {_date(step.at.wall_ms)}")
+                say(f"times are relative to {_date(step.at.wall_ms)}")
             say("\n".join(_lines(step)))
             last = step.number
     except RecordingError as error:
@@ -270,8 +270,8 @@ def _recorded_lines(data: bytes, after: int, until_ms: int | None) -> Iterator[s
 def _head(begun: Begun) -> str:
     config = begun.config
     return (
-        f"{config.peer}({config.nickname}), life {begun.origin.incarnation}, {begun.stream_count} streams found in the "
-        f"journal; {_software(begun)}"
+        f"{config.peer}({config.nickname}), incarnation {begun.origin.incarnation}, {begun.stream_count} streams in "
+        f"the journal; {_software(begun)}"
     )
 
 
@@ -303,13 +303,17 @@ def _difference(recorded: tuple[Decision, ...], effects: Sequence[Effect], *, ig
         return ""
     pairs = zip_longest(recorded, decided)
     index = next(index for index, (then, now) in enumerate(pairs) if then != now)
-    then = f"recorded is {recorded[index].effect}" if index < len(recorded) else "recorded is nothing more"
-    now = repr(shown[index])[:DIFFERENCE_SIZE_MAX] if index < len(shown) else "nothing more"
+    then = (
+        f"the recording has {recorded[index].effect}"
+        if index < len(recorded)
+        else "the recording has no further effect"
+    )
+    now = repr(shown[index])[:DIFFERENCE_SIZE_MAX] if index < len(shown) else "no further effect"
     if index < min(len(recorded), len(shown)) and recorded[index].effect == decided[index].effect:
-        then += " with other values"
+        then += " with different values"
     return (
         f"recorded: {_names(recorded)}\nnow:      {_names(decided)}\neffect {index + 1} is the first that differs: "
-        f"{then}; now it is {now}"
+        f"{then}; the replay has {now}"
     )
 
 
@@ -327,15 +331,15 @@ def _seconds(ms: int) -> str:
 
 def _date(wall_ms: int) -> str:
     if not 0 <= wall_ms < WALL_MAX_MS:
-        return f"an impossible moment, {wall_ms} ms since 1970"
+        return f"an invalid time, {wall_ms} ms since 1970"
     return f"{datetime.fromtimestamp(wall_ms / 1000, UTC):%Y/%m/%d %H:%M:%S.%f} UTC"
 
 
 def main(arguments: Sequence[str]) -> int:
     """Replay a recording; return 1 if anything differs."""
-    parser = argparse.ArgumentParser(prog="python -m sim.recording", description="Live a recorded life again.")
-    parser.add_argument("file", type=Path, help="what `weave launch --record` wrote")
-    parser.add_argument("--until", type=float, metavar="SECONDS", help="replay only so much from the first event on")
+    parser = argparse.ArgumentParser(prog="python -m sim.recording", description="Replay the recording of an agent.")
+    parser.add_argument("file", type=Path, help="file written by `weave launch --record`")
+    parser.add_argument("--until", type=float, metavar="SECONDS", help="stop this long after the first event")
     asked = parser.parse_args(arguments)
     return replay_recording(asked.file, None if asked.until is None else round(asked.until * 1000), sys.stdout)
 

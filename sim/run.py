@@ -107,11 +107,11 @@ class Report:
     def __str__(self) -> str:
         said = (
             f"hosts: {len(self.scenario.hosts)}, steps: {len(self.scenario.steps)}, {self.events} events in "
-            f"{self.virtual_ms / 1000} virtual seconds, {self.answers} requests answered well\nproof {self.proof}\n"
+            f"{self.virtual_ms / 1000} virtual seconds, {self.answers} successful requests\nproof {self.proof}\n"
         )
         if self.violation:
             return f"{said}VIOLATED: {self.violation}"
-        return f"{said}all is well, {self.converged_ms / 1000} s after faults ended"
+        return f"{said}all invariants hold; converged {self.converged_ms / 1000} s after faults ended"
 
     def _repr_html_(self) -> str:
         """Return what notebooks show: not all fields, a scenario may have thousands of steps."""
@@ -125,7 +125,7 @@ def play(scenario: Scenario, make: MakeReplica = Replica, *, profile: str = "") 
 
 def run_seed(seed: int, make: MakeReplica = Replica, *, profile: str = "all") -> Report:
     """Run what a seed stands for in a profile, one of `PROFILES`: the same on every machine and in every process."""
-    assert profile in PROFILES, f"{profile} is no profile"
+    assert profile in PROFILES, f"unknown profile {profile}"
     return play(draw(seed, profile), make, profile=profile)
 
 
@@ -227,7 +227,7 @@ class Run:
         """Wait until all is well; return how long it took, in virtual microseconds. Raises: Violation."""
         begin_us, look_us = self.world.now_us, FIRST_LOOK_US
         end_faults(self.simulation)
-        problems = ["nothing was looked at"]
+        problems = ["convergence was not checked"]
         while problems:
             if self.world.now_us - begin_us > SETTLE_US:
                 raise Violation("I8: " + "; ".join(problems))

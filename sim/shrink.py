@@ -115,10 +115,10 @@ class _Search:
         self.violation = self.fails(self.best)
         self.runs += 1
         if not self.violation:
-            raise NoViolationError("it violates nothing")
+            raise NoViolationError("no invariant is violated")
         self.kind = kind_of(self.violation)
         if self.kind == STORY:
-            raise NoViolationError("it keeps every promise, and does not show what its story expects")
+            raise NoViolationError("no invariant is violated; only an entry of its 'expect' list fails")
         # What people should see meanwhile would hide what is looked for.
         self.accepts(replace(self.best, expect=()))
         self.is_consistent = is_consistent(self.best)

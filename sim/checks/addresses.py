@@ -57,7 +57,7 @@ class ForeignAddressChecks:
                     if since_us is None or not is_new or now_us - since_us <= QUICK_US:
                         continue
                     text = address_text(Address(record.address))
-                    raise Violation(f"I2: {host.name} gives {text}, for which a stranger answers: {fact.key}")
+                    raise Violation(f"I2: {host.name} allocated {text}, which a foreign machine uses: {fact.key}")
 
 
 def leaked_addresses(simulation: Simulation, host: Host, replica: Replica) -> list[str]:

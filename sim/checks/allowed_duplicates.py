@@ -100,7 +100,7 @@ class AllowedDuplicates:
 
     def note_isolated_founder(self, host: Host) -> None:
         """Take note of what a reinstalled host has assigned before it has heard from the others."""
-        assert host.replica is not None, "it has just decided"
+        assert host.replica is not None, "it has just handled an event"
         for _, given in host.replica.facts.of(host.config.peer, AddressRecord):
             self._allow(given.address, given.address + 1)
 

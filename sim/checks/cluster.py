@@ -52,7 +52,7 @@ class ClusterChecks:
                 continue
             node = parse(fact.kind, fact.body)
             if isinstance(node, NodeRecord) and not server.was_deleted(node.uid):
-                raise Violation(f"I15: {taker} took over what {peer} has, and its node {node.uid} exists")
+                raise Violation(f"I15: {taker} took over the addresses of {peer}, whose node {node.uid} exists")
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
         """Say what hosts do not know yet of pods and policies."""
@@ -71,7 +71,7 @@ class ClusterChecks:
             labels = self._simulation.expected.pods.sure(host.index)
             for key, _ in own.facts.of(host.config.peer, WorkloadRecord):
                 if netns_of(read_workload_key(key)) not in host.netns:
-                    yield f"{host.name} speaks of {read_workload_key(key)}, which has ended"
+                    yield f"{host.name} still publishes {read_workload_key(key)}, which has exited"
             for other, replica in replicas:
                 found = {
                     read_workload_key(key): record.labels

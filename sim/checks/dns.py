@@ -87,18 +87,18 @@ class NameChecks:
             present = (host.config.peer, *replica.zone.reached)
             for said in _said(replica, present):
                 if said not in answered:
-                    raise Violation(f"I6: {host.name} does not answer {said[1]} for {said[0]}, which is within reach")
+                    raise Violation(f"I6: {host.name} does not resolve {said[0]} to {said[1]}, which is reachable")
             # What an agent that stands still has let its server answer is answered on.
             possible = dict.fromkeys(_said(replica, (*present, *self._lately(host))))
             for said in () if host.is_paused else answered:
                 if said not in possible:
-                    raise Violation(f"I6: {host.name} answers {said[1]} for {said[0]}, which nobody says in reach")
+                    raise Violation(f"I6: {host.name} resolves {said[0]} to {said[1]}, which is not reachable")
             ours = dict.fromkeys(_said(replica, (host.config.peer,)))
             for answers in host.served.values():
                 are_others = [(answers.key, address_text(answer.address)) not in ours for answer in answers.hosts]
                 ranks = [answer.rank for answer in answers.hosts]
                 if ranks != sorted(ranks) or are_others != sorted(are_others):
-                    raise Violation(f"I6: {host.name} answers {answers.key} with others' addresses before its own")
+                    raise Violation(f"I6: {host.name} resolves {answers.key} with remote addresses before local ones")
 
     def _lately(self, host: Host) -> tuple[PeerName, ...]:
         """Return peers for which a host may still answer, by its own clock."""
@@ -129,12 +129,12 @@ class NameChecks:
             missing = [said for said in (*expected, *promised) if said not in answered]
             if missing:
                 name, what = missing[0]
-                problems.append(f"{host.name} does not answer {what} for {name}")
+                problems.append(f"{host.name} does not resolve {name} to {what}")
             extra = [said for said in answered if said not in expected]
             extra += [said for holder, _ in replicas for said in book.removed(holder.index) if said in answered]
             if extra:
                 name, what = extra[0]
-                problems.append(f"{host.name} answers {what} for {name}, of which nobody within reach says so")
+                problems.append(f"{host.name} resolves {name} to {what}, which no reachable host publishes")
         return problems
 
 
@@ -143,7 +143,7 @@ def _orphans(host: Host, replica: Replica) -> Iterator[str]:
     attached = {read_attachment_key(key)[0]: None for key, _ in replica.facts.of(host.config.peer, AttachmentRecord)}
     for _, record in replica.facts.of(host.config.peer, NameRecord):
         if record.container not in (*attached, EXPORTED, IMPORTED):
-            yield f"{host.name} still says {record.name} of {record.container}, which is not attached"
+            yield f"{host.name} still publishes {record.name} for {record.container}, which is not attached"
 
 
 def _answered(host: Host) -> Iterator[Said]:
@@ -154,7 +154,7 @@ def _answered(host: Host) -> Iterator[Said]:
             yield key, f"{service.target}:{service.port}"
         for text in answers.texts:
             yield key, text.text
-        assert answers != NameAnswers(key), "a name without answers is no more"
+        assert answers != NameAnswers(key), "names without records are removed"
 
 
 def _said(replica: Replica, peers: tuple[PeerName, ...]) -> Iterator[Said]:

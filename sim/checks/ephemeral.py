@@ -55,7 +55,7 @@ class EphemeralChecks:
             for peer in () if ring is None else ring.view().shares():
                 owner = self._ephemeral.get(peer)
                 if owner is not None and owner.replica is None:
-                    yield f"I19: {owner.name} has vanished, and at {host.name} it still owns addresses"
+                    yield f"I19: {owner.name} has vanished, but still owns addresses according to {host.name}"
                     break
 
     def _removed(self, remover: Host, peer: PeerName, record: RetiredRecord) -> None:
@@ -63,7 +63,7 @@ class EphemeralChecks:
             return
         removed = self._ephemeral.get(peer)
         if removed is None or record.missing:
-            raise Violation(f"I19: {remover.name} has removed {peer} by itself: {record}")
+            raise Violation(f"I19: {remover.name} removed {peer} without an operator: {record}")
         self._removals[peer] = (remover, record)
 
     def _leased(self, host: Host, lease: AddressRecord) -> None:
@@ -72,4 +72,4 @@ class EphemeralChecks:
         remover, record = self._removals[host.config.peer]
         known = host.replica.facts.get(remover.config.peer, retired_key(host.config.peer), RetiredRecord)
         if known is None or (known.incarnation, known.seq) < (record.incarnation, record.seq):
-            raise Violation(f"I19: {host.name} allocates {lease}, and does not know that {remover.name} has removed it")
+            raise Violation(f"I19: {host.name} allocated {lease}, unaware that {remover.name} has removed it")

@@ -1,34 +1,34 @@
-"""What must hold in every run: always, and once faults have ended.
+"""The invariants of every run: safety properties that always hold, and liveness properties that hold after faults end.
 
-I1  A sequence number of a host stands for one fact for ever, also on hosts that do not understand it. Nothing is sent
-    before it is on disk.
-I2  No address is given to two containers, and none is on two interfaces. Where nobody could have known, because a host
-    was called dead and lives, or gives from another ring, every host shows the conflict.
-I3  The ranges of a ring cover its universe, and each host gives only from its own. There is one ring, or all hosts show
-    that they were launched with different settings.
-I4  Hosts with equal digests hold equal facts, show equal views, and want equal kernels.
-I5  Kernels let no frame pass that they should not.
-I6  Name servers answer what reachable hosts say of their containers, and nothing else.
+I1  A host never reuses a sequence number, and hosts relay facts unchanged even if they cannot parse them. No fact is
+    sent before it is on disk.
+I2  No address is allocated to two containers, or configured on two interfaces. If that was unavoidable, because a live
+    host was declared dead or allocates from another ring, every host reports the conflict.
+I3  The ranges of a ring cover its universe, and each host allocates only from its own. There is one ring, or all hosts
+    report that they were launched with different settings.
+I4  Hosts with equal digests hold equal facts, and compute equal views and equal desired kernel state.
+I5  No frame passes an unconfigured interface, arrives twice or loops.
+I6  DNS servers resolve the records of reachable hosts, and nothing else.
 I7  No queue grows beyond its limit.
-I8  Once faults have ended, all hosts hold the same facts, kernels are as desired, requests are answered, and nothing
-    that was promised is lost.
-I9  Once faults have ended, all containers reach each other.
-I11 Between hosts with a password, no frame leaves unencrypted by VXLAN, unless both trust the network.
-I12 An address that people gave to containers on several hosts is on one of them in the end.
-I13 Once faults have ended, services lead to their endpoints.
-I14 An address that moves to another container is found there.
-I15 On the nodes of a Kubernetes cluster, nobody takes over the addresses of a node that exists.
-I16 Once faults have ended, all hosts know the labels of all pods, and none of pods that have ended.
-I17 A kernel lets nothing pass that the policies known at its host deny.
-I18 Once faults have ended, the links of a sparse graph come to rest: both ends report each, and one of them needs it.
-I19 Ephemeral hosts that have vanished are removed, and no others are. One that is cut off stops allocating before.
-I20 A reinstalled first host gives way to the older ring, and only its own containers get other addresses.
+I8  After faults end, all hosts hold the same facts, kernels are in the desired state, all requests have a response, and
+    no acknowledged change is lost.
+I9  After faults end, all containers reach each other.
+I11 Hosts with a password send no unencrypted VXLAN to each other, unless both trust the network.
+I12 An address that was assigned manually on several hosts ends up on exactly one.
+I13 After faults end, services forward to their endpoints.
+I14 An address that moves to another container becomes reachable there.
+I15 The addresses of an existing Kubernetes node are never taken over.
+I16 After faults end, all hosts know the labels of all running pods, and of no terminated pods.
+I17 No kernel forwards traffic that the policies known to its host deny.
+I18 After faults end, the links of a sparse graph are stable: both ends report each link, and at least one needs it.
+I19 Vanished ephemeral hosts are removed, and no others are. A partitioned one stops allocating first.
+I20 A reinstalled first host yields to the older ring, and only its own containers change address.
 
-The numbers are those of the design. Reports quote these sentences. I5, I9 and I11 are checked in `reachability`, I6 in
-`names`, I12 in `addresses`, I13 in `services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18
-in `links`, I19 in `ephemeral`, I20 in `reinstalls`, the others here, in `rings` and in `replicas`.
+Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I6 in `dns`, I12 in `addresses`, I13 in
+`services`, I14 in `mobility`, I15 and I16 in `cluster`, I17 in `policies`, I18 in `links`, I19 in `ephemeral`, I20 in
+`reinstalls`, and the others here, in `rings` and in `replicas`.
 
-`sim.run` makes a `Checks` for each run. The world tells it of everything that happens; it raises `Violation`.
+`sim.run` creates one `Checks` per run. The world reports every event to it, and it raises `Violation`.
 """
 
 from __future__ import annotations
@@ -112,7 +112,7 @@ class Checks:
                 for fact in delta.facts:
                     before = self._said.setdefault((delta.origin, fact.seq), fact)
                     if before is not fact and before != fact:
-                        raise Violation(f"I1: {delta.origin} number {fact.seq} is both {before} and {fact}")
+                        raise Violation(f"I1: sequence number {fact.seq} of {delta.origin} is both {before} and {fact}")
 
     def persisted(self, host: Host, effect: Persist) -> None:
         """Let the observer know what is durable now, and who was called dead."""
@@ -127,7 +127,7 @@ class Checks:
         for text in addresses:
             owner = None if view is None else view.owner_at(address_of(text))
             if is_managed(host, text) and owner != host.config.peer and text not in self._expected.allowed_duplicates:
-                raise Violation(f"I3: {host.name} gave {text}, which belongs to {owner}")
+                raise Violation(f"I3: {host.name} allocated {text}, which belongs to {owner}")
 
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
         """Check I2 on the interfaces themselves, and I5."""
@@ -195,7 +195,7 @@ class Checks:
             grown = exceeded_limit(host, replica, len(self._expected.users[host.index]), len(self._world.hosts))
             # What waits while an agent stands still waits in its kernel.
             if grown and not host.is_paused:
-                raise Violation(f"I7: at {host.name} {grown}")
+                raise Violation(f"I7: on {host.name}, {grown}")
             lie = contradiction(replica)
             if lie and "lying-fsync" not in self._simulation.scenario.allow:
                 raise Violation(f"I4: {host.name} {lie}")
@@ -221,7 +221,7 @@ class Checks:
             if want != have:
                 missing = [" ".join(key) for key in want if have.get(key) != want[key]]
                 extra = [" ".join(key) for key in have if key not in want]
-                problems.append(f"kernel of {host.name}: missing {missing[:3]}, too much {extra[:3]}")
+                problems.append(f"kernel of {host.name}: missing {missing[:3]}, unexpected {extra[:3]}")
                 self._check_repaired(host, want, problems[-1])
             else:
                 self._differs.pop(host.index, None)
@@ -238,7 +238,7 @@ class Checks:
                 if other.is_powered_off and not other.is_copy and _reaches(replica, other)
             ]
             if ghosts:
-                problems.append(f"{host.name} has routes to {', '.join(ghosts)}, long without power")
+                problems.append(f"{host.name} has routes to {', '.join(ghosts)}, which lost power")
             problems.extend(self._rings.unacknowledged_donations(host))
             problems.extend(leaked_addresses(self._simulation, host, replica))
         problems.extend(self._links.unfinished(replicas))
@@ -266,20 +266,22 @@ class Checks:
                 held = {str(cidr).split("/")[0]: None for cidr in replica.allocator.held(user.name)}
                 lost = [text for text in user.addresses if text not in held and is_managed(host, text)]
                 if lost:
-                    raise Violation(f"I8: {user.name} on {host.name} was given {lost}, and the allocator has forgotten")
+                    raise Violation(
+                        f"I8: {user.name} on {host.name} was allocated {lost}, but the allocator has no lease"
+                    )
                 is_up = any(
                     isinstance(item, Endpoint) and item.container == user.name for item in host.kernel.observe()
                 )
                 if user.is_attached and any(is_managed(host, text) for text in user.addresses) and not is_up:
-                    raise Violation(f"I8: {user.name} on {host.name} was attached, and is not any more")
+                    raise Violation(f"I8: {user.name} on {host.name} was attached, but has no interface")
                 carried = {_ip(item): None for item in host.kernel.exposed()}
                 hidden = [text for text in user.addresses if text not in carried]
                 if user.name == EXPOSED[0] and hidden:
-                    raise Violation(f"I8: {host.name} was exposed by {hidden}, and is not any more")
+                    raise Violation(f"I8: {host.name} was exposed on {hidden}, but no longer is")
             self._check_shown(host, replica)
             untold = self._rings.unreported_ring(host)
             if untold:
-                raise Violation(f"I3: {untold}, and {host.name} does not show it")
+                raise Violation(f"I3: {untold}, but {host.name} does not report it")
 
     # Helpers.
 
@@ -303,7 +305,7 @@ class Checks:
             return
         head = host.disk.head(origin)
         if seq > (0 if head is None else head.seq):
-            raise Violation(f"I1: {host.name} speaks of its number {seq}, which is not on its disk")
+            raise Violation(f"I1: {host.name} sent its sequence number {seq}, which is not on its disk")
 
     def _check_repaired(self, host: Host, want: dict[tuple[str, ...], KernelObject], problem: str) -> None:
         """Check that a kernel does not differ for long from what has been wanted of it all the time."""
@@ -331,7 +333,7 @@ class Checks:
                 continue
             one = address_of(address)
             if status is not None and (one, one + 1) not in status.disputed:
-                raise Violation(f"I2: {address} is in use twice ({holders}), and {host.name} does not show it")
+                raise Violation(f"I2: {address} is in use twice ({holders}), but {host.name} does not report it")
 
     def _excused(self, host: Host, replica: Replica) -> dict[str, None]:
         """Return the users that wait for others who stay away, or are elsewhere, if their host says so."""
@@ -352,7 +354,7 @@ def _difference(replicas: list[tuple[Host, Replica]]) -> str:
         heads = [(host.name, replica.store.head(origin)) for host, replica in replicas]
         if any(head != heads[0][1] for _, head in heads):
             held = ", ".join(f"{name} holds {0 if head is None else head.seq}" for name, head in heads)
-            return f"stores differ: of {origin.peer}#{origin.incarnation} {held}"
+            return f"stores differ in stream {origin.peer}#{origin.incarnation}: {held}"
     return "stores differ"
 
 

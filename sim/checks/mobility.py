@@ -64,7 +64,7 @@ class MobilityChecks:
                 cached = self._traffic.neighbours.look_up(host, plug, ip)
                 raise Violation(
                     f"I14: {'/'.join(plug.endpoint)} on {host.name} does not reach {ip}, which is at "
-                    f"{'/'.join(target.endpoint)} on {other.name}: it believes it at {cached}, not at {target.mac}"
+                    f"{'/'.join(target.endpoint)} on {other.name}: its neighbour cache has {cached}, not {target.mac}"
                 )
         self._lost = lost
 

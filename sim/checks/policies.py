@@ -66,7 +66,7 @@ class PolicyChecks:
         for is_into in (True, False) if workload else ():
             number = (found[0].into if is_into else found[0].out_of) if found else NO_SET
             if workload and _selecting(replica, workload, is_into=is_into) and number == NO_SET:
-                raise Violation(f"I17: {item.container} at {host.name} is up, and the kernel knows no policy of it")
+                raise Violation(f"I17: {item.container} at {host.name} is up, but the kernel has no policy for it")
 
     def snapshot(self) -> None:
         """Check that nothing passes for long that should not."""
@@ -102,7 +102,7 @@ def _wrong_holders(host: Host, replica: Replica, members: list[Host]) -> Iterato
                 if isinstance(item, EndpointAddress)
             ]
             if tables.holder(address) == each and found and each not in found:
-                yield f"the policies of {host.name} take {text} for {each[1]}, but {found[0][1]} has it"
+                yield f"{host.name} attributes {text} to {each[1]} in its policies, but {found[0][1]} has it"
 
 
 def leaks(host: Host, replica: Replica) -> Iterator[str]:
@@ -131,7 +131,7 @@ def leaks(host: Host, replica: Replica) -> Iterator[str]:
                     end, call = (address, other), (protocol, to)
                     if other is not own and passes and not _may(replica, policies, end, call, is_into=is_into):
                         way = "from" if is_into else "to"
-                        yield f"{container} may talk {way} {address_text(address)} by {protocol}/{to}"
+                        yield f"{container} allows traffic {way} {address_text(address)} on {protocol}/{to}"
 
 
 def _may(

@@ -138,20 +138,20 @@ class ReachabilityChecks:
         sender = f"{_name(plug)} on {host.name}" if plug is not None else host.name
         storms = [drop for drop in journey.drops if drop.why == "storm"]
         if storms:
-            raise Violation(f"I5: a frame of {sender} went on for ever: {self._drop_text(storms[0])}")
+            raise Violation(f"I5: a frame from {sender} loops: {self._drop_text(storms[0])}")
         if self._simulation.former_names:
             # While links to a machine's former name are held, it gets broadcasts once for each name.
             return journey
         for index, count in journey.arrivals.items():
             if count > 1 or index == host.index:
                 where = self._hosts[index].name
-                raise Violation(f"I5: a frame of {sender} came to {where} {count} times, over {self._way(journey)}")
+                raise Violation(f"I5: a frame from {sender} reached {where} {count} times, via {self._way(journey)}")
         for (index, endpoint), count in journey.copies.items():
             where = f"{'/'.join(endpoint)} on {self._hosts[index].name}"
             if count > 1:
-                raise Violation(f"I5: a frame of {sender} came to {where} {count} times, over {self._way(journey)}")
+                raise Violation(f"I5: a frame from {sender} reached {where} {count} times, via {self._way(journey)}")
             if plug is not None and (index, endpoint) == (host.index, plug.endpoint):
-                raise Violation(f"I5: a frame of {sender} came back to it, over {self._way(journey)}")
+                raise Violation(f"I5: a frame from {sender} returned to its sender, via {self._way(journey)}")
         return journey
 
     def _check_closed(self, host: Host, endpoint: EndpointId) -> None:
@@ -179,11 +179,11 @@ class ReachabilityChecks:
         if not addresses or EXPOSED in host.kernel.meddled or "amnesia" in self._simulation.scenario.allow:
             return
         if not any(isinstance(item, NatRules) for item in host.kernel.observe()):
-            raise Violation(f"I5: {host.name} is exposed by {addresses[0].cidr} without rules")
+            raise Violation(f"I5: {host.name} is exposed on {addresses[0].cidr} without NAT rules")
         granted = self._granted(host, EXPOSED)
         for item in addresses:
             if item.cidr not in granted:
-                raise Violation(f"I5: {host.name} is exposed by {item.cidr}, which it was not granted")
+                raise Violation(f"I5: {host.name} is exposed on {item.cidr}, which it was not granted")
 
     def _check_sealed(self, host: Host) -> None:
         """Check that nothing leaves a host by VXLAN in the clear that must be encrypted (I11)."""
@@ -193,7 +193,7 @@ class ReachabilityChecks:
             address = self._simulation.world.tunnels.seen(other.index)
             is_trusted = host.config.trusted and other.config.trusted
             if other is not host and not is_trusted and host.kernel.locks().out(address) == CLEAR:
-                raise Violation(f"I11: what {host.name} sends to {other.name} by VXLAN leaves in the clear")
+                raise Violation(f"I11: {host.name} sends unencrypted VXLAN to {other.name}")
 
     def _granted(self, host: Host, endpoint: EndpointId) -> tuple[str, ...]:
         """Return the addresses that an attachment has on disk, if need be in the words of a previous incarnation."""
@@ -239,7 +239,7 @@ class ReachabilityChecks:
                 continue
             name = " ".join(item.key)
             if not any(name in fault.what for fault in replica.describe(host.clock.at(now_us)).kernel):
-                raise Violation(f"I5: something that is not ours is called {name} on {host.name}, and status is silent")
+                raise Violation(f"I5: a foreign object is named {name} on {host.name}, but status does not report it")
 
     def _unheard(
         self, host: Host, plug: Plug | None, members: list[Host], ends: list[tuple[Host, Plug]]
@@ -254,14 +254,14 @@ class ReachabilityChecks:
             if other is not plug and (where.index, other.endpoint) not in journey.copies
         ]
         if missed:
-            text = f"what {sender} sends to everybody does not come to {', '.join(missed[:3])}"
+            text = f"a broadcast from {sender} does not reach {', '.join(missed[:3])}"
             yield f"I9: {text}: {self._ends(journey)}"
         elif len(journey.hops) != len(journey.arrivals):
-            yield f"I9: what {sender} sends to everybody is sent where nobody takes it: {self._ends(journey)}"
+            yield f"I9: a broadcast from {sender} is sent to a host that drops it: {self._ends(journey)}"
 
     def _ends(self, journey: PacketTrace) -> str:
-        drops = "; ".join(self._drop_text(drop) for drop in journey.drops[:3]) or "nobody took it"
-        return f"{drops} (way: {self._way(journey)})"
+        drops = "; ".join(self._drop_text(drop) for drop in journey.drops[:3]) or "not delivered"
+        return f"{drops} (path: {self._way(journey)})"
 
     def _drop_text(self, drop: Drop) -> str:
         return f"dropped at {self._hosts[drop.host].name}, {drop.why}: {drop.about}"

@@ -28,7 +28,7 @@ def note_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ..
         lease = None if fact.body is None else parse(fact.kind, fact.body)
         if isinstance(lease, AddressRecord) and lease.why.marks == (Mark.RENUMBERED,):
             if not host.config.may_give_way:
-                raise Violation(f"I20: {host.name} was launched with peers, and renumbers {fact.key}")
+                raise Violation(f"I20: {host.name} was launched with peers, but renumbered {fact.key}")
             ring, old = ring_of(host), lease.why.text.rpartition(" ")[2]
             new, user = address_text(Address(lease.address)), read_address_key(fact.key)[0]
             simulation.expected.renumber(host.index, user, (old, new), "" if ring is None else ring.ring_id)
@@ -59,7 +59,7 @@ def check_ring_yielded(simulation: Simulation) -> None:
         if ours is not None and isinstance(host.replica, Replica) and _may_still_give_way(host.replica):
             for ring in rings:
                 if ring.ring_id != ours.ring_id and ring.universe == ours.universe and len(ring.view().shares()) > 1:
-                    raise Violation(f"I20: {host.name} has not given way to ring {ring.ring_id}")
+                    raise Violation(f"I20: {host.name} has not yielded to ring {ring.ring_id}")
 
 
 def _may_still_give_way(replica: Replica) -> bool:

@@ -28,19 +28,21 @@ def view_difference(replicas: list[tuple[Host, Replica]]) -> str:
     for host, replica in replicas:
         problem = _staleness(replica)
         if problem:
-            return f"{host.name} shows {problem}"
+            return f"{host.name} has {problem}"
         other_host, other = first.setdefault(replica.store.digest.root, (host, replica))
         difference = _difference(replica, other)
         if difference:
-            return f"{host.name} and {other_host.name} hold equal facts and have different {difference}"
+            return f"{host.name} and {other_host.name} hold equal facts but have different {difference}"
     return ""
 
 
 def contradiction(replica: Replica) -> str:
     """Say that a host was told what contradicts itself or what it holds; among honest hosts that is never so."""
     if replica.marks.get("gossip.equivocation"):
-        return "was told two things under one number"
-    return "was told what does not fit its fingerprint" if replica.marks.get("gossip.corrupt-replaced") else ""
+        return "received two different facts with the same sequence number"
+    return (
+        "received a stream that does not match its fingerprint" if replica.marks.get("gossip.corrupt-replaced") else ""
+    )
 
 
 def _staleness(replica: Replica) -> str:
@@ -55,19 +57,19 @@ def _staleness(replica: Replica) -> str:
     fresh.fence(facts.fences)
     for kind, name in NAMES.items():
         if list(fresh.all(kind)) != list(facts.all(kind)):
-            return f"facts of kind {name} that its streams do not hold, or not all that they hold"
+            return f"an index of {name} facts that differs from its streams"
     return ""
 
 
 def _difference(one: Replica, other: Replica) -> str:
     if one.mesh.short_ids.of_peers() != other.mesh.short_ids.of_peers():
-        return "numbers of peers"
+        return "short ids"
     if one.mesh.topology.graph != other.mesh.topology.graph:
-        return "ideas of who is linked to whom"
+        return "topologies"
     rings = [replica.allocator.ring for replica in (one, other) if not replica.facts.fences]
     views = [(ring.ring_id, ring.view().runs) for ring in rings if ring is not None]
     is_same = len(views) == 2 and views[0][0] == views[1][0]
-    return "owners of addresses" if is_same and views[0] != views[1] else ""
+    return "address owners" if is_same and views[0] != views[1] else ""
 
 
 class RelayedFacts:
@@ -119,14 +121,14 @@ def exceeded_limit(host: Host, replica: Replica, users: int, hosts: int) -> str:
     """Say what of an agent has grown beyond its limit; empty when nothing has."""
     for name, size in replica.queues().items():
         if size > QUEUES[name]:
-            return f"{size} {name} wait, more than {QUEUES[name]}"
+            return f"{size} {name} are queued, more than {QUEUES[name]}"
     limit = TIMERS_MAX + len(host.links) + TIMERS_PER_PEER_MAX * hosts + users
     if len(host.timers) > limit:
         limit += len(tuple(replica.facts.of(PeerName(replica.facts.me.peer), AddressRecord)))
     if len(host.timers) > limit:
         return f"{len(host.timers)} timers are set, more than {limit}"
     if len(host.links) > LINKS_PER_PEER_MAX * hosts:
-        return f"{len(host.links)} connections stand, more than {LINKS_PER_PEER_MAX} per host"
+        return f"{len(host.links)} connections are open, more than {LINKS_PER_PEER_MAX} per host"
     if len(replica.store.origins()) > STORE_ORIGINS_MAX:
         return f"{len(replica.store.origins())} streams are held, more than {STORE_ORIGINS_MAX}"
     return ""

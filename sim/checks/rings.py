@@ -81,7 +81,7 @@ class RingChecks:
                 str(theirs.universe),
             )
             if not any(all(name in alarm for name in names) for alarm in alarms):
-                return f"{other.name} lives in ring {theirs.ring_id}, {host.name} in {mine.ring_id}"
+                return f"{other.name} is in ring {theirs.ring_id}, {host.name} in {mine.ring_id}"
         return ""
 
     def unacknowledged_donations(self, host: Host) -> Iterator[str]:
@@ -103,14 +103,14 @@ class RingChecks:
             for run in view.between(Address(claim.lo), Address(claim.hi)):
                 if run.rank == rank_of(claim):
                     where = f"from {address_text(run.lo)} up to {address_text(run.hi)}"
-                    yield f"{host.name} has not said that it owns what {writer} gave it, {where}"
+                    yield f"{host.name} has not claimed the range that {writer} donated, {where}"
 
     def _check_apart(self, ring: Ring) -> None:
         lived = self._lived.get(ring.ring_id, {})
         for run in ring.view().runs:
             # What nobody has spoken of since the division may belong to somebody who was never launched like that.
             if run.rank[:2] != (0, 0) and run.owner != NOBODY and run.owner not in lived:
-                raise Violation(f"I3: {run.owner} was given {run.lo:x} in ring {ring.ring_id}, where it has never been")
+                raise Violation(f"I3: {run.owner} owns {run.lo:x} in ring {ring.ring_id}, which it never joined")
 
     def _look(self) -> None:
         for host in self._simulation.world.hosts:
@@ -125,10 +125,10 @@ def _check_whole(part: Subnet, view: RingView) -> None:
     at = part.lo
     for run in view.between(part.lo, part.hi):
         if run.lo != at:
-            raise Violation(f"I3: nobody owns what lies between {at:x} and {run.lo:x}")
+            raise Violation(f"I3: the addresses from {at:x} to {run.lo:x} have no owner")
         at = Address(run.hi)
     if at != part.hi:
-        raise Violation(f"I3: nobody owns what lies from {at:x}")
+        raise Violation(f"I3: the addresses from {at:x} onwards have no owner")
 
 
 def ring_of(host: Host) -> Ring | None:

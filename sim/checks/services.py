@@ -39,7 +39,7 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
             found = _led_to(host, book.port_of(number))
             if promised.is_gone:
                 if service is not None or found:
-                    yield f"service s{number} was removed, and {host.name} still has it"
+                    yield f"service s{number} was removed, but {host.name} still has it"
                 continue
             if service is None:
                 yield f"{host.name} does not know service s{number}"
@@ -52,7 +52,7 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
             else:
                 expected_here = expected
             if not _is_complete(found, expected_here):
-                yield f"service s{number} leads at {host.name} to {sorted(found)}, not to {sorted(expected_here)}"
+                yield f"service s{number} on {host.name} forwards to {sorted(found)}, not {sorted(expected_here)}"
 
 
 def _is_complete(found: Places, expected: Places) -> bool:

@@ -114,7 +114,7 @@ class ExpectedState:
         """
         pending = self.pending[host].pop(answer.request, None)
         if pending is None:
-            raise Violation(f"{host_name} answered request {answer.request} twice, or it was never asked")
+            raise Violation(f"{host_name} responded to request {answer.request}, which is not pending")
         self.replies[host].append(_reply(pending, answer))
         if pending.kind in ("add-name", "remove-name"):
             self.names.answered(host, pending.user, is_done=isinstance(answer.reply, Ok))
@@ -199,8 +199,8 @@ class ExpectedState:
         held = (*others, holder)
         if address not in self.allowed_duplicates and len({one.ring: None for one in held}) < len(held):
             raise Violation(
-                f"I2: {address} was given to {holder.user} on host {holder.host}; "
-                f"{others[0].user} on host {others[0].host} has it"
+                f"I2: {address} was allocated to {holder.user} on host {holder.host}, "
+                f"but {others[0].user} on host {others[0].host} has it"
             )
         self._holders[address] = held
         self.shared[address] = held

@@ -107,7 +107,7 @@ class Campaign:
         yield (
             f"{tally.seeds:,} of {self.total:,} seeds run, {tally.failed} failed, {len(self.lost)} lost; "
             f"{tally.virtual_ms / 1000:,.0f} virtual seconds in {tally.cpu_ms / 1000:,.0f} CPU seconds "
-            f"({tally.speed:,.0f} times as fast)"
+            f"({tally.speed:,.0f} times real time)"
         )
         yield from tally.lines()
         for lost in self.lost:
@@ -181,7 +181,7 @@ def _take(campaign: Campaign, found: Finding | Lost, folder: Path | None, watche
     if isinstance(found, Lost):
         campaign.lost.append(found)
         if watcher is not None:
-            watcher.say(f"seed {found.seed} is lost, its worker died: {found.why}")
+            watcher.say(f"seed {found.seed} has no result, because its worker died: {found.why}")
         return
     campaign.tally.add(found.result)
     if found.result.violation:

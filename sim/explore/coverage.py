@@ -65,15 +65,15 @@ class Tally:
     def lines(self) -> Iterator[str]:
         """Say it for people."""
         count = len(MARKS) - len(FORBIDDEN_MARKS)
-        yield f"Marks: {count - len(self.unmarked)} of {count} passed"
+        yield f"Marks: {count - len(self.unmarked)} of {count} reached"
         if self.unmarked:
-            yield "  NEVER PASSED: " + ", ".join(self.unmarked)
-        yield from _table("seeds that passed the rarest", _rows(self.marks)[:RARE])
+            yield "  NEVER REACHED: " + ", ".join(self.unmarked)
+        yield from _table("rarest marks, by number of seeds", _rows(self.marks)[:RARE])
         count = len(ACTIONS) - len(SCRIPTED)
-        yield f"Actions: {count - len(self.undone)} of {count} kinds took place"
+        yield f"Actions: {count - len(self.undone)} of {count} kinds applied"
         if self.undone:
-            yield "  NEVER TOOK PLACE: " + ", ".join(self.undone)
-        yield from _table("seeds in which each took place", _rows(self.actions))
+            yield "  NEVER APPLIED: " + ", ".join(self.undone)
+        yield from _table("actions, by number of seeds", _rows(self.actions))
         yield "Outcomes:"
         yield from _table("answers", _rows(self.outcomes))
 

@@ -37,7 +37,7 @@ class OtherCode(Exception):
 def run_shard(seeds: tuple[int, ...], profile: str, code: str) -> list[str]:
     """Run seeds, on a machine of the cluster. Raises: OtherCode."""
     if code != code_id():
-        raise OtherCode(f"it runs other code ({code_id()}) than the machine that asks ({code})")
+        raise OtherCode(f"its code ({code_id()}) differs from the client's ({code})")
     with _ONE_AT_A_TIME:
         return [text_of(find(seed, profile)) for seed in seeds]
 
@@ -65,14 +65,14 @@ class Cluster:
         try:
             from distributed import Client
         except ImportError as error:
-            text = "the engine 'dask' needs the package 'distributed': pip install '.[dask]' in the project's folder"
+            text = "--engine dask needs the package 'distributed': run pip install '.[dask]' in the source directory"
             raise EngineError(text) from error
         # What it would say of connections that end is said here.
         logging.getLogger("distributed").setLevel(logging.CRITICAL)
         try:
             client = Client(self._address, timeout=CONNECT_S, set_as_default=False)
         except (OSError, ValueError) as error:
-            text = f"no scheduler answers at {self._address}: start one with 'dask scheduler', or correct the address"
+            text = f"cannot reach a scheduler at {self._address}: start one with 'dask scheduler', or check the address"
             raise EngineError(f"{text} ({error})") from error
         try:
             client.wait_for_workers(1, timeout=WORKERS_S)
@@ -132,5 +132,5 @@ def _shards(seeds: Iterable[int]) -> Iterator[tuple[int, ...]]:
 
 def _why(address: str, status: str, error: Exception) -> str:
     if status != "error":
-        return f"the scheduler at {address} has gone away; start it again, and go on with --resume"
-    return f"a worker of the cluster at {address} cannot run seeds: {error}: install the same weavenet there"
+        return f"lost the connection to the scheduler at {address}; restart it, and continue with --resume"
+    return f"a worker of the cluster at {address} cannot run seeds: {error}: install the same weavenet version there"

@@ -137,13 +137,13 @@ class Workers:
         worker.errors.seek(0)
         words = worker.errors.read().decode(errors="replace").strip()[-WHY_SIZE_MAX:]
         if not worker.is_ready:
-            text = f"workers cannot be started: {' '.join(self._command)} ended with {_ending(status)}"
+            text = f"cannot start workers: {' '.join(self._command)} ended with {_ending(status)}"
             raise EngineError(f"{text}: {words}" if words else text)
         seed, is_endless = worker.seed, time.monotonic() - worker.begun_s > SEED_MAX_S
         self._end(worker)
-        assert seed is not None, "a worker without a seed has been ended"
+        assert seed is not None, "idle workers are stopped at once"
         self._begin(todo)
-        ending = f"no end after {SEED_MAX_S} s" if is_endless else _ending(status)
+        ending = f"timed out after {SEED_MAX_S} s" if is_endless else _ending(status)
         yield Lost(seed, f"{ending}: {words}" if words else ending)
 
     def _end_the_endless(self) -> None:

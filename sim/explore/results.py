@@ -152,7 +152,7 @@ def _is_counts(value: object) -> bool:
 
 
 _KINDS = {"int": _is_number, "str": lambda value: isinstance(value, str), "dict[str, int]": _is_counts}
-_NAMES = {"int": "a number", "str": "a text", "dict[str, int]": "an object of numbers"}
+_NAMES = {"int": "a number", "str": "a string", "dict[str, int]": "an object of numbers"}
 
 
 def text_of(finding: Finding) -> str:
@@ -202,7 +202,7 @@ class Ledger:
                 self._read()
             self._file = path.open("ab" if is_resumed else "xb", buffering=0)
         except FileExistsError as error:
-            text = f"{path} is there already: go on with it (--resume), or choose another file"
+            text = f"{path} already exists: continue it with --resume, or choose another file"
             raise LedgerError(text) from error
         except OSError as error:
             raise LedgerError(f"cannot write {path}: {error.strerror}") from error
@@ -225,7 +225,7 @@ class Ledger:
         for number, result in self._results(whole):
             for name, then, now in (("profile", result.profile, self.profile), ("code", result.code, code_id())):
                 if then != now:
-                    text = f"{then!r}, now it is {now!r}: results of both do not belong together, begin a new file"
+                    text = f"was {then!r}, is now {now!r}: the results cannot be combined; start a new file"
                     raise LedgerError(f"{self.path}, line {number}: field '{name}': {text}")
             self.done[result.seed] = result
         if kept < len(data):
@@ -236,5 +236,5 @@ class Ledger:
             try:
                 yield number, result_of(line.decode())
             except (ResultError, UnicodeDecodeError) as error:
-                text = f"{self.path}, line {number}: {error}: made by another version or damaged; begin a new file"
+                text = f"{self.path}, line {number}: {error}: corrupt, or written by another version; start a new file"
                 raise LedgerError(text) from error

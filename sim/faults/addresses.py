@@ -28,7 +28,7 @@ class Take(HostAction):
     idents: tuple[str, ...]
     """Who shall hold them."""
     tone = ActionCategory.USE
-    phrases = ("an address is taken", "{} addresses are taken")
+    phrases = ("an address is allocated", "{} addresses are allocated")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -38,7 +38,7 @@ class Take(HostAction):
         return bool(names)
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"take {listed(self.idents)}"
+        return f"allocate {listed(self.idents)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class ClaimAddress(HostAction):
     address: str
     """Which, in the range of the host."""
     tone = ActionCategory.USE
-    phrases = ("a certain address is claimed", "{} certain addresses are claimed")
+    phrases = ("a specific address is claimed", "{} specific addresses are claimed")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], self.ident
@@ -93,7 +93,7 @@ class GiveBack(HostAction):
 
     idents: tuple[str, ...]
     tone = ActionCategory.USE
-    phrases = ("one is given back", "{} are given back")
+    phrases = ("an address is released", "{} addresses are released")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -104,7 +104,7 @@ class GiveBack(HostAction):
         return bool(names)
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"give back {listed(self.idents)}"
+        return f"release {listed(self.idents)}"
 
 
 def taken(context: GeneratorContext, host: Host) -> Iterator[Action]:

@@ -65,7 +65,7 @@ class DeleteNode(HostAction):
 class StopApiServer(Action):
     """The API server is away."""
 
-    phrases = ("the API server goes away", "the API server goes away {} times")
+    phrases = ("the API server goes down", "the API server goes down {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         return _set_api_server(simulation, is_away=True)
@@ -76,7 +76,7 @@ class StartApiServer(Action):
     """The API server is back, and quick."""
 
     tone = ActionCategory.REPAIR
-    phrases = ("the API server comes back", "the API server comes back {} times")
+    phrases = ("the API server recovers", "the API server recovers {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         return _set_api_server(simulation, is_away=False)
@@ -103,7 +103,7 @@ class AnswerYesterday(HostAction):
 
     behind: int
     """How many; 0 for answers as they should be."""
-    phrases = ("a host gets answers of yesterday", "hosts get answers of yesterday {} times")
+    phrases = ("a host gets stale API responses", "hosts get stale API responses {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if simulation.api_server is None or self.behind < 0:
@@ -112,7 +112,7 @@ class AnswerYesterday(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"answers {self.behind} changes behind"
+        return f"API is {self.behind} changes behind"
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +134,7 @@ class LabelPod(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"{self.container} has {self.label}"
+        return f"label {self.container} {self.label}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -70,7 +70,7 @@ class Detach(HostAction):
 
     container: str
     tone = ActionCategory.USE
-    phrases = ("one is detached", "{} are detached")
+    phrases = ("a container is detached", "{} containers are detached")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], self.container
@@ -109,7 +109,7 @@ class Move(HostAction):
                 return False
         simulation.moving[ip] = None
         for other, item in holders:
-            assert isinstance(item, EndpointAddress), "looked at above"
+            assert isinstance(item, EndpointAddress), "checked above"
             request = simulation.new_request(other, item.container, "move-out")
             simulation.world.apply(other, DetachRequested(request, item.container, item.ifname, (self.address,)))
         request = simulation.new_request(host, name, "move-in")
@@ -126,7 +126,7 @@ class EndContainer(HostAction):
 
     container: str
     tone = ActionCategory.USE
-    phrases = ("a container ends", "{} containers end")
+    phrases = ("a container exits", "{} containers exit")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], self.container
@@ -148,7 +148,7 @@ class EndContainer(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"end {self.container}"
+        return f"{self.container} exits"
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,7 +181,7 @@ class AddName(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"name {self.container} {self.name}"
+        return f"dns-add {self.container} {self.name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +200,7 @@ class RemoveName(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"remove name {self.name}"
+        return f"dns-remove {self.name}"
 
 
 def attached(context: GeneratorContext, host: Host) -> Iterator[Action]:

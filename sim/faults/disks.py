@@ -39,7 +39,7 @@ class EmptyDisk(HostAction):
     """The disk has space again."""
 
     tone = ActionCategory.REPAIR
-    phrases = ("it has space again", "disks have space again {} times")
+    phrases = ("a disk has space again", "disks have space again {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         simulation.world.hosts[self.host].disk.is_full = False
@@ -86,7 +86,7 @@ class MountWritable(HostAction):
     """The disk can be written again."""
 
     tone = ActionCategory.REPAIR
-    phrases = ("it can be written again", "disks can be written again {} times")
+    phrases = ("a disk is writable again", "disks are writable again {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         simulation.world.hosts[self.host].disk.is_read_only = False
@@ -105,7 +105,7 @@ class LieAboutSync(HostAction):
 
     is_lying: bool
     """Whether it begins to lie; else it writes all it has, and is honest again."""
-    phrases = ("a disk lies about what is safe", "disks lie, or stop to, {} times")
+    phrases = ("a disk changes whether it honours fsync", "disks change whether they honour fsync {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if self.is_lying and "lying-fsync" not in simulation.scenario.allow:
@@ -114,7 +114,7 @@ class LieAboutSync(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "disk lies" if self.is_lying else "disk is honest"
+        return "disk ignores fsync" if self.is_lying else "disk honours fsync"
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,21 +122,21 @@ class BackUp(HostAction):
     """Somebody copies a disk."""
 
     tone = ActionCategory.USE
-    phrases = ("a disk is copied", "disks are copied {} times")
+    phrases = ("a disk is backed up", "disks are backed up {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         simulation.world.hosts[self.host].disk.back_up()
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "copy disk"
+        return "back up disk"
 
 
 @dataclass(frozen=True, slots=True)
 class RollBack(HostAction):
     """The agent is stopped and its disk replaced by the last copy."""
 
-    phrases = ("a disk is set back to its copy", "disks are set back {} times")
+    phrases = ("a disk is rolled back", "disks are rolled back {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -147,7 +147,7 @@ class RollBack(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "set disk back"
+        return "roll back disk"
 
 
 @dataclass(frozen=True, slots=True)

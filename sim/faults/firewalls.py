@@ -43,14 +43,14 @@ class Unblock(LinkAction):
     transport: str
     """`fastdp`, `sleeve` or `stream`."""
     tone = ActionCategory.REPAIR
-    phrases = ("it passes again", "they pass again {} times")
+    phrases = ("a transport is unblocked", "transports are unblocked {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         simulation.world.network.unblock(self.source, self.target, self.transport)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"let {self.transport} pass {self.direction(names)}"
+        return f"unblock {self.transport} {self.direction(names)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class ForgetIdle(HostAction):
 
     after_ms: int
     """After how many milliseconds; 0 for never."""
-    phrases = ("a NAT forgets what is idle", "NATs forget what is idle {} times")
+    phrases = ("a NAT's idle timeout changes", "NAT idle timeouts change {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         nat = simulation.world.network.nat(self.host)
@@ -69,7 +69,7 @@ class ForgetIdle(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"NAT forgets after {self.after_ms / 1000:g} s"
+        return f"NAT timeout {self.after_ms / 1000:g} s"
 
 
 @dataclass(frozen=True, slots=True)

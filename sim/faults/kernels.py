@@ -48,7 +48,7 @@ class KernelTrouble(HostAction):
     """Chance; 0 ends it."""
     kind: str = "busy"
     """How: `busy`, `answer`, `half`, `refused` or `slow`."""
-    phrases = ("a kernel fails now and then", "kernels fail now and then")
+    phrases = ("kernel operations fail intermittently", "kernel operations fail intermittently")
 
     def apply(self, simulation: Simulation) -> bool:
         if self.kind not in FAULTS:
@@ -64,14 +64,14 @@ class KernelTrouble(HostAction):
 class MuteKernel(HostAction):
     """The kernel's news does not reach the agent any more."""
 
-    phrases = ("a kernel's news gets lost", "kernels' news gets lost {} times")
+    phrases = ("kernel notifications are lost", "kernel notifications are lost {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         simulation.world.hosts[self.host].netlink.is_mute = True
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "kernel notifies no more"
+        return "notifications stop"
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ class UnmuteKernel(HostAction):
     """News arrives again; what was missed stays missed."""
 
     tone = ActionCategory.REPAIR
-    phrases = ("it arrives again", "kernels' news arrives again {} times")
+    phrases = ("notifications resume", "notifications resume {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         netlink = simulation.world.hosts[self.host].netlink
@@ -87,7 +87,7 @@ class UnmuteKernel(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "kernel notifies again"
+        return "notifications resume"
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +117,7 @@ class Unplug(HostAction):
 
     key: str
     """Of the veth pair: `endpoint c1 ethwe`."""
-    phrases = ("an interface is taken out of the bridge", "{} interfaces are taken out of the bridge")
+    phrases = ("an interface is removed from the bridge", "{} interfaces are removed from the bridge")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -138,7 +138,7 @@ class Squat(HostAction):
 
     key: str
     """Of ours: `bridge weave`, `vxlan vxlan-6784`, `endpoint c1 ethwe`."""
-    phrases = ("somebody else takes a name of ours", "others take names of ours {} times")
+    phrases = ("a foreign device replaces a managed one", "foreign devices replace managed ones {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -158,13 +158,13 @@ class ClearAway(HostAction):
     """What was made in the place of ours goes."""
 
     tone = ActionCategory.REPAIR
-    phrases = ("the name is free again", "names are free again {} times")
+    phrases = ("the foreign device is deleted", "foreign devices are deleted {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         return _clear(simulation, simulation.world.hosts[self.host])
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "foreign device goes"
+        return "delete foreign device"
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,7 +178,7 @@ class LeaveBehind(HostAction):
     """Short id that route and tree are for; that of a host of today, perhaps."""
     is_apart: bool
     """The interface is out of the bridge."""
-    phrases = ("an agent of long ago has left things behind", "agents of long ago have left things behind {} times")
+    phrases = ("an earlier agent leaves stale objects", "earlier agents leave stale objects {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], self.container
@@ -204,7 +204,7 @@ class LeaveBehind(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"find leftovers of {self.container}"
+        return f"stale objects of {self.container}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,7 +213,7 @@ class Intrude(HostAction):
 
     address: str
     """IP address of its own choice."""
-    phrases = ("a stranger comes with an address", "strangers come with {} addresses")
+    phrases = ("a foreign machine uses an address", "foreign machines use {} addresses")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -227,7 +227,7 @@ class Intrude(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"a stranger has {self.address}"
+        return f"foreign machine uses {self.address}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -235,7 +235,7 @@ class Expel(HostAction):
     """All such machines of a host are taken away."""
 
     tone = ActionCategory.REPAIR
-    phrases = ("the stranger goes", "strangers go {} times")
+    phrases = ("the foreign machine leaves", "foreign machines leave {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -244,14 +244,14 @@ class Expel(HostAction):
         return is_any
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "strangers go"
+        return "foreign machines leave"
 
 
 @dataclass(frozen=True, slots=True)
 class EndSleeve(HostAction):
     """The process of the sleeve ends, and forgets all its tunnels; the agent hears of it and begins anew."""
 
-    phrases = ("the sleeve of a host ends", "sleeves of hosts end {} times")
+    phrases = ("a sleeve process exits", "sleeve processes exit {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -260,7 +260,7 @@ class EndSleeve(HostAction):
         return bool(gone)
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "sleeve ends"
+        return "sleeve exits"
 
 
 def initial_failures(context: GeneratorContext) -> Iterator[Action]:

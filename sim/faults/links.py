@@ -51,7 +51,7 @@ class LinkAction(Action):
 class Cut(LinkAction):
     """Nothing gets from one host to another any more; what is sent waits."""
 
-    phrases = ("one direction is cut", "directions are cut {} times")
+    phrases = ("a path fails in one direction", "paths fail in one direction {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if self.source == self.target:
@@ -68,7 +68,7 @@ class Split(Action):
     """Nothing passes between some hosts and the others, in either direction."""
 
     side: tuple[HostIndex, ...]
-    phrases = ("the network splits", "the network splits {} times")
+    phrases = ("the network is partitioned", "the network is partitioned {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         side = dict.fromkeys(self.side)
@@ -91,7 +91,7 @@ class Heal(Action):
     """All cuts end."""
 
     tone = ActionCategory.REPAIR
-    phrases = ("it heals", "it heals {} times")
+    phrases = ("the network heals", "the network heals {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         simulation.world.network.heal()
@@ -107,7 +107,7 @@ class Reset(Action):
 
     one: HostIndex
     other: HostIndex
-    phrases = ("connections break once", "connections break {} times")
+    phrases = ("connections are reset", "connections are reset {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         network = simulation.world.network
@@ -150,14 +150,14 @@ class Lose(Action):
 
     percent: int
     """Chance of a loss; 0 ends it."""
-    phrases = ("messages get lost", "loss of messages changes {} times")
+    phrases = ("packets are lost", "packet loss changes {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         simulation.world.network.lose(_percent(self.percent))
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"lose {self.percent} %" if self.percent else "lose nothing"
+        return f"packet loss {self.percent} %" if self.percent else "no packet loss"
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,7 +170,7 @@ class Delay(LinkAction):
     """Up to this much more, evenly drawn, in microseconds."""
     tail_percent: int
     """Chance that the time doubles, and doubles again; half or more makes a tail that is felt."""
-    phrases = ("a path takes another time", "paths take another time {} times")
+    phrases = ("a path's latency changes", "path latencies change {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if not self.has_path(simulation) or self.least_us < 0 or self.jitter_us < 0:
@@ -201,7 +201,7 @@ class Disturb(LinkAction):
     """Chance that a packet comes twice."""
     shuffle_percent: int
     """Chance that others overtake a packet."""
-    phrases = ("a path gets noisy", "paths get noisy {} times")
+    phrases = ("a path becomes unreliable", "paths become unreliable {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if not self.has_path(simulation):
@@ -227,7 +227,7 @@ class Throttle(LinkAction):
     """What it carries, in bytes per second; 0 ends it."""
     queue_size: int
     """Bytes that wait before the line; what finds more is dropped, and costs a retransmission."""
-    phrases = ("a line gets slow", "lines get slow {} times")
+    phrases = ("a link is throttled", "links are throttled {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if not self.has_path(simulation) or self.bytes_per_s < 0 or self.queue_size < 0:
@@ -266,7 +266,7 @@ class Corrupt(LinkAction):
 
     percent: int
     """Chance of that; 0 ends it."""
-    phrases = ("a path garbles messages", "paths garble messages {} times")
+    phrases = ("a path corrupts messages", "paths corrupt messages {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if not self.has_path(simulation):
@@ -275,7 +275,7 @@ class Corrupt(LinkAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"garble {self.direction(names)} {self.percent} %"
+        return f"corrupt {self.direction(names)} {self.percent} %"
 
 
 @dataclass(frozen=True, slots=True)
@@ -284,7 +284,7 @@ class BlackHole(LinkAction):
 
     size_max: int
     """Bytes of the largest message that gets through; 0 ends it."""
-    phrases = ("a path swallows large messages", "paths swallow large messages {} times")
+    phrases = ("a path drops large messages", "paths drop large messages {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if not self.has_path(simulation) or self.size_max < 0:

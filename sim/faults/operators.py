@@ -79,7 +79,7 @@ class ConnectTo(HostAction):
 
     target: HostIndex
     tone = ActionCategory.USE
-    phrases = ("a host is told to connect", "hosts are told to connect {} times")
+    phrases = ("an operator adds a peer", "operators add peers {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -96,7 +96,7 @@ class ForgetTarget(HostAction):
     target: HostIndex
     """Whom not to dial any more."""
     tone = ActionCategory.USE
-    phrases = ("a host is told to forget another", "hosts are told to forget {} times")
+    phrases = ("an operator forgets a peer", "operators forget peers {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         return simulation.operate(simulation.world.hosts[self.host], Forget((address_of(self.target),)))
@@ -141,7 +141,7 @@ class Relaunch(HostAction):
     among: tuple[HostIndex, ...] = ()
     """Whom `seed` names, or how many `consensus` expects; empty for all hosts."""
     tone = ActionCategory.USE
-    phrases = ("a host is launched with other settings", "hosts are launched with other settings {} times")
+    phrases = ("a host is relaunched with different options", "hosts are relaunched with different options {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -163,7 +163,7 @@ class Relaunch(HostAction):
             f"range {self.universe}" if self.universe else "",
             f"{self.ring} of {sharers}" if self.ring else "",
         )
-        return f"launch {', '.join(filter(None, given)) or 'as at first'}"
+        return f"launch {', '.join(filter(None, given)) or 'with the original options'}"
 
 
 def relaunches(context: GeneratorContext) -> Iterator[Action]:

@@ -18,7 +18,7 @@ class SetPassword(HostAction):
     old_password: str = ""
     """One that is accepted, too; empty if there is no second one."""
     tone = ActionCategory.USE
-    phrases = ("a host gets another password", "hosts get another password {} times")
+    phrases = ("a host's password changes", "passwords change {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]

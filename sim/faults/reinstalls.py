@@ -52,7 +52,7 @@ class Reinstall(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "reinstall with another name" if self.renamed else "reinstall"
+        return "reinstall with a new name" if self.renamed else "reinstall"
 
 
 def reinstalls(context: GeneratorContext) -> Iterator[Action]:

@@ -214,6 +214,6 @@ def _targets(host: Host) -> tuple[str, ...]:
 
 def _typed(host: Host, other: Host) -> str:
     """Return what somebody on a host calls another one: its nickname, if that is known there."""
-    assert host.replica is not None, "somebody types there"
+    assert host.replica is not None, "the agent is running"
     is_known = host.replica.facts.get(other.config.peer, peer_key(), PeerRecord) is not None
     return other.name if is_known else other.config.peer

@@ -31,7 +31,7 @@ class Export(HostAction):
     is_everywhere: bool = False
     """All hosts have the port, and not only this one."""
     tone = ActionCategory.USE
-    phrases = ("a service is made", "{} services are made or changed")
+    phrases = ("a service is created", "{} services are created or updated")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], name_of(self.service)
@@ -56,7 +56,7 @@ class BindService(HostAction):
     container: str = ""
     """As in `Export`."""
     tone = ActionCategory.USE
-    phrases = ("a service is bound anew", "services are bound anew {} times")
+    phrases = ("a service is rebound", "services are rebound {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], name_of(self.service)
@@ -99,7 +99,7 @@ class Sicken(HostAction):
 
     container: str
     is_sick: bool = True
-    phrases = ("an endpoint falls silent or answers", "endpoints change {} times")
+    phrases = ("an endpoint's health changes", "endpoint health changes {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]

@@ -101,7 +101,7 @@ class Describer:
             if isinstance(body, SpaceAsk):
                 part = "all" if body.exact else "some"
                 return (f"{self.peer(message.source)} asks {self.peer(message.destination)} for {part} of {span}",)
-            return (f"{self.peer(message.source)} has nothing of {span} to give: {self.plain(body.why)}",)
+            return (f"{self.peer(message.source)} cannot donate any of {span}: {self.plain(body.why)}",)
         return ()
 
     def question(self, question: events.CommandReceived | events.AttachRequested | events.DetachRequested) -> str:
@@ -112,11 +112,11 @@ class Describer:
             return f"detach {question.container}"
         match question.command:
             case events.Allocate(ident, _):
-                return f"an address for {ident}"
+                return f"allocate an address for {ident}"
             case events.Claim(ident, cidr):
                 return f"{ident} claims {cidr}"
             case events.Free(ident, _):
-                return f"{ident} gives back its addresses"
+                return f"release the addresses of {ident}"
             case events.Connect(peers, _):
                 return f"connect {' '.join(self.target(peer) for peer in peers)}"
             case events.Forget(peers):
@@ -130,11 +130,11 @@ class Describer:
             case events.SetNames(container, names):
                 return f"{container} is named {' '.join(names) or 'nothing'}"
             case events.LookupSavedSettings(container, _):
-                return f"what {container} had by hand"
+                return f"look up the manual settings of {container}"
             case events.RestoreNames(container, _):
-                return f"{container} has its names back"
+                return f"restore the DNS names of {container}"
             case events.FreeIdle(ident):
-                return f"free what {ident} holds and no interface has"
+                return f"release the unattached addresses of {ident}"
             case events.NameLookup(name):
                 return f"dns-lookup {name}"
             case events.Leave():
@@ -146,7 +146,7 @@ class Describer:
         """Say what was asked and what came of it."""
         what = self.question(asked.question)
         if asked.reply is None:
-            return f"{what}: never answered"
+            return f"{what}: no response"
         if isinstance(asked.reply, Ok):
             text = self.plain(asked.reply.text).strip().replace("\n", "; ")
             return f"{what}: {text or 'done'}"
@@ -167,13 +167,13 @@ class Describer:
         first, _, second = rest.partition("/")
         match prefix:
             case "link":
-                return f"{who} has no connection to {self.peer(rest)} any more"
+                return f"{who} is disconnected from {self.peer(rest)}"
             case "ip" if HEX.fullmatch(second):
-                return f"{who} takes back {address_text(Address(int(second, 16)))} from {first}"
+                return f"{who} releases {address_text(Address(int(second, 16)))} from {first}"
             case "att":
                 return f"{who} detaches {first}"
             case "dns" | "srv" | "txt" if second:
-                return f"{who} takes back {first} from {second.partition('/')[0]}"
+                return f"{who} removes the name {first} from {second.partition('/')[0]}"
             case "target":
                 return f"{who} forgets {self.target(rest)}"
             case "seed":
@@ -181,7 +181,7 @@ class Describer:
             case "takeover":
                 return f"{who} ends its takeover"
             case "home":
-                return f"{who} shares no range any more"
+                return f"{who} no longer shares a range"
             case "fence":
                 return f"{who} lifts its fence around {self.peer(rest)}"
             case "retired":
@@ -222,7 +222,7 @@ def _ring(words: Describer, who: str, _key: str, body: RingClaim) -> str:
     owner = words.peer(body.owner)
     if owner == who:
         return f"{who} owns {span} ({words.plain(body.why)})"
-    return f"{who} gives {span} to {owner}"
+    return f"{who} donates {span} to {owner}"
 
 
 def _home(_describer: Describer, who: str, _key: str, body: HomeRecord) -> str:
@@ -238,20 +238,20 @@ def _promise(words: Describer, who: str, _key: str, body: SeedPromise) -> str:
 def _accepted(words: Describer, who: str, key: str, body: SeedAccepted) -> str:
     sharers = ", ".join(words.peer(name) for name in body.value)
     if is_decided_key(key):
-        return f"{who} knows the decision: {sharers} share the range"
+        return f"{who} learns the decision: {sharers} share the range"
     return f"{who} accepts ballot {body.round} of {words.peer(body.proposer)}: {sharers} share the range"
 
 
 def _proposal(words: Describer, who: str, _key: str, body: SeedProposal) -> str:
     if not body.round:
-        return f"{who} needs the range to be shared out"
+        return f"{who} needs the range to be divided"
     if not body.value:
         return f"{who} asks for promises for ballot {body.round}"
     return f"{who} proposes in ballot {body.round} that {', '.join(map(words.peer, body.value))} share the range"
 
 
 def _address(_describer: Describer, who: str, key: str, body: AddressRecord) -> str:
-    return f"{who} gives {address_text(Address(body.address))} to {read_address_key(key)[0]}"
+    return f"{who} allocates {address_text(Address(body.address))} to {read_address_key(key)[0]}"
 
 
 def _attachment(_describer: Describer, who: str, key: str, body: AttachmentRecord) -> str:
@@ -264,42 +264,42 @@ def _unmasked(_describer: Describer, who: str, _key: str, body: UnmaskedRecord) 
 
 
 def _name(_describer: Describer, who: str, _key: str, body: NameRecord) -> str:
-    return f"{who} names {address_text(Address(body.address))} of {body.container} {body.name}"
+    return f"{who} registers {body.name} for {body.container} at {address_text(Address(body.address))}"
 
 
 def _port(_describer: Describer, who: str, _key: str, body: PortRecord) -> str:
-    return f"{who} says that {body.container} serves {body.service} at {body.name} on port {body.port}"
+    return f"{who} registers {body.service} for {body.container} at {body.name}, port {body.port}"
 
 
 def _text(words: Describer, who: str, _key: str, body: TextRecord) -> str:
-    return words.plain(f"{who} says of {body.name}: {'; '.join(body.texts)}")
+    return words.plain(f"{who} registers TXT records for {body.name}: {'; '.join(body.texts)}")
 
 
 def _target(words: Describer, who: str, _key: str, body: TargetRecord) -> str:
-    return f"{who} is to dial {words.target(body.name)}"
+    return f"{who} will dial {words.target(body.name)}"
 
 
 def _targets(_words: Describer, who: str, _key: str, body: TargetList) -> str:
-    return f"{who} is to dial {len(targets_in((body,)))} further targets"
+    return f"{who} will dial {len(targets_in((body,)))} more targets"
 
 
 def _forgotten(words: Describer, who: str, key: str, _body: ForgottenRecord) -> str:
-    return f"{who} is not to dial {words.peer(read_forgotten_key(key))} any more"
+    return f"{who} will no longer dial {words.peer(read_forgotten_key(key))}"
 
 
 def _retired(words: Describer, who: str, key: str, body: RetiredRecord) -> str:
-    missing = f" without an answer from {', '.join(map(words.peer, body.missing))}" if body.missing else ""
+    missing = f" without a response from {', '.join(map(words.peer, body.missing))}" if body.missing else ""
     return f"{who} has removed {words.peer(read_retired_key(key))}{missing}"
 
 
 def _takeover(words: Describer, who: str, _key: str, body: TakeoverRecord) -> str:
     dead = ", ".join(words.peer(name) for name in body.targets)
-    forced = ", whoever answers" if body.force else ""
-    return f"{who} wants to take over from {dead} and asks all for fences{forced}"
+    forced = " (forced)" if body.force else ""
+    return f"{who} starts a takeover of {dead} and requests fences{forced}"
 
 
 def _fence(words: Describer, who: str, key: str, body: FenceRecord) -> str:
-    held = ", ".join(f"{seq} of life {life}" for life, seq in zip(body.incarnations, body.seqs, strict=False))
+    held = ", ".join(f"{seq} of incarnation {life}" for life, seq in zip(body.incarnations, body.seqs, strict=False))
     return f"{who} fences {words.peer(read_fence_key(key))} for {words.peer(body.taker)}, and holds {held or 'nothing'}"
 
 

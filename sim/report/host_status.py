@@ -27,13 +27,13 @@ def summary(world: World) -> Iterator[str]:
             yield "    disk: full"
         objects = host.kernel.observe()
         if objects:
-            yield f"    kernel: {len(objects)} objects of ours"
+            yield f"    kernel: {len(objects)} managed objects"
 
 
 def _life(host: Host) -> str:
     if host.replica is not None:
         return f"up, process {host.life}"
-    return "without power" if host.is_powered_off else "down"
+    return "powered off" if host.is_powered_off else "down"
 
 
 def _status(status: Status) -> Iterator[str]:
@@ -44,13 +44,13 @@ def _status(status: Status) -> Iterator[str]:
     yield f"    links: {_list(links)}"
     away = [peer.nickname or peer.peer for peer in status.mesh.peers if not peer.is_reachable]
     if away:
-        yield f"    out of reach: {_list(away)}"
+        yield f"    unreachable: {_list(away)}"
     ipam = status.ipam
     if ipam is not None:
         owners = [f"{owner.nickname or owner.peer} {amount(owner.addresses)}" for owner in ipam.owners]
         yield f"    addresses: {ipam.state}; owners: {_list(owners)}"
         held = [f"{ident} {' '.join(str(cidr) for cidr in cidrs)}" for ident, cidrs in ipam.held]
-        yield f"    given here: {_list(held)}"
+        yield f"    allocated here: {_list(held)}"
         if ipam.pending:
             yield f"    waiting: {_list([f'{wait.ident} ({wait.why})' for wait in ipam.pending])}"
     down = [f"{item.container} ({item.waits_for})" for item in status.attachments if not item.is_up]

@@ -40,17 +40,17 @@ def result_text_of(log: RunLog) -> ResultText:
     at = f"at {log.end_us / 1_000_000:.3f} s"
     if not violation:
         took = f"{(log.end_us - log.faults_end_us) / 1_000_000:.1f} s"
-        return ResultText(True, "all is well", f"All promises kept; converged in {took}", "", "")
+        return ResultText(True, "passed", f"All invariants hold; converged in {took}", "", "")
     text = Describer(log.report.scenario).plain(violation)
     if text.startswith("crash:"):
-        return ResultText(False, "a bug ended the run", f"The simulated agent failed {at}", _last_line(text), "")
+        return ResultText(False, "agent crashed", f"The simulated agent failed {at}", _last_line(text), "")
     number, _, sentence = text.partition(": ")
     if not re.fullmatch(r"I\d+", number):
-        return ResultText(False, "broken", f"A promise was broken {at}", _shortened(text), "")
+        return ResultText(False, "broken", f"A check failed {at}", _shortened(text), "")
     return ResultText(
         False,
-        f"{number} broken",
-        f"Promise {number} was broken {at}",
+        f"{number} violated",
+        f"Invariant {number} was violated {at}",
         _shortened(sentence),
         invariant_description(number),
     )
@@ -65,17 +65,17 @@ def invariant_description(number: str) -> str:
 def summary(scenario: Scenario, span_ms: int) -> str:
     """Say in a sentence what a scenario is about: who is there, and what happens."""
     count = len(scenario.hosts)
-    walled = " without paths between some of them" if scenario.walls else ""
+    walled = ", not fully connected" if scenario.walls else ""
     hosts = f"{number_word(count).capitalize()} host{'' if count == 1 else 's'}{walled}"
     if not scenario.steps:
-        return f"{hosts}; nothing is done to them for {span_ms / 1000:g} s."
+        return f"{hosts}; no actions for {span_ms / 1000:g} s."
     tallies: dict[type[Action], list[Action]] = {}
     for step in scenario.steps:
         tallies.setdefault(type(step.action), []).append(step.action)
     phrases = [_phrase(kind, _weight(found)) for kind, found in list(tallies.items())[:PHRASES_MAX]]
     rest = sum(len(found) for found in list(tallies.values())[PHRASES_MAX:])
     if rest:
-        phrases.append(f"{number_word(rest)} other thing{'s happen' if rest > 1 else ' happens'}")
+        phrases.append(f"{number_word(rest)} other action{'s follow' if rest > 1 else ' follows'}")
     said = ", ".join(phrases[:-1]) + (" and " if len(phrases) > 1 else "") + phrases[-1]
     return f"{hosts}; {_span(scenario.steps)}{said}."
 

@@ -52,7 +52,7 @@ class Picture:
         """Write text, page or drawing, as the end of the name says. Raises: OSError, TooManyHostsError, ValueError."""
         kinds = {".html": "html", ".svg": "svg", ".txt": "text"}
         if path.suffix not in kinds:
-            raise ValueError(f"{path}: a picture is written to a file that ends in {', '.join(kinds)}")
+            raise ValueError(f"{path}: the file name of a timeline must end in one of {', '.join(kinds)}")
         path.write_text(getattr(self, kinds[path.suffix]), encoding="utf-8")
 
     def __str__(self) -> str:

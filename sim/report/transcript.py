@@ -62,13 +62,13 @@ def transcript(log: RunLog, *, from_us: int = 0, until_us: int | None = None, li
     teller = _TranscriptWriter(log)
     lines = [line for line in teller.lines() if from_us <= line.at_us <= until_us]
     left_out = max(0, len(lines) - lines_max)
-    notes = [f"{left_out:,} earlier lines are left out"] if left_out else []
-    notes += [f"{log.left_out:,} messages, writes and operations were too many to be remembered"] * bool(log.left_out)
+    notes = [f"{left_out:,} earlier lines are omitted"] if left_out else []
+    notes += [f"{log.left_out:,} messages, writes and operations exceeded the log's limit"] * bool(log.left_out)
     rows = [
         f"{time_text(line.at_us):>{TIME_WIDTH}}  {line.columns:<{teller.size}}  {line.text}"
         for line in lines[left_out:]
     ]
-    head = f"{'time':>{TIME_WIDTH}}  {teller.head:<{teller.size}}  what happens"
+    head = f"{'time':>{TIME_WIDTH}}  {teller.head:<{teller.size}}  event"
     blank = f"{'':>{TIME_WIDTH}}  "
     return "\n".join(
         row.rstrip() for row in (*heading(log), "", head, *(f"{blank}({note})" for note in notes), *rows, "")
@@ -83,7 +83,7 @@ def heading(log: RunLog) -> tuple[str, ...]:
     lines.append(summary(scenario, log.end_us // 1000))
     lines.append(f"Seed {scenario.seed}, {scenario.universe} by {scenario.ring}, proof {report.proof}.")
     lines.append(f"{verdict.headline}{': ' if verdict.sentence else '.'}{verdict.sentence}")
-    return (*lines, f"The promise: {verdict.promise}.") if verdict.promise else tuple(lines)
+    return (*lines, f"Invariant: {verdict.promise}.") if verdict.promise else tuple(lines)
 
 
 def time_text(at_us: int) -> str:
@@ -140,7 +140,7 @@ class _TranscriptWriter:
                     yield self._at(at_us, host, "starts", f"{self._names[host]} starts")
             case Ended(at_us, host, power):
                 if (at_us, host, ActionCategory.FAULT) not in self._done_to:
-                    what = "loses power" if power else "crashes; its kernel goes on"
+                    what = "loses power" if power else "crashes; its kernel keeps forwarding"
                     yield replace(self._at(at_us, host, "down", f"{self._names[host]} {what}"), rank=3)
             case Wrote():
                 yield from self._write(item)
@@ -148,7 +148,7 @@ class _TranscriptWriter:
                 yield from self._answer(item)
             case ContainerEnded(at_us, host, event):
                 if (at_us, event.container) not in self._ended:
-                    yield self._at(at_us, host, "notices", f"{event.container} has gone")
+                    yield self._at(at_us, host, "notices", f"{event.container} has exited")
             case Noted(at_us, host, level, text):
                 if level in ALARMS:
                     yield self._at(at_us, host, "warns", self._describer.plain(text))
@@ -163,7 +163,7 @@ class _TranscriptWriter:
             case DeliveryStatus.ARRIVED:
                 yield self._at(item.done_us, item.host, "fsync", f"on disk after {took}")
             case DeliveryStatus.FAILED:
-                yield self._at(item.done_us, item.host, "no space", "the disk did not take it")
+                yield self._at(item.done_us, item.host, "no space", "the write failed")
             case DeliveryStatus.LOST:
                 line = self._at(item.done_us, item.host, "no fsync", f"was not on disk after {took}: {facts}")
                 yield replace(line, rank=4)
@@ -198,7 +198,7 @@ class _TranscriptWriter:
         if flight.is_lost:
             return Line(first.at_us, self._arrow(flight), f"{what} (lost)")
         if first.fate is DeliveryStatus.UNDER_WAY:
-            return Line(first.at_us, self._arrow(flight), f"{what} (under way)")
+            return Line(first.at_us, self._arrow(flight), f"{what} (in flight)")
         took = f"{'waited ' if flight.has_waited else ''}{(last.done_us - first.at_us) / 1000:.1f} ms"
         return Line(first.done_us, self._arrow(flight), f"{what} ({took})", 1)
 
@@ -229,7 +229,7 @@ class _TranscriptWriter:
         one_way = [pair for pair in pairs if tuple(sorted(pair)) not in both]
         said = [f"{self._names[one]} and {self._names[other]}" for one, other in both]
         said += [f"{self._names[one]} to {self._names[other]}" for one, other in one_way]
-        text = f"no path between {', '.join(said)}" if said else "all paths are whole"
+        text = f"no path between {', '.join(said)}" if said else "all paths are up"
         return Line(item.at_us, self._rule(self._cut_at.get(item.at_us, "paths change")), text, 0)
 
     def _some(self, texts: tuple[str, ...]) -> str:

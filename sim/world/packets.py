@@ -396,7 +396,7 @@ class _Walk:
 
     def _cross_sleeve(self, host: int, number: int, source: int, target: int, ttl: int) -> None:
         if not self._tables[host].has_tap:
-            self._drop(host, "no_tap", "no way to the sleeve")
+            self._drop(host, "no_tap", "no TAP device")
             return
         end = self._sleeves(host, number)
         if end is None:
@@ -406,12 +406,12 @@ class _Walk:
             if self._tables[other].has_tap:
                 self._under_way.append(_Crossing(other, "", via, source, target, ttl))
             else:
-                self._drop(other, "no_tap", "no way from the sleeve")
+                self._drop(other, "no_tap", "no TAP device")
 
     def _passes_to(self, host: int, other: int) -> bool:
         """Count a passage; say whether there may be one more."""
         if len(self.hops) >= TRACE_HOPS_MAX:
-            self._drop(host, "storm", f"after {TRACE_HOPS_MAX} passages")
+            self._drop(host, "storm", f"after {TRACE_HOPS_MAX} hops")
             return False
         self.hops.append((host, other))
         return True

@@ -124,7 +124,7 @@ def _recode_with_extras(message: Message) -> Message:
 def _with_entries(packed: bytes, kind: int, count: int, entries: bytes, *, is_first: bool) -> bytes:
     """Add entries to a small MessagePack map or array, before or after those that it has."""
     total = packed[0] - kind + count
-    assert 0 <= total <= ENTRIES_MAX, "ours are small"
+    assert 0 <= total <= ENTRIES_MAX, "our maps and arrays use the short form"
     head = bytes((kind + total,))
     return head + entries + packed[1:] if is_first else head + packed[1:] + entries
 

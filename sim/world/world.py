@@ -215,7 +215,7 @@ class World:
         if host.is_paused:
             host.backlog.append(lambda: self.apply(host, event))
             return
-        assert not self._is_applying, "an effect must not cause an event at once"
+        assert not self._is_applying, "an effect must not cause an event synchronously"
         self._is_applying = True
         effects = host.replica.apply(event, host.clock.at(self.now_us))
         if self.trace.is_kept:

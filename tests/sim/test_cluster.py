@@ -109,9 +109,7 @@ def test_a_seed_that_no_worker_survives_is_told_and_the_others_go_on(cluster: st
 @needs_dask
 def test_machines_with_other_code_do_not_take_part(cluster: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dask_cluster, "code_id", lambda: "0123")
-    with pytest.raises(
-        EngineError, match=r"cannot run seeds: it runs other code .* than the machine that asks \(0123\)"
-    ):
+    with pytest.raises(EngineError, match=r"cannot run seeds: its code .* differs from the client's \(0123\)"):
         list(Cluster(cluster, "all").run(range(2)))
 
 
@@ -121,7 +119,7 @@ def test_a_cluster_that_goes_away_ends_the_campaign(machines: Machines) -> None:
     running = Cluster(machines.address, "all").run(range(1_000_000))
     next(running)
     machines.scheduler.kill()
-    with pytest.raises(EngineError, match=r"the scheduler at .* has gone away; .* --resume"):
+    with pytest.raises(EngineError, match=r"lost the connection to the scheduler at .*; .* --resume"):
         list(running)
 
 
@@ -133,7 +131,7 @@ def test_a_cluster_that_cannot_be_used_is_named(machines: Machines, monkeypatch:
         list(Cluster(machines.address, "all").run(range(2)))
     machines.scheduler.kill()
     machines.scheduler.wait()
-    with pytest.raises(EngineError, match=r"no scheduler answers at tcp://127.0.0.1:\d+: start one"):
+    with pytest.raises(EngineError, match=r"cannot reach a scheduler at tcp://127.0.0.1:\d+: start one"):
         list(Cluster(machines.address, "all").run(range(2)))
 
 

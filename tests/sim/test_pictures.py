@@ -26,9 +26,9 @@ def test_a_planted_bug_is_seen() -> None:
     sentence = story.report.violation.removeprefix("I1: ")
     page = html_page(story)
     assert escape(sentence) in page
-    assert "Nothing is sent before it is on disk" in page
+    assert "No fact is sent before it is on disk" in page
     tree = ElementTree.fromstring(page.removeprefix("<!DOCTYPE html>"))
     drawn = [element.get("class", "") for element in tree.iter() if element.get("class")]
     assert "unsaved" in drawn, "the write that was not on disk yet"
     assert "rule broken" in drawn
-    assert "I1 broken" in transcript(story)
+    assert "I1 violated" in transcript(story)

@@ -47,4 +47,4 @@ def test_the_picture_in_the_tutorial_is_that_of_its_scenario() -> None:
     with patch(asked[0], lambda context, _: (context.me,)), patch(asked[1], lambda context, _: (context.me,)):
         violation = play(scenario).violation
     assert violation.startswith("I3: ")
-    assert "Promise I3 was broken" in (TUTORIAL / "nobody-is-asked.svg").read_text("utf-8")
+    assert "Invariant I3 was violated" in (TUTORIAL / "nobody-is-asked.svg").read_text("utf-8")

@@ -69,9 +69,7 @@ def sheet_of(log: RunLog, *, from_us: int = 0, until_us: int | None = None, stri
     """Lay a run out, or what happens in it between two times. Raises: TooManyHostsError."""
     count = len(log.names)
     if count > HOSTS_MAX:
-        raise TooManyHostsError(
-            f"a picture has room for {HOSTS_MAX} hosts, and this scenario has {count:,}: see the text"
-        )
+        raise TooManyHostsError(f"cannot draw {count:,} hosts, the limit is {HOSTS_MAX}: use the text timeline")
     model = drawing_model_of(log)
     end_us = log.end_us if until_us is None else min(until_us, log.end_us)
     begin_us = min(from_us, end_us)
@@ -144,7 +142,7 @@ def _head(log: RunLog) -> tuple[list[str], float]:
 def _sentences(verdict: ResultText) -> Iterator[str]:
     yield from wrapped(verdict.sentence, 13, WIDTH - 5 * GUTTER)
     if verdict.promise:
-        yield from wrapped(f"The promise: {verdict.promise}.", 13, WIDTH - 5 * GUTTER)
+        yield from wrapped(f"Invariant: {verdict.promise}.", 13, WIDTH - 5 * GUTTER)
 
 
 def title_of(log: RunLog) -> str:
@@ -161,12 +159,12 @@ def _notes(model: DrawingModel, first: Axis, last: Axis) -> Iterator[str]:
         steps = [item for item in log.all(Performed) if not begin_us <= item.at_us <= end_us]
         out = f" {len(steps):,} of {len(log.all(Performed)):,} steps are not shown." if steps else ""
         yield (
-            f"Shown is the time from {moment_text(begin_us)} to {moment_text(end_us)} of {moment_text(log.end_us)}."
-            f"{out} Another part: --from and --until."
+            f"Showing {moment_text(begin_us)} to {moment_text(end_us)} of {moment_text(log.end_us)}."
+            f"{out} Use --from and --until to select another interval."
         )
     sent = sum(1 for item in log.all(Sent) if item.at_us <= end_us and item.done_us >= begin_us)
     silent = sent - sum(len(flight.messages) for flight in model.flights)
     if silent > 0:
-        yield f"{silent:,} messages that told nothing new (greetings, announcements, digests) are not drawn."
+        yield f"{silent:,} messages without new facts (handshakes, announcements, digests) are not drawn."
     if log.left_out:
-        yield f"{log.left_out:,} older messages, writes and operations were too many to be remembered."
+        yield f"{log.left_out:,} older messages, writes and operations exceeded the log's limit."

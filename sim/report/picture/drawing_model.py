@@ -41,7 +41,7 @@ class Outage(Enum):
 
     ABSENT = "not started"
     KILLED = "down"
-    DARK = "no power"
+    DARK = "powered off"
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +164,7 @@ def _flags(log: RunLog, words: Describer) -> Iterator[Flag]:
             yield Flag(asked.done_us, asked.host, "refused", "refusal", (words.answer(asked),))
     for missed in log.all(ContainerEnded):
         if (missed.at_us, missed.host, ActionCategory.USE) not in told:
-            text = f"{missed.event.container} is gone"
+            text = f"{missed.event.container} has exited"
             yield Flag(missed.at_us, missed.host, text, "quiet", (f"{names[missed.host]} notices: {text}",))
     for noted in log.all(Noted):
         if noted.level in (LogLevel.WARNING, LogLevel.ERROR):
@@ -175,7 +175,7 @@ def _flags(log: RunLog, words: Describer) -> Iterator[Flag]:
 
 def _ends(log: RunLog) -> Iterator[Flag]:
     if log.faults_end_us < log.end_us:
-        yield Flag(log.faults_end_us, NETWORK, "faults end", "quiet", ("From here on all must come right.",))
+        yield Flag(log.faults_end_us, NETWORK, "faults end", "quiet", ("From here on, the cluster must converge.",))
     verdict = result_text_of(log)
     style = "kept" if verdict.is_kept else "broken"
     yield Flag(log.end_us, NETWORK, verdict.short, style, (f"{verdict.headline}. {verdict.sentence}",))
@@ -230,14 +230,14 @@ def _isolated(pairs: tuple[tuple[int, int], ...], names: tuple[str, ...]) -> dic
     for source, target in pairs:
         if source not in isolated and target not in isolated:
             isolated[source] = isolated[target] = None
-    found = {NETWORK: "some paths are cut"}
+    found = {NETWORK: "some paths are down"}
     for host in sorted(isolated):
         both = [other for other in lost[host] if (host, other) in pairs and (other, host) in pairs]
         deaf = [other for other in lost[host] if other not in both and (other, host) in pairs]
         mute = [other for other in lost[host] if other not in both and (host, other) in pairs]
         parts = [
             f"{words} {', '.join(names[other] for other in sorted(others))}"
-            for words, others in (("cut off from", both), ("does not hear", deaf), ("is not heard by", mute))
+            for words, others in (("partitioned from", both), ("cannot receive from", deaf), ("cannot send to", mute))
             if others
         ]
         found[host] = "; ".join(parts)

@@ -53,16 +53,16 @@ def _entries(model: DrawingModel, strips: Sequence[Strip]) -> Iterator[tuple[Sam
         ("repair" in styles, _flag("repair"), "repair"),
         (bool(model.answers), lambda x, y: svg.disc(x + 15, y, 3.6, class_="answer"), "request answered"),
         (bool(straight), _arrow, "facts or requests arrive"),
-        (any(len(flight.messages) > 1 for flight in straight), _bundle, "a burst, and how many"),
-        (any(flight.has_waited and not flight.is_lost for flight in shown), _held, "waits for a path"),
+        (any(len(flight.messages) > 1 for flight in straight), _bundle, "burst, with message count"),
+        (any(flight.has_waited and not flight.is_lost for flight in shown), _held, "delayed by a partition"),
         (any(flight.is_lost for flight in shown), _lost, "lost"),
-        (DeliveryStatus.ARRIVED in fates, _write, "written, and safe on disk"),
-        (DeliveryStatus.LOST in fates or DeliveryStatus.FAILED in fates, _unsaved, "never on disk"),
-        (DeliveryStatus.UNDER_WAY in fates, _unsafe, "not on disk yet"),
+        (DeliveryStatus.ARRIVED in fates, _write, "written and synced"),
+        (DeliveryStatus.LOST in fates or DeliveryStatus.FAILED in fates, _unsaved, "write lost or failed"),
+        (DeliveryStatus.UNDER_WAY in fates, _unsafe, "not synced yet"),
         (bool(model.batches), _batch, "kernel: + created  ~ changed  − removed"),
-        (any(is_shown(cut.begin_us, cut.end_us) for cut in model.cuts), _cut, "cut off"),
+        (any(is_shown(cut.begin_us, cut.end_us) for cut in model.cuts), _cut, "partitioned"),
         (any(is_shown(d.begin_us, d.end_us) and d.state is not None for d in model.downs), _down, "not running"),
-        (any(span.is_break for axis in spans for span in axis.spans), _gap, "nothing happens for a while"),
+        (any(span.is_break for axis in spans for span in axis.spans), _gap, "idle time omitted"),
     ]
     yield from ((sample, words) for is_used, sample, words in signs if is_used)
 

@@ -147,9 +147,9 @@ def _title(flight: MessageGroup, model: DrawingModel) -> Iterator[str]:
     fate = {
         DeliveryStatus.ARRIVED: f"arrived after {duration_text(last.done_us - last.at_us)}",
         DeliveryStatus.LOST: "lost",
-        DeliveryStatus.UNDER_WAY: "under way at the end",
+        DeliveryStatus.UNDER_WAY: "still in flight at the end",
         DeliveryStatus.FAILED: "failed",
     }[first.fate]
-    waited = ", sent while there was no path" if flight.has_waited else ""
+    waited = ", sent while the path was down" if flight.has_waited else ""
     yield f"{names[flight.source]} → {names[flight.target]} at {moment_text(first.at_us)}: {what}, {fate}{waited}"
     yield from facts

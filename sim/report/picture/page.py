@@ -36,7 +36,7 @@ def _page(log: RunLog, sheet: Sheet) -> str:
     style = "kept" if verdict.is_kept else "broken"
     said = f"<strong>{escape(verdict.headline)}</strong>"
     said += f"<p>{_clean(verdict.sentence)}</p>" if verdict.sentence else ""
-    said += f"<p class='soft'>The promise: {escape(verdict.promise)}.</p>" if verdict.promise else ""
+    said += f"<p class='soft'>Invariant: {escape(verdict.promise)}.</p>" if verdict.promise else ""
     key, key_height = legend(sheet.model, sheet.strips, GUTTER, WIDTH - 2 * GUTTER)
     figures = "\n".join(
         f"<figure>{drawing(sheet.strip(strip), strip.height, _label(sheet, place))}</figure>"
@@ -62,9 +62,9 @@ def _page(log: RunLog, sheet: Sheet) -> str:
 <section class="card {style}">{said}</section>
 </header>
 {figures}
-<figure class="legend">{drawing(key, key_height, "What the signs mean")}</figure>
+<figure class="legend">{drawing(key, key_height, "Legend")}</figure>
 <footer>{notes}
-<details><summary>The same as text</summary><pre>{_clean(text)}</pre></details>
+<details><summary>Transcript</summary><pre>{_clean(text)}</pre></details>
 {_script(log)}
 <p>{_clean(facts)}</p>
 </footer>
@@ -78,9 +78,7 @@ def _script(log: RunLog) -> str:
     text = dump(log.report.scenario)
     if len(text) > SCENARIO_SIZE_MAX:
         return ""
-    return (
-        f"<details><summary>The scenario: the same run, to be played again</summary><pre>{_clean(text)}</pre></details>"
-    )
+    return f"<details><summary>Scenario file that reproduces this run</summary><pre>{_clean(text)}</pre></details>"
 
 
 def _label(sheet: Sheet, place: int) -> str:

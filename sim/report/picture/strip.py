@@ -214,7 +214,7 @@ def _write(lane: Lane, strip: Strip, found: Sequence[Wrote], model: DrawingModel
     said = {
         DeliveryStatus.ARRIVED: f"on disk after {_took(last)}",
         DeliveryStatus.LOST: "lost before it was on disk",
-        DeliveryStatus.FAILED: "the disk did not take it",
+        DeliveryStatus.FAILED: "the write failed",
         DeliveryStatus.UNDER_WAY: "not on disk yet",
     }
     return svg.titled(shape, f"{name} writes at {moment_text(first.at_us)}: {said[first.fate]}", *facts)

@@ -59,9 +59,9 @@ def test_every_action_has_a_caption_of_a_few_words(kind: type[Any]) -> None:
         (RemovePeers(A, (B, C), False), "rmpeer birch cedar", ActionCategory.USE),
         (StepClock(A, -3_600_000), "clock -3600 s", ActionCategory.FAULT),
         (Relaunch(A, "10.9.0.0/24", "seed", (A, B)), "launch range 10.9.0.0/24, seed of ash birch", ActionCategory.USE),
-        (Relaunch(A), "launch as at first", ActionCategory.USE),
-        (Take(A, ("a", "b", "c")), "take a, b, c", ActionCategory.USE),
-        (Take(A, ("a", "b", "c", "d")), "take a, b and 2 more", ActionCategory.USE),
+        (Relaunch(A), "launch with the original options", ActionCategory.USE),
+        (Take(A, ("a", "b", "c")), "allocate a, b, c", ActionCategory.USE),
+        (Take(A, ("a", "b", "c", "d")), "allocate a, b and 2 more", ActionCategory.USE),
     ],
 )
 def test_captions_read_well(action: Any, text: str, tone: ActionCategory) -> None:
@@ -80,16 +80,16 @@ def test_an_action_without_a_caption_is_spelled_out() -> None:
 
 def test_a_scenario_is_a_sentence() -> None:
     assert summary(PARTED, 6_100) == (
-        "Three hosts; within 4.3 s two containers are attached, 40 addresses are taken, the network splits, one is "
-        "detached, a machine loses power, an agent starts and one other thing happens."
+        "Three hosts; within 4.3 s two containers are attached, 40 addresses are allocated, the network is "
+        "partitioned, a container is detached, a machine loses power, an agent starts and one other action follows."
     )
 
 
 def test_a_scenario_without_steps_is_one_too() -> None:
     quiet = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "consensus", 0)
-    assert summary(quiet, 2_500) == "One host; nothing is done to them for 2.5 s."
+    assert summary(quiet, 2_500) == "One host; no actions for 2.5 s."
     walled = replace(quiet, hosts=quiet.hosts * 2, walls=((A, B),), steps=(Step(7, Kill(A)),))
-    assert summary(walled, 9) == "Two hosts without paths between some of them; an agent is killed."
+    assert summary(walled, 9) == "Two hosts, not fully connected; an agent is killed."
 
 
 def test_all_actions_have_captions_of_their_own() -> None:

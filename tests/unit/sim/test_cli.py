@@ -69,7 +69,7 @@ def test_a_campaign_is_gone_on_with(folder: Path, capsys: pytest.CaptureFixture[
     before = (folder / "c.jsonl").read_bytes()
     (folder / "c.jsonl").write_bytes(before + b'{"seed":1')
     assert cli.main(["explore", "--seeds", "0:1", "--jobs", "1", "--out", "c.jsonl"]) == 1
-    assert "c.jsonl is there already" in capsys.readouterr().err
+    assert "c.jsonl already exists" in capsys.readouterr().err
     assert cli.main(["explore", "--seeds", "0:2", "--jobs", "1", "--out", "c.jsonl", "--resume"]) == 0
     assert capsys.readouterr().out.startswith("2 of 2 seeds run")
     after = (folder / "c.jsonl").read_bytes()
@@ -99,14 +99,14 @@ def test_ctrl_c_ends_a_campaign_with_what_was_done(folder: Path) -> None:
 
 def test_a_seed_is_recorded_and_replayed(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.main(["record", "seven.json", "7"]) == 0
-    assert load((folder / "seven.json").read_text()).title == "Seed 7: all is well"
+    assert load((folder / "seven.json").read_text()).title == "Seed 7: all invariants hold"
     capsys.readouterr()
     assert cli.main(["replay", "seven.json"]) == 0
     told = capsys.readouterr().out
     assert f"proof {run_seed(7).proof}\n" in told
-    assert "all is well, " in told
+    assert "all invariants hold; " in told
     assert cli.main(["record", "seven.json", "8"]) == 1
-    assert "seven.json is there already: remove it, or choose another name" in capsys.readouterr().err
+    assert "seven.json already exists: remove it, or choose another name" in capsys.readouterr().err
 
 
 def test_a_replay_can_be_stopped_and_looked_at(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -116,7 +116,7 @@ def test_a_replay_can_be_stopped_and_looked_at(folder: Path, capsys: pytest.Capt
     assert told.startswith("at 2.5 s, proof so far ")
     assert "b  02:00:00:00:00:02  up, process 1" in told
     assert cli.main(["replay", "q.json", "--until", "3.5"]) == 1
-    assert "q.json: faults end at 3.0 s; leave out --until" in capsys.readouterr().err
+    assert "q.json: faults end at 3.0 s; omit --until" in capsys.readouterr().err
 
 
 def test_a_trace_has_every_line(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -139,14 +139,14 @@ def test_what_fails_is_told_and_shrunk(
     assert "Kill(host=0" in told, "the end of the trace"
     assert cli.main(["shrink", "f.json"]) == 0
     told = capsys.readouterr().out
-    assert "3 steps on 2 hosts are now 1 on 2" in told
+    assert "reduced 3 steps on 2 hosts to 1 on 2" in told
     assert "\ncrash: RuntimeError: planted\n" in told
     small = load((folder / "f-small.json").read_text())
     assert small.steps == (Step(0, Take(HostIndex(1), ("c1",))),)
     assert small.title == "crash: RuntimeError: planted (seed 1)"
     assert cli.main(["shrink", "f.json", "-o", "g.json", "--max-runs", "2"]) == 0
     told = capsys.readouterr().out
-    assert "there may be smaller ones" in told
+    assert "the result may not be minimal" in told
     assert (folder / "g.json").exists()
 
 
@@ -154,27 +154,27 @@ def test_the_shortest_way_to_a_mark_is_found(folder: Path, capsys: pytest.Captur
     steps = (Step(100, Take(HostIndex(1), ("c1",))), Step(2_000, Kill(HostIndex(0))), Step(2_500, Start(HostIndex(0))))
     (folder / "s.json").write_text(dump(replace(QUIET, steps=steps)))
     assert cli.main(["shrink", "s.json", "--mark", "sessions.held-link-resumed"]) == 0
-    assert "mark: sessions.held-link-resumed is passed" in capsys.readouterr().out
+    assert "mark: sessions.held-link-resumed was reached" in capsys.readouterr().out
     small = load((folder / "s-small.json").read_text())
     assert [type(step.action) for step in small.steps] == [Kill]
     assert play(small).marks["sessions.held-link-resumed"]
     assert cli.main(["shrink", "s.json", "--mark", "gossip.equivocation"]) == 1
-    assert "s.json: it does not pass gossip.equivocation" in capsys.readouterr().err
+    assert "s.json: the run does not reach the coverage mark gossip.equivocation" in capsys.readouterr().err
 
 
 def test_what_is_well_cannot_be_shrunk(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (folder / "q.json").write_text(dump(QUIET))
     assert cli.main(["shrink", "q.json"]) == 1
-    assert "weave sim: q.json: it violates nothing; nothing to shrink" in capsys.readouterr().err
+    assert "weave sim: q.json: no invariant is violated; nothing to shrink" in capsys.readouterr().err
     assert cli.main(["shrink", "0"]) == 1
-    assert "weave sim: 0: it violates nothing" in capsys.readouterr().err
+    assert "weave sim: 0: no invariant is violated" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     ("content", "message"),
     [
         (None, "cannot read x.json: No such file or directory"),
-        (b"\xe4\xf6", "x.json is neither a scenario nor a recording: not text at byte 0"),
+        (b"\xe4\xf6", "x.json is neither a scenario nor a recording: invalid text at byte 0"),
         (b"{", "x.json: not JSON"),
         (b"{}", "x.json: field 'format': this version reads format"),
         (b"weave recording 1\n", "x.json: "),
@@ -203,15 +203,18 @@ def test_a_scenario_that_was_saved_on_windows_is_played(folder: Path) -> None:
         ([], "required: VERB"),
         (["fly"], "invalid choice: 'fly'"),
         (["explore"], "required: --seeds"),
-        (["explore", "--seeds", "5:5"], "no seed is in '5:5'"),
-        (["explore", "--seeds", "a:b"], "'a' is no seed: expected a number from 0 on"),
-        (["explore", "--seeds=-1:2"], "'-1' is no seed"),
-        (["explore", "--seeds", "0:2", "--jobs", "0"], "expected a number from 1 on, found '0'"),
+        (["explore", "--seeds", "5:5"], "the range '5:5' is empty"),
+        (["explore", "--seeds", "a:b"], "invalid seed 'a': expected a non-negative integer"),
+        (["explore", "--seeds=-1:2"], "invalid seed '-1'"),
+        (["explore", "--seeds", "0:2", "--jobs", "0"], "expected a positive integer, found '0'"),
         (["explore", "--seeds", "0:2", "--profile", "none"], "invalid choice: 'none'"),
         (["explore", "--seeds", "0:2", "--engine", "mpi"], "invalid choice: 'mpi'"),
         (["explore", "--seeds", "0:2", "--engine", "dask"], "--engine dask needs --scheduler ADDRESS"),
-        (["explore", "--seeds", "0:2", "--scheduler", "x"], "--scheduler is for --engine dask"),
-        (["explore", "--seeds", "0:2", "--engine", "dask", "--scheduler", "x", "--jobs", "2"], "--jobs is for this"),
+        (["explore", "--seeds", "0:2", "--scheduler", "x"], "--scheduler needs --engine dask"),
+        (
+            ["explore", "--seeds", "0:2", "--engine", "dask", "--scheduler", "x", "--jobs", "2"],
+            "--jobs applies only to --engine local",
+        ),
         (["explore", "--seeds", "0:2", "--resume"], "--resume needs --out FILE"),
         (["explore", "--seeds", "0:2", "--out", "no/where"], "cannot write no/where: No such file or directory"),
         (["replay", "x", "--until", "soon"], "expected seconds like 12.5, found 'soon'"),
@@ -219,7 +222,7 @@ def test_a_scenario_that_was_saved_on_windows_is_played(folder: Path) -> None:
         (["shrink", "nothing.json"], "cannot read nothing.json: No such file or directory"),
         (["timeline", "x.json"], "cannot read x.json: No such file or directory"),
         (["timeline", "0", "--html", "no/where"], "cannot write no/where: No such file or directory"),
-        (["timeline", str(1 << 63)], "is no seed"),
+        (["timeline", str(1 << 63)], "invalid seed"),
         (["timeline", "0", "--from", "-1"], "expected seconds like 12.5"),
         (["record", "no/where", "1"], "cannot write no/where: No such file or directory"),
     ],
@@ -233,7 +236,7 @@ def test_a_recording_is_for_replays(folder: Path, capsys: pytest.CaptureFixture[
     (folder / "r").write_bytes(b"weave recording 1\n")
     for verb in ("timeline", "shrink"):
         assert cli.main([verb, "r"]) == 1
-        assert "r is a recording of one agent: 'weave sim replay' plays it" in capsys.readouterr().err
+        assert "r is a recording of one agent, not a scenario: use 'weave sim replay'" in capsys.readouterr().err
 
 
 def test_names_that_cannot_be_written_are_written_as_json_has_them(

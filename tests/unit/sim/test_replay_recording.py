@@ -159,7 +159,7 @@ def test_other_values_are_a_difference_and_the_end() -> None:
     recorded, now, first = steps[-1].difference.splitlines()
     assert recorded.removeprefix("recorded: ") == now.removeprefix("now:      ")
     assert first.startswith(
-        "effect 1 is the first that differs: recorded is SetTimer with other values; now it is SetT"
+        "effect 1 is the first that differs: the recording has SetTimer with different values; the replay has SetT"
     )
     assert replay.outcome.difference == steps[-1].difference
 
@@ -168,8 +168,8 @@ def test_other_values_are_a_difference_and_the_end() -> None:
 def test_more_or_less_is_a_difference(then: type[Replica], now: type[Replica]) -> None:
     last = list(Replay(lived(then), now).steps())[-1]
     assert isinstance(last.event, LinkUp)
-    more = "recorded is nothing more; now it is DumpKernel()"
-    less = "recorded is DumpKernel; now it is nothing more"
+    more = "the recording has no further effect; the replay has DumpKernel()"
+    less = "the recording has DumpKernel; the replay has no further effect"
     assert last.difference.endswith(more if now is Eager else less)
 
 
@@ -239,8 +239,8 @@ def test_the_story_is_told(tmp_path: Path) -> None:
     out = io.StringIO()
     assert replay_recording(file_of(tmp_path, lived() + encode(Ended("the agent was stopped"))), None, out) == 0
     first, second, third, *lines = out.getvalue().splitlines()
-    assert first == f"{ME}(me), life 1, 1 streams found in the journal; weave {VERSION} on Python 3.0"
-    assert second == "time counts from 2023/11/14 22:13:20.123000 UTC"
+    assert first == f"{ME}(me), incarnation 1, 1 streams in the journal; weave {VERSION} on Python 3.0"
+    assert second == "times are relative to 2023/11/14 22:13:20.123000 UTC"
     assert third.startswith("     0.000 s  Started() -> ")
     assert any(
         line.startswith("     0.200 s  CommandReceived(") and "Dial(target='10.0.0.9')" in line for line in lines
@@ -253,7 +253,7 @@ def test_a_torn_end_is_told(tmp_path: Path) -> None:
     assert replay_recording(file_of(tmp_path, lived()[:-1]), None, out) == 0
     last = out.getvalue().splitlines()[-1]
     assert last.startswith("identical: 7 events in 0.600 s; the end: the agent was killed, or is still running; ")
-    assert last.endswith(" bytes of an unfinished record are left out")
+    assert last.endswith(" bytes of an incomplete record")
 
 
 def test_a_difference_is_told_and_is_a_failure(tmp_path: Path) -> None:
@@ -261,7 +261,7 @@ def test_a_difference_is_told_and_is_a_failure(tmp_path: Path) -> None:
     assert replay_recording(file_of(tmp_path, lived(Eager)), None, out) == 1
     story = out.getvalue()
     assert "DIFFERENT: 5 events in 0.400 s, then, at record 11, LinkUp(" in story
-    assert "recorded is DumpKernel; now it is nothing more" in story
+    assert "the recording has DumpKernel; the replay has no further effect" in story
     assert f"recorded by weave {VERSION} on Python 3.0; replayed by weave " in story.splitlines()[-1]
 
 
@@ -272,7 +272,7 @@ def test_what_cannot_be_read_is_explained(tmp_path: Path, capsys: pytest.Capture
     for data, message in (
         (b"{}", "not a weave recording"),
         (bytes(broken), "checksum mismatch"),
-        (MAGIC + foreign, "no replica can be made of what the journal held"),
+        (MAGIC + foreign, "cannot create a replica from the recorded journal"),
     ):
         assert main([str(file_of(tmp_path, data))]) == 1
         assert message in capsys.readouterr().err

@@ -18,7 +18,7 @@ REPORT = play(Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 1_000))
 def test_a_report_says_how_it_went() -> None:
     lines = str(REPORT).splitlines()
     assert lines[0].startswith("hosts: 1, steps: 0, ")
-    assert lines[1:] == [f"proof {REPORT.proof}", "all is well, 0.1 s after faults ended"]
+    assert lines[1:] == [f"proof {REPORT.proof}", "all invariants hold; converged 0.1 s after faults ended"]
 
 
 def test_a_report_says_what_was_violated_also_to_a_notebook() -> None:
@@ -42,6 +42,6 @@ def test_a_step_that_breaks_a_promise_at_once_is_recorded_too() -> None:
     scenario = Scenario("1", (HostSpec("a"),), "10.32.0.0/24", "seed", 1_000, steps, kernels=False)
     with patch.object(Context, "answer", answered_at_once):
         broken = play(scenario)
-        assert broken.violation.startswith("I2: 10.32.0.1 was given to c2")
+        assert broken.violation.startswith("I2: 10.32.0.1 was allocated to c2")
         assert broken.scenario.steps == steps
         assert play(broken.scenario).proof == broken.proof

@@ -88,7 +88,7 @@ def test_what_people_should_see_meanwhile_is_left_out_first() -> None:
 
 
 def test_a_story_that_does_not_show_what_it_should_is_not_made_smaller() -> None:
-    with pytest.raises(NoViolationError, match="it keeps every promise, and does not show"):
+    with pytest.raises(NoViolationError, match="no invariant is violated; only an entry of its 'expect' list fails"):
         shrink(SCENARIO, lambda _: "story: at 7 ms a should show 'x'")
 
 

@@ -26,8 +26,8 @@ def test_routes_to_who_is_long_without_power_are_missed_until_they_are_gone() ->
     watched.perform(CutPower(C))
     watched.wait(1_000)
     assert [problem for problem in watched.run.checks.unfinished() if "routes to c" in problem] == [
-        "a has routes to c, long without power",
-        "b has routes to c, long without power",
+        "a has routes to c, which lost power",
+        "b has routes to c, which lost power",
     ]
     watched.wait(60_000)
     assert watched.run.checks.unfinished() == []
@@ -39,16 +39,16 @@ def test_a_gift_is_missed_until_its_owner_says_that_it_has_it() -> None:
     seen: list[str] = []
     for _ in range(400):
         watched.wait(5)
-        seen += [problem for problem in watched.run.checks.unfinished() if "has not said that it owns" in problem]
-    assert seen[0] == "a has not said that it owns what 02:00:00:00:00:02 gave it, from 10.32.0.95 up to 10.32.0.128"
+        seen += [problem for problem in watched.run.checks.unfinished() if "has not claimed" in problem]
+    assert seen[0] == "a has not claimed the range that 02:00:00:00:00:02 donated, from 10.32.0.95 up to 10.32.0.128"
     assert watched.run.checks.unfinished() == []
 
 
 @pytest.mark.parametrize(
     ("mark", "text"),
     [
-        ("gossip.equivocation", "I4: a was told two things under one number"),
-        ("gossip.corrupt-replaced", "I4: a was told what does not fit its fingerprint"),
+        ("gossip.equivocation", "I4: a received two different facts with the same sequence number"),
+        ("gossip.corrupt-replaced", "I4: a received a stream that does not match its fingerprint"),
     ],
 )
 def test_who_is_told_a_contradiction_has_been_told_it_by_a_bug(mark: str, text: str) -> None:
@@ -68,7 +68,7 @@ def test_connections_that_wait_for_who_stands_still_are_not_its_own() -> None:
     link = next(iter(host.links.values()))
     waiting = map(LinkId, range(100, 100 + LINKS_PER_PEER_MAX * 2))
     host.links.update(dict.fromkeys(waiting, link))
-    with pytest.raises(Violation, match=r"I7: at a \d+ connections stand"):
+    with pytest.raises(Violation, match=r"I7: on a, \d+ connections are open"):
         watched.run.checks.snapshot()
     watched.perform(Pause(A, 10_000))
     watched.run.checks.snapshot()

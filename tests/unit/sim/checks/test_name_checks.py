@@ -52,7 +52,7 @@ def test_a_name_that_comes_back_is_missed_in_the_end() -> None:
     watched.wait(1_000)
     host.served[kept.key] = kept
     (problem,) = watched.run.checks.unfinished()
-    assert problem.endswith("for n1.weave.local., of which nobody within reach says so")
+    assert problem.endswith("resolves n1.weave.local. to 10.32.0.1, which no reachable host publishes")
 
 
 def test_a_name_server_that_restarts_answers_nothing_and_then_everything() -> None:
@@ -75,7 +75,7 @@ def test_names_out_of_reach_may_be_answered_for_a_moment_only() -> None:
         watched.wait(100)
     watched.wait(HOLD_DOWN_MS)
     snapshot(watched)
-    with pytest.raises(Violation, match=r"I6: a answers .* for .*, which nobody says in reach"):
+    with pytest.raises(Violation, match=r"I6: a resolves .* to .*, which is not reachable"):
         watched.wait(20 * SLACK_MS)
 
 
@@ -99,5 +99,5 @@ def test_others_addresses_before_our_own_are_missed() -> None:
     together = host.served["all.weave.local."]
     assert len(together.hosts) == 2
     object.__setattr__(together, "hosts", tuple(reversed(together.hosts)))
-    with pytest.raises(Violation, match="with others' addresses before its own"):
+    with pytest.raises(Violation, match="with remote addresses before local ones"):
         snapshot(watched)

@@ -59,7 +59,7 @@ def test_a_wrong_tree_is_named_with_who_is_missed(line: Watched) -> None:
     relay = line.world.hosts[B]
     tree = own(relay, BroadcastTree, source=number(line, A))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=())))
-    assert unreachable(line)[0].startswith("I9: what a sends to everybody does not come to c, db/ethwe on c")
+    assert unreachable(line)[0].startswith("I9: a broadcast from a does not reach c, db/ethwe on c")
 
 
 def test_copies_that_nobody_takes_are_waste(line: Watched) -> None:
@@ -67,7 +67,7 @@ def test_copies_that_nobody_takes_are_waste(line: Watched) -> None:
     tree = own(relay, BroadcastTree, source=number(line, A))
     back = (*tree.children, (number(line, A), tree.parent))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=back)))
-    assert "sent where nobody takes it: dropped at a, loop" in unreachable(line)[0]
+    assert "sent to a host that drops it: dropped at a, loop" in unreachable(line)[0]
 
 
 def test_a_cut_is_a_reason(line: Watched) -> None:
@@ -88,7 +88,7 @@ def test_a_frame_that_comes_twice_is_a_violation(line: Watched) -> None:
     tree = own(relay, BroadcastTree, source=number(line, A))
     relay.kernel.execute(Op(Verb.CHANGE, replace(tree, children=(*tree.children, *tree.children))))
     assert len(far.kernel.tables().plugs) == 1
-    with pytest.raises(Violation, match=r"I5: a frame of .* came to c 2 times, over a>b b>c b>c"):
+    with pytest.raises(Violation, match=r"I5: a frame from .* reached c 2 times, via a>b b>c b>c"):
         unreachable(line)
 
 
@@ -126,7 +126,7 @@ def test_what_others_do_is_excused_until_the_agent_has_seen_it_and_makes_somethi
 def test_a_usurper_that_status_does_not_name_is_a_violation(line: Watched, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("core.kernel.reconciler.Reconciler.failures", ())
     line.perform(Squat(A, "vxlan vxlan-6784"))
-    with pytest.raises(Violation, match="something that is not ours is called vxlan vxlan-6784 on a"):
+    with pytest.raises(Violation, match="a foreign object is named vxlan vxlan-6784 on a"):
         line.wait(20_000)
 
 

@@ -40,7 +40,7 @@ def test_what_passes_from_one_ring_to_another_is_a_violation() -> None:
     lo = address_of("10.32.0.8")
     claim = RingClaim(lo, lo + 8, 0, 1, other.config.peer, 3, "given by mistake", 0)
     host.replica.allocator._context.write(put(ring_key(ring.ring_id, lo), claim))
-    with pytest.raises(Violation, match=f"I3: {other.config.peer} was given .* where it has never been"):
+    with pytest.raises(Violation, match=f"I3: {other.config.peer} owns .* which it never joined"):
         watched.wait(20_000)
 
 
@@ -48,5 +48,5 @@ def test_rings_that_are_not_told_of_are_a_violation(monkeypatch: pytest.MonkeyPa
     watched = Watched(APART, allow=("two-rings",))
     watched.wait(20_000)
     monkeypatch.setattr("core.ipam.ring_membership.RingMembership.alarm", lambda self: "")
-    with pytest.raises(Violation, match=r"I3: b lives in ring .*, a in .*, and a does not show it"):
+    with pytest.raises(Violation, match=r"I3: b is in ring .*, a in .*, but a does not report it"):
         watched.settle()

@@ -95,7 +95,7 @@ def test_a_seed_whose_worker_died_is_told_and_not_written(tmp_path: Path) -> Non
     campaign = explore(range(4), engine=Oracle(lost=[1]), ledger=ledger, watcher=log)
     ledger.close()
     assert not campaign.is_clean
-    assert log.texts == ["seed 1 is lost, its worker died: SIGKILL"]
+    assert log.texts == ["seed 1 has no result, because its worker died: SIGKILL"]
     assert "LOST: seed 1: its worker died: SIGKILL" in str(campaign)
     again = Oracle()
     ledger = Ledger(path, profile="all", is_resumed=True)

@@ -24,8 +24,8 @@ def test_what_never_happened_is_listed() -> None:
     assert set(tally.unmarked) == MARKS - {"gossip.asked-again", *FORBIDDEN_MARKS}
     assert set(tally.undone) == set(ACTIONS) - {"cut", *SCRIPTED}
     text = "\n".join(tally.lines())
-    assert f"Marks: 1 of {len(MARKS) - len(FORBIDDEN_MARKS)} passed\n  NEVER PASSED: " in text
-    assert f"Actions: 1 of {len(ACTIONS) - len(SCRIPTED)} kinds took place\n  NEVER TOOK PLACE: " in text
+    assert f"Marks: 1 of {len(MARKS) - len(FORBIDDEN_MARKS)} reached\n  NEVER REACHED: " in text
+    assert f"Actions: 1 of {len(ACTIONS) - len(SCRIPTED)} kinds applied\n  NEVER APPLIED: " in text
 
 
 def test_nothing_is_said_to_be_missing_when_nothing_is() -> None:

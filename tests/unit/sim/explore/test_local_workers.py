@@ -64,7 +64,7 @@ def test_the_last_words_of_a_worker_are_told() -> None:
 
 def test_workers_that_cannot_start_end_the_campaign() -> None:
     engine = Workers(2, "all", (sys.executable, "-c", "raise SystemExit('no such module')"))
-    with pytest.raises(EngineError, match=r"workers cannot be started: .* exit status 1: no such module"):
+    with pytest.raises(EngineError, match=r"cannot start workers: .* exit status 1: no such module"):
         list(engine.run(range(1_000)))
     assert engine.pids == ()
 

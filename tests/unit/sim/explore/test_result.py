@@ -34,7 +34,7 @@ def spoil(**changes: Any) -> str:
         (spoil(seed="1"), "field 'seed': expected a number"),
         (spoil(seed=True), "field 'seed': expected a number"),
         (spoil(proof=None), "field 'proof': missing"),
-        (spoil(violation=0), "field 'violation': expected a text"),
+        (spoil(violation=0), "field 'violation': expected a string"),
         (spoil(marks=[]), "field 'marks': expected an object of numbers"),
         (spoil(actions={"cut": "often"}), "field 'actions': expected an object of numbers"),
         (spoil(colour="red"), "field 'colour': unknown"),

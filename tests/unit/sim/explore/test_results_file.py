@@ -32,7 +32,7 @@ def test_what_was_done_is_there_again(path: Path) -> None:
 
 
 def test_a_file_is_gone_on_with_only_when_asked(path: Path) -> None:
-    with pytest.raises(LedgerError, match=r"is there already: go on with it \(--resume\)"):
+    with pytest.raises(LedgerError, match=r"already exists: continue it with --resume"):
         Ledger(path, profile="all", is_resumed=False)
     assert resumed(path).done
 
@@ -61,15 +61,15 @@ def test_half_of_the_first_line_is_cut_off(path: Path) -> None:
 @pytest.mark.parametrize("line", [b"", b"{}", b"\xff", b"nothing"])
 def test_a_damaged_line_is_named(path: Path, line: bytes) -> None:
     path.write_bytes(path.read_bytes() + line + b"\n" + line_of(good(3)).encode() + b"\n")
-    with pytest.raises(LedgerError, match=r"campaign.jsonl, line 3: .*begin a new file"):
+    with pytest.raises(LedgerError, match=r"campaign.jsonl, line 3: .*start a new file"):
         resumed(path)
 
 
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"profile": "takeover"}, "line 1: field 'profile': 'takeover', now it is 'all': .* begin a new file"),
-        ({"code": "0123456789ab"}, "line 1: field 'code': '0123456789ab', now it is '"),
+        ({"profile": "takeover"}, "line 1: field 'profile': was 'takeover', is now 'all': .* start a new file"),
+        ({"code": "0123456789ab"}, "line 1: field 'code': was '0123456789ab', is now '"),
     ],
 )
 def test_results_that_do_not_belong_together_are_kept_apart(path: Path, changes: dict[str, str], message: str) -> None:

@@ -129,7 +129,7 @@ def test_a_free_address_is_claimed_and_relied_on_wherever_it_was() -> None:
     assert watched.perform(ClaimAddress(B, "c1", "10.32.0.9")) == [True]
     watched.wait(2_000)
     assert watched.simulation.expected.users[B]["c1"].addresses == ("10.32.0.9",)
-    with pytest.raises(Violation, match=r"I2: 10.32.0.9 was given to c2 on host 0; c1 on host 1 has it"):
+    with pytest.raises(Violation, match=r"I2: 10.32.0.9 was allocated to c2 on host 0, but c1 on host 1 has it"):
         give(watched, "10.32.0.9")
 
 

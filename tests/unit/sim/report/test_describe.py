@@ -54,11 +54,11 @@ def said(change: Change) -> str:
         ),
         (types.put(f"link/{BIRCH}", types.LinkRecord("a:1", True, True, "fastdp")), "ash is connected to birch"),
         (types.put(f"link/{BIRCH}", types.LinkRecord("a:1", True, False, "fastdp")), "ash is connecting to birch"),
-        (types.gone(f"link/{BIRCH}", types.LinkRecord), "ash has no connection to birch any more"),
+        (types.gone(f"link/{BIRCH}", types.LinkRecord), "ash is disconnected from birch"),
         (types.put("id/self", types.ShortIdRecord(17)), "ash has short id 17"),
         (
             types.put("ring/r/1", RingClaim(LO, HI, 0, 2, BIRCH, 6, f"given by {ASH}", 0)),
-            "ash gives 10.32.0.64-10.32.0.127 to birch",
+            "ash donates 10.32.0.64-10.32.0.127 to birch",
         ),
         (
             types.put("ring/r/1", RingClaim(LO, HI, 0, 1, ASH, 6, f"taken over from {BIRCH}", 0)),
@@ -71,17 +71,17 @@ def said(change: Change) -> str:
         ),
         (
             types.put("seed/decided/10.32.0.0/12", types.SeedAccepted(0, ASH, (ASH, CEDAR))),
-            "ash knows the decision: ash, cedar share the range",
+            "ash learns the decision: ash, cedar share the range",
         ),
-        (types.put("seed/proposal/10.32.0.0/12", types.SeedProposal(0, ())), "ash needs the range to be shared out"),
+        (types.put("seed/proposal/10.32.0.0/12", types.SeedProposal(0, ())), "ash needs the range to be divided"),
         (types.put("seed/proposal/10.32.0.0/12", types.SeedProposal(3, ())), "ash asks for promises for ballot 3"),
         (
             types.put("seed/proposal/10.32.0.0/12", types.SeedProposal(3, (ASH,))),
             "ash proposes in ballot 3 that ash share the range",
         ),
         (types.gone("seed/proposal/10.32.0.0/12", types.SeedProposal), "ash ends its proposal"),
-        (types.put(f"ip/web/{LO:x}", types.AddressRecord(LO, 24, "allocate", 0)), "ash gives 10.32.0.64 to web"),
-        (types.gone(f"ip/web/{LO:x}", types.AddressRecord), "ash takes back 10.32.0.64 from web"),
+        (types.put(f"ip/web/{LO:x}", types.AddressRecord(LO, 24, "allocate", 0)), "ash allocates 10.32.0.64 to web"),
+        (types.gone(f"ip/web/{LO:x}", types.AddressRecord), "ash releases 10.32.0.64 from web"),
         (types.gone("ip/web/no address", types.AddressRecord), "ash deletes ip/web/no address"),
         (
             types.put("att/web/ethwe", types.AttachmentRecord("aa", ("10.32.0.64/24",), "/n", True, "attach", 0)),
@@ -93,33 +93,33 @@ def said(change: Change) -> str:
                 "dns/web.weave.local./web/1",
                 types.NameRecord("web", "Web.weave.local.", LO, -1, reason_of("attach"), 0),
             ),
-            "ash names 10.32.0.64 of web Web.weave.local.",
+            "ash registers Web.weave.local. for web at 10.32.0.64",
         ),
-        (types.gone("dns/web.weave.local./web/1", types.NameRecord), "ash takes back web.weave.local. from web"),
+        (types.gone("dns/web.weave.local./web/1", types.NameRecord), "ash removes the name web.weave.local. from web"),
         (
             types.put("srv/a", types.PortRecord("web", "web.weave.local.", "_http._tcp", 80, 0, 0, -1, 0)),
-            "ash says that web serves _http._tcp at web.weave.local. on port 80",
+            "ash registers _http._tcp for web at web.weave.local., port 80",
         ),
         (
             types.put("txt/web.weave.local./web", types.TextRecord("web", "web.weave.local.", ("a", "b"), -1, 0)),
-            "ash says of web.weave.local.: a; b",
+            "ash registers TXT records for web.weave.local.: a; b",
         ),
-        (types.put("target/10.0.0.2", types.TargetRecord("10.0.0.2")), "ash is to dial birch"),
+        (types.put("target/10.0.0.2", types.TargetRecord("10.0.0.2")), "ash will dial birch"),
         (types.gone("target/10.0.0.2", types.TargetRecord), "ash forgets birch"),
-        (types.put(f"forgotten/{BIRCH}", types.ForgottenRecord("10.0.0.2")), "ash is not to dial birch any more"),
+        (types.put(f"forgotten/{BIRCH}", types.ForgottenRecord("10.0.0.2")), "ash will no longer dial birch"),
         (types.put(f"retired/{BIRCH}", types.RetiredRecord(1, 7, 0, ())), "ash has removed birch"),
         (
             types.put(f"retired/{BIRCH}", types.RetiredRecord(1, 7, 0, (CEDAR,))),
-            "ash has removed birch without an answer from cedar",
+            "ash has removed birch without a response from cedar",
         ),
         (
             types.put("takeover/self", types.TakeoverRecord((BIRCH,), 1, "b", True, 0)),
-            "ash wants to take over from birch and asks all for fences, whoever answers",
+            "ash starts a takeover of birch and requests fences (forced)",
         ),
         (types.gone("takeover/self", types.TakeoverRecord), "ash ends its takeover"),
         (
             types.put(f"fence/{BIRCH}", types.FenceRecord(CEDAR, 1, "b", (1, 2), (7, 9))),
-            "ash fences birch for cedar, and holds 7 of life 1, 9 of life 2",
+            "ash fences birch for cedar, and holds 7 of incarnation 1, 9 of incarnation 2",
         ),
         (types.gone(f"fence/{BIRCH}", types.FenceRecord), "ash lifts its fence around birch"),
         (types.gone(f"retired/{BIRCH}", types.RetiredRecord), "ash no longer lists birch as removed"),
@@ -149,16 +149,16 @@ def test_messages_are_their_facts() -> None:
     ask = Routed(PeerName(ASH), PeerName(BIRCH), 64, SpaceAsk(LO, HI, False))
     assert DESCRIBER.facts_of(ask) == ("ash asks birch for some of 10.32.0.64-10.32.0.127",)
     refused = Routed(PeerName(BIRCH), PeerName(ASH), 64, SpaceRefused(LO, HI, "full"))
-    assert DESCRIBER.facts_of(refused) == ("birch has nothing of 10.32.0.64-10.32.0.127 to give: full",)
+    assert DESCRIBER.facts_of(refused) == ("birch cannot donate any of 10.32.0.64-10.32.0.127: full",)
     assert DESCRIBER.facts_of(Heartbeat()) == ()
 
 
 @pytest.mark.parametrize(
     ("command", "words"),
     [
-        (Allocate("web", ""), "an address for web"),
+        (Allocate("web", ""), "allocate an address for web"),
         (Claim("web", "10.32.0.1/24"), "web claims 10.32.0.1/24"),
-        (Free("web", ""), "web gives back its addresses"),
+        (Free("web", ""), "release the addresses of web"),
         (Connect(("10.0.0.2",), False), "connect birch"),
         (Forget(("10.0.0.2:6783",)), "forget birch"),
         (RemovePeers((BIRCH, CEDAR), True), "rmpeer --force birch cedar"),
@@ -176,7 +176,7 @@ def test_an_answer_tells_what_came_of_a_request() -> None:
         (Ok("10.32.0.1/24"), "attach web: 10.32.0.1/24"),
         (Ok(""), "attach web: done"),
         (Refusal(f"{BIRCH} has it"), "attach web: refused, birch has it"),
-        (None, "attach web: never answered"),
+        (None, "attach web: no response"),
     ):
         assert DESCRIBER.answer(Asked(0, 0, question, 1, reply)) == words
 

@@ -25,7 +25,7 @@ def test_every_host_says_how_it_stands() -> None:
     assert len(set(digests)) == 1, "all agree"
     assert "links: ann established, eve established" in text
     assert "owners: ann 128, bob 64, eve 64" in text
-    assert "given here: c1 10.32.0.1/24" in text
+    assert "allocated here: c1 10.32.0.1/24" in text
 
 
 def test_trouble_is_told() -> None:
@@ -39,9 +39,9 @@ def test_trouble_is_told() -> None:
         )
     )
     assert "ann  02:00:00:00:00:01  down\n" in text
-    assert "bob  02:00:00:00:00:02  without power\n" in text
+    assert "bob  02:00:00:00:00:02  powered off\n" in text
     assert "disk: full" in text
-    assert "out of reach: ann, bob" in text
+    assert "unreachable: ann, bob" in text
     assert "ALARM: nothing can be saved" in text
 
 

@@ -17,8 +17,8 @@ def ended(violation: str) -> RunLog:
 def test_a_broken_promise_is_named_with_its_time_and_its_words() -> None:
     verdict = result_text_of(ended(f"I3: ash gave 10.32.0.1, which belongs to {peer_name(1)}"))
     assert not verdict.is_kept
-    assert verdict.short == "I3 broken"
-    assert verdict.headline == "Promise I3 was broken at 4.511 s"
+    assert verdict.short == "I3 violated"
+    assert verdict.headline == "Invariant I3 was violated at 4.511 s"
     assert verdict.sentence == "ash gave 10.32.0.1, which belongs to birch"
     assert verdict.promise == invariant_description("I3")
 
@@ -44,5 +44,5 @@ def test_evidence_without_end_is_cut_short() -> None:
 def test_a_good_end_tells_how_long_it_took() -> None:
     verdict = result_text_of(parted())
     assert verdict.is_kept
-    assert verdict.headline == f"All promises kept; converged in {parted().report.converged_ms / 1000:.1f} s"
+    assert verdict.headline == f"All invariants hold; converged in {parted().report.converged_ms / 1000:.1f} s"
     assert verdict.sentence == ""

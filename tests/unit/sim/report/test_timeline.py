@@ -29,7 +29,7 @@ def test_text_page_and_drawing_are_saved_by_the_end_of_the_name(tmp_path: Path) 
     for name, content in (("a.txt", str(picture)), ("a.html", picture.html), ("a.svg", picture.svg)):
         picture.save(tmp_path / name)
         assert (tmp_path / name).read_text("utf-8") == content
-    with pytest.raises(ValueError, match=r"ends in \.html, \.svg, \.txt"):
+    with pytest.raises(ValueError, match=r"must end in one of \.html, \.svg, \.txt"):
         picture.save(tmp_path / "a.png")
 
 

@@ -32,7 +32,7 @@ def test_a_small_story_reads_as_it_always_did() -> None:
 
 
 def rows(text: str) -> list[str]:
-    return text.split("what happens\n")[1].splitlines()
+    return text.split("  event\n")[1].splitlines()
 
 
 def seconds(row: str) -> float:
@@ -55,13 +55,13 @@ def test_a_burst_between_two_hosts_is_one_line() -> None:
 def test_of_too_many_lines_the_newest_are_kept_and_the_rest_is_counted() -> None:
     story = parted()
     whole, part = rows(transcript(story)), rows(transcript(story, lines_max=10))
-    assert part[0].strip() == f"({len(whole) - 10} earlier lines are left out)"
+    assert part[0].strip() == f"({len(whole) - 10} earlier lines are omitted)"
     assert part[1:] == whole[-10:]
 
 
 def test_columns_stand_under_their_hosts() -> None:
     text = transcript(parted())
-    [head] = [line for line in text.splitlines() if line.endswith("what happens")]
+    [head] = [line for line in text.splitlines() if line.endswith("  event")]
     [attach] = [line for line in text.splitlines() if line.endswith("attach cache")]
     assert attach.index("attach") == head.index("cedar")
     [power] = [line for line in text.splitlines() if line.endswith("power cut")]
@@ -70,12 +70,12 @@ def test_columns_stand_under_their_hosts() -> None:
 
 def test_the_heading_tells_the_end() -> None:
     story = parted()
-    assert heading(story)[-1] == f"All promises kept; converged in {story.report.converged_ms / 1000:.1f} s."
+    assert heading(story)[-1] == f"All invariants hold; converged in {story.report.converged_ms / 1000:.1f} s."
     broken = replace(story, report=replace(story.report, violation="I2: 10.32.0.1 is on two interfaces"))
     told = heading(broken)
     assert any(line.endswith("s: 10.32.0.1 is on two interfaces") for line in told)
-    assert told[-1].startswith("The promise: No address is given to two containers")
-    assert "I2 broken" in transcript(broken)
+    assert told[-1].startswith("Invariant: No address is allocated to two containers")
+    assert "I2 violated" in transcript(broken)
 
 
 def test_times_are_seconds_to_the_millisecond() -> None:

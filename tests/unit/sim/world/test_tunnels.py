@@ -310,7 +310,7 @@ def test_frames_in_the_clear_are_missed_by_nobody() -> None:
     for item in kernel.observe():
         if isinstance(item, OverlayFirewall | EspPolicy):
             kernel.lose(item)
-    with pytest.raises(Violation, match="I11: what a sends to b by VXLAN leaves in the clear"):
+    with pytest.raises(Violation, match="I11: a sends unencrypted VXLAN to b"):
         watched.run.checks.snapshot()
 
 

@@ -29,30 +29,30 @@ def cuts_of(found: DrawingModel) -> dict[int, list[str]]:
 def test_the_smaller_side_of_a_split_is_the_isolated_one() -> None:
     found = of(Step(1_000, Split((A, B))), Step(2_000, Heal()))
     assert found.cuts == (
-        LaneInterval(1_000_000, 2_000_000, NETWORK, "some paths are cut"),
-        LaneInterval(1_000_000, 2_000_000, C, "cut off from ash, birch"),
+        LaneInterval(1_000_000, 2_000_000, NETWORK, "some paths are down"),
+        LaneInterval(1_000_000, 2_000_000, C, "partitioned from ash, birch"),
     )
 
 
 def test_of_two_hosts_both_are_isolated() -> None:
     assert cuts_of(of(Step(1_000, Split((A,))), hosts=2)) == {
-        NETWORK: ["some paths are cut"],
-        A: ["cut off from birch"],
-        B: ["cut off from ash"],
+        NETWORK: ["some paths are down"],
+        A: ["partitioned from birch"],
+        B: ["partitioned from ash"],
     }
 
 
 def test_a_cut_in_one_direction_says_who_does_not_hear_whom() -> None:
     assert cuts_of(of(Step(1_000, Cut(A, B)))) == {
-        NETWORK: ["some paths are cut"],
-        A: ["is not heard by birch"],
-        B: ["does not hear ash"],
+        NETWORK: ["some paths are down"],
+        A: ["cannot send to birch"],
+        B: ["cannot receive from ash"],
     }
 
 
 def test_a_cut_that_grows_is_told_anew() -> None:
     found = of(Step(1_000, Cut(A, C)), Step(1_500, Cut(B, C)), Step(2_000, Heal()))
-    assert cuts_of(found)[C] == ["does not hear ash", "does not hear ash, birch"]
+    assert cuts_of(found)[C] == ["cannot receive from ash", "cannot receive from ash, birch"]
     assert [(cut.begin_us, cut.end_us) for cut in found.cuts if cut.lane == NETWORK] == [(1_000_000, 2_000_000)]
 
 
@@ -60,8 +60,8 @@ def test_a_host_is_down_from_its_end_to_its_start() -> None:
     found = of(Step(1_000, Kill(B)), Step(1_500, CutPower(B)), Step(2_000, Start(B)), Step(3_000, CutPower(C)))
     assert found.downs == (
         LaneInterval(1_000_000, 1_500_000, B, "down", Outage.KILLED),
-        LaneInterval(1_500_000, 2_000_000, B, "no power", Outage.DARK),
-        LaneInterval(3_000_000, 6_000_000, C, "no power", Outage.DARK),
+        LaneInterval(1_500_000, 2_000_000, B, "powered off", Outage.DARK),
+        LaneInterval(3_000_000, 6_000_000, C, "powered off", Outage.DARK),
     )
 
 
@@ -79,16 +79,16 @@ def test_a_crash_that_no_step_names_has_a_caption() -> None:
     found = of(Step(1_000, Kill(C)), Step(1_495, Doom(B, 0, True)), Step(1_500, Take(B, ("x",))))
     assert captions(found, B)[:3] == [
         (1_495, "power cut after 0 effects", "fault"),
-        (1_500, "take x", "use"),
+        (1_500, "allocate x", "use"),
         (1_500, "loses power", "fault"),
     ]
     assert captions(found, C) == [(1_000, "kill", "fault")]
 
 
 def test_the_end_has_a_caption_and_so_has_the_end_of_trouble() -> None:
-    assert [flag.text for flag in drawing_model_of(parted()).flags][-2:] == ["faults end", "all is well"]
+    assert [flag.text for flag in drawing_model_of(parted()).flags][-2:] == ["faults end", "passed"]
     broken = replace(parted(), report=replace(parted().report, violation="I2: x"))
-    assert [(flag.text, flag.style) for flag in drawing_model_of(broken).flags][-1] == ("I2 broken", "broken")
+    assert [(flag.text, flag.style) for flag in drawing_model_of(broken).flags][-1] == ("I2 violated", "broken")
 
 
 def test_moments_are_those_at_which_something_is_seen() -> None:

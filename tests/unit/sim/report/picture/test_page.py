@@ -90,15 +90,15 @@ def test_the_violation_is_on_top_and_marked() -> None:
     text = html_page(broken(parted()))
     sentence = escape(VIOLATION.partition(": ")[2])
     assert f"<p>{sentence}</p>" in text
-    assert "Promise I2 was broken at" in text
-    assert "The promise: No address is given to two containers" in text
+    assert "Invariant I2 was violated at" in text
+    assert "Invariant: No address is allocated to two containers" in text
     last = strips(root(text))[-1]
     assert len(list(having(last, "path", "broken"))) == 2, "a rule, and the pole of its flag"
     assert sentence in svg_file(broken(parted()))
 
 
 def test_a_good_end_is_said_too() -> None:
-    assert "All promises kept; converged in" in html_page(parted())
+    assert "All invariants hold; converged in" in html_page(parted())
     [rule] = [
         path
         for path in having(strips(root(html_page(parted())))[-1], "path", "rule")
@@ -113,13 +113,13 @@ def test_everything_that_happens_is_in_the_picture() -> None:
     told = "\n".join(title for strip in strips(tree) for title in titles(strip))
     assert "ash: attach web" in told
     assert "split cedar | ash birch" in told
-    assert "cedar cut off from ash, birch" in told
-    assert "birch: no power" in told
-    assert "ash gives 10.32.0.1 to web" in told
+    assert "cedar partitioned from ash, birch" in told
+    assert "birch: powered off" in told
+    assert "ash allocates 10.32.0.1 to web" in told
     assert "on disk after" in told
     assert "+ endpoint web ethwe" in told
     assert re.search(r"ash → birch at [\d.]+ s: Deltas, arrived after", told)
-    assert re.search(r"sent while there was no path", told)
+    assert re.search(r"sent while the path was down", told)
     for style in ("down", "cut", "answer", "fsync", "batch", "arrow", "held"):
         assert f'class="{style}"' in text, style
 
@@ -142,12 +142,12 @@ def test_a_story_without_title_has_the_name_of_its_seed() -> None:
 def test_what_is_left_out_is_said() -> None:
     story = long()
     text = page_of(long)
-    shown = re.search(r"Shown is the time from 0 s to ([\d.]+) s of ([\d.]+) s\. (\d+) of (\d+) steps", text)
+    shown = re.search(r"Showing 0 s to ([\d.]+) s of ([\d.]+) s\. (\d+) of (\d+) steps", text)
     assert shown is not None
     later = [item for item in story.all(Performed) if item.at_us > float(shown[1]) * 1_000_000]
     assert int(shown[3]) == pytest.approx(len(later), abs=1)
-    assert "messages that told nothing new" in text
-    assert "Shown is the time" not in html_page(parted())
+    assert "messages without new facts" in text
+    assert "Showing " not in html_page(parted())
 
 
 def test_of_a_long_story_that_fails_the_end_is_shown() -> None:
@@ -163,8 +163,8 @@ def test_a_part_is_what_happens_in_it() -> None:
     told = "\n".join(title for strip in strips(root(text)) for title in titles(strip))
     assert "attach cache" in told
     assert "attach web" not in told
-    assert "Shown is the time from 2 s to 3 s" in text
-    silent = re.compile(r"([\d,]+) messages that told nothing new")
+    assert "Showing 2 s to 3 s" in text
+    silent = re.compile(r"([\d,]+) messages without new facts")
     counts = [int(found[1]) for found in map(silent.search, (text, page_of(parted))) if found is not None]
     assert counts[0] < counts[1]
 
@@ -181,7 +181,7 @@ def test_a_page_that_would_be_too_long_shows_less(monkeypatch: pytest.MonkeyPatc
 def test_too_many_hosts_are_no_picture() -> None:
     story = parted()
     scenario = replace(story.report.scenario, hosts=HOSTS[:1] * (HOSTS_MAX + 1))
-    with pytest.raises(TooManyHostsError, match=f"room for {HOSTS_MAX} hosts, and this scenario has {HOSTS_MAX + 1}"):
+    with pytest.raises(TooManyHostsError, match=f"cannot draw {HOSTS_MAX + 1} hosts, the limit is {HOSTS_MAX}"):
         html_page(replace(story, report=replace(story.report, scenario=scenario)))
 
 

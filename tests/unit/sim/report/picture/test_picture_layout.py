@@ -55,8 +55,8 @@ def test_flags_at_one_place_are_one_flag_and_the_loudest_gives_the_colour() -> N
 
 def test_the_end_of_a_story_has_a_flag_of_its_own() -> None:
     [axis] = axes([0, 500_000], (), 50.0, 600.0)
-    found = placed([flag(0, "a"), flag(0, "I2 broken", "broken")], axis, RIGHT)
-    assert [(one.text, one.flag.style) for one in found] == [("a", "use"), ("I2 broken", "broken")]
+    found = placed([flag(0, "a"), flag(0, "I2 violated", "broken")], axis, RIGHT)
+    assert [(one.text, one.flag.style) for one in found] == [("a", "use"), ("I2 violated", "broken")]
 
 
 def test_long_captions_are_cut_short_but_those_of_the_network_less() -> None:
