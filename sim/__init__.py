@@ -1,12 +1,12 @@
-"""The deterministic simulator: the production Replica in a world made of one seed.
+"""The deterministic simulator: runs the production Replica on simulated hosts, with all randomness drawn from one seed.
 
     from sim import draw, explore, play, show, shrink
 
-    report = play(draw(17), profile="all")      # what a seed stands for
-    show(report)                                # in a notebook: its picture
-    print(explore(range(300)))                  # many seeds, in all processors
+    report = play(draw(17), profile="all")      # run seed 17
+    show(report)                                # display its timeline in a notebook
+    print(explore(range(300)))                  # run many seeds on all CPUs
 
-These are the names for scripts and notebooks; `docs/tutorial/simulator.md` shows them at work.
+These names are the public API for scripts and notebooks. See `docs/tutorial/simulator.md`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""`python -m sim` is `weave sim`, from a checkout that is not installed."""
+"""`python -m sim` runs `weave sim` from a checkout, without installing it."""
 
 from __future__ import annotations
 

@@ -1,14 +1,14 @@
-"""What every action has in common: an action is something that is done to a simulated world.
+"""The base classes of actions: user requests, operator commands and faults that are applied to a simulated world.
 
-Users and operators act, and so do faults. Each kind is a frozen dataclass in `sim.faults`, with all there is to it:
-its data, what it does (`apply`), and how people are told of it (`caption`, `phrases`). `sim.actions` lists them all.
+Each kind is a frozen dataclass in `sim.faults` that defines its parameters, its effect (`apply`) and its descriptions
+(`caption`, `phrases`). `sim.actions` lists all of them.
 
-An action says what is done, never whether it may be done: `apply` decides that when its time comes, and an action that
-makes no sense then (detaching what is not attached) changes nothing. So any part of a list of actions is again a list
-of actions, which is what lets a failing run shrink. Nothing in an action is drawn: what remains to chance (latencies,
-how much of an unsynced tail a power cut takes) belongs to the link or host and its own randomness.
+`apply` checks the action's preconditions when it is due, and does nothing if they do not hold, as when detaching a
+container that is not attached. Any subsequence of actions is therefore valid, which is what makes shrinking possible.
+Actions contain no randomness: values such as latencies, or how many unsynced writes a power failure loses, are drawn by
+the link or the host.
 
-Names of classes and fields are part of scenario files and of every trace hash: they stay as they are.
+Do not rename action classes or their fields, because they appear in scenario files and trace hashes.
 """
 
 from __future__ import annotations
@@ -19,44 +19,44 @@ from enum import Enum
 from typing import Any, ClassVar, NewType, get_args, get_type_hints
 
 HostIndex = NewType("HostIndex", int)
-"""Number of a host in its scenario, from 0."""
+"""The index of a host in its scenario, starting at 0."""
 NAMES_SHOWN = 3
-"""Of a longer list of names only so many are written out."""
+"""Longer lists of names are abbreviated."""
 
 
 class ActionCategory(Enum):
-    """What sort of thing an action is."""
+    """The category of an action, which determines its style in timelines."""
 
     USE = "use"
-    """What people and scripts want."""
+    """A request from a user, an operator or a script."""
     FAULT = "fault"
-    """What goes wrong."""
+    """An injected fault."""
     REPAIR = "repair"
-    """What puts it right."""
+    """The end of a fault."""
 
 
 @dataclass(frozen=True, slots=True)
 class Action:
-    """Something that is done to a simulated world."""
+    """Something that is applied to a simulated world."""
 
     tone: ClassVar[ActionCategory] = ActionCategory.FAULT
     phrases: ClassVar[tuple[str, str]] = ("", "")
-    """What a sentence says when it happens once, and more often, with `{}` for the number."""
+    """Clauses for a run's summary, for one occurrence and for several. `{}` stands for the count."""
 
     @property
     def place(self) -> HostIndex | None:
-        """The host that it happens to; None when it happens to the network, or to several hosts."""
+        """The affected host; None if the action affects the network or several hosts."""
         return None
 
     def apply(self, simulation: Any) -> bool:
-        """Do it now, if it makes sense; say whether it took place.
+        """Apply the action. Return False if it was skipped because its preconditions do not hold.
 
-        Any: a `Simulation`, which knows scenarios, which are made of actions.
+        Any: a `Simulation`, which cannot be imported here because it depends on actions.
         """
         raise NotImplementedError
 
     def caption(self, names: tuple[str, ...]) -> str:
-        """Say it in a few words, without the host that it happens to; `names` are those of the hosts."""
+        """Describe the action in a few words, without its own host. `names` are the nicknames of all hosts."""
         words = [action_name(self).replace("-", " ")]
         for name, hint in field_types(type(self)).items():
             value = getattr(self, name)
@@ -75,24 +75,24 @@ class Action:
 
 @dataclass(frozen=True, slots=True)
 class HostAction(Action):
-    """Something that is done to one host, or typed there."""
+    """An action on one host."""
 
     host: HostIndex
 
     @property
     def place(self) -> HostIndex | None:
-        """The host."""
+        """The affected host."""
         return self.host
 
 
 def action_name(action: Action | type[Action]) -> str:
-    """Return what scenario files call an action: `step-clock`."""
+    """Return the name of an action in scenario files, such as `step-clock`."""
     kind = action if isinstance(action, type) else type(action)
     return re.sub(r"(?<!^)(?=[A-Z])", "-", kind.__name__).lower()
 
 
 def listed(items: tuple[str, ...]) -> str:
-    """Join names; of many only the first and how many there are besides."""
+    """Join names with commas, abbreviating a long list."""
     if len(items) <= NAMES_SHOWN:
         return ", ".join(items)
     return f"{', '.join(items[: NAMES_SHOWN - 1])} and {len(items) - NAMES_SHOWN + 1} more"
@@ -102,7 +102,7 @@ _HINTS: dict[type, dict[str, Any]] = {}
 
 
 def field_types(kind: type) -> dict[str, Any]:
-    """Return the types of a dataclass' fields, by name. Any: a type may be anything."""
+    """Return the field types of a dataclass, by name. Any: they are arbitrary type annotations."""
     if kind not in _HINTS:
         hints = get_type_hints(kind)
         _HINTS[kind] = {field.name: hints[field.name] for field in fields(kind)}

@@ -1,4 +1,4 @@
-"""Every action: what can be done to a simulated world. `sim.action` says what they have in common."""
+"""All actions that can be applied to a simulated world. Their base classes are in `sim.action`."""
 
 from __future__ import annotations
 
@@ -144,4 +144,4 @@ ACTIONS: dict[str, type[Action]] = {
     for kind in map(globals().get, __all__)
     if isinstance(kind, type) and issubclass(kind, Action) and kind is not Action
 }
-"""By the names that scenario files have for them."""
+"""The action classes, by their names in scenario files."""

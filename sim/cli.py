@@ -1,7 +1,7 @@
-"""`weave sim`: the simulator from the command line. Parses arguments, calls the modules that do the work, prints.
+"""The `weave sim` command: parses arguments, calls the simulator, and prints the results.
 
-Errors in arguments or files are one line each. The exit status is 1 for errors and for runs that break an invariant.
-Ctrl-C keeps what was done so far.
+An invalid argument or file is reported in one line. The exit status is 1 for errors and for runs that violate an
+invariant. Ctrl-C keeps the results so far.
 """
 
 from __future__ import annotations
@@ -33,30 +33,30 @@ from sim.scenario_file import ScenarioError, dump, load
 from sim.shrink import RUNS_MAX, NoViolationError, Shrunk, shrink
 
 INTERRUPTED = 130
-"""Exit status after Ctrl-C, as shells have it."""
+"""The shell's conventional exit status after Ctrl-C."""
 UNWRITABLE = "backslashreplace"
-"""How half a character is written: as JSON has it."""
+"""The encoding error handler for lone surrogates, which writes them as JSON escapes."""
 TAIL_SHOWN = 20
-"""Lines of the trace before a violation."""
+"""Number of trace lines that are printed before a violation."""
 SEED_MAX = 1 << 63
 SCENARIO_SIZE_MAX = 256 * 1024 * 1024
-"""Bytes of a file."""
+"""In bytes."""
 RECORDING_SIZE_MAX = 4097 * 1024 * 1024
 """Bytes; `weave launch --record-limit` allows 4096 MiB."""
 
 
 class Failure(Exception):
-    """What the user is told before the command ends with status 1."""
+    """An error that is printed before the command exits with status 1."""
 
 
-def main(words: Sequence[str]) -> int:
-    """Run `weave sim` with these words; return the exit status."""
+def main(argv: Sequence[str]) -> int:
+    """Run `weave sim` with the given arguments, and return the exit status."""
     try:
-        asked = _parser().parse_args(words)
+        args = _parser().parse_args(argv)
     except SystemExit as end:
         return 1 if end.code else 0
     try:
-        status: int = asked.action(asked)
+        status: int = args.action(args)
     except (Failure, LedgerError, EngineError) as error:
         print(f"weave sim: {error}", file=sys.stderr)
         return 1
@@ -67,27 +67,27 @@ def main(words: Sequence[str]) -> int:
 
 
 def help_text() -> str:
-    """Return the options of all verbs, for the reference."""
+    """Return the help texts of all subcommands, for the reference."""
     parser = _parser()
     verbs = [action for action in parser._actions if isinstance(action, argparse._SubParsersAction)]
     return "\n".join(choice.format_help() for verb in verbs for choice in verb.choices.values())
 
 
-# Verbs.
+# Subcommands.
 
 
-def _explore(asked: argparse.Namespace) -> int:
-    if asked.resume and asked.out is None:
+def _explore(args: argparse.Namespace) -> int:
+    if args.resume and args.out is None:
         raise Failure("--resume needs --out FILE, the results file to continue")
-    seeds, out = asked.seeds, asked.out
+    seeds, out = args.seeds, args.out
     progress = Progress(len(seeds), sys.stderr, time.monotonic)
-    engine = _engine(asked)
-    ledger = None if out is None else Ledger(out, profile=asked.profile, is_resumed=asked.resume)
+    engine = _engine(args)
+    ledger = None if out is None else Ledger(out, profile=args.profile, is_resumed=args.resume)
     try:
         campaign = explore(
             seeds,
-            jobs=asked.jobs,
-            profile=asked.profile,
+            jobs=args.jobs,
+            profile=args.profile,
             engine=engine,
             ledger=ledger,
             folder=Path() if out is None else out.parent,
@@ -107,17 +107,17 @@ def _explore(asked: argparse.Namespace) -> int:
     return 0 if campaign.is_clean else 1
 
 
-def _shrink(asked: argparse.Namespace) -> int:
-    word = asked.scenario
-    found = _seed_or_file(word)
-    scenario = run_seed(found, profile=asked.profile).scenario if isinstance(found, int) else found
-    out = asked.out or Path(word).with_name(f"{Path(word).stem}-small.json")
-    fails = _violation if asked.mark is None else partial(_passed, asked.mark)
+def _shrink(args: argparse.Namespace) -> int:
+    argument = args.scenario
+    source = _seed_or_file(argument)
+    scenario = run_seed(source, profile=args.profile).scenario if isinstance(source, int) else source
+    out = args.out or Path(argument).with_name(f"{Path(argument).stem}-small.json")
+    fails = _violation if args.mark is None else partial(_mark_reached, args.mark)
     try:
-        small = shrink(scenario, fails, runs_max=asked.max_runs, watch=_Shrinking(sys.stderr.isatty()))
+        small = shrink(scenario, fails, runs_max=args.max_runs, watch=_ShrinkProgress(sys.stderr.isatty()))
     except NoViolationError as error:
-        what = str(error) if asked.mark is None else f"the run does not reach the coverage mark {asked.mark}"
-        raise Failure(f"{word}: {what}; nothing to shrink") from error
+        what = str(error) if args.mark is None else f"the run does not reach the coverage mark {args.mark}"
+        raise Failure(f"{argument}: {what}; nothing to shrink") from error
     title = f"{headline(small.violation)} (seed {scenario.seed})"
     if scenario.title and not scenario.title.startswith("Seed "):
         title = scenario.title
@@ -133,9 +133,9 @@ def _shrink(asked: argparse.Namespace) -> int:
     return 0
 
 
-def _replay(asked: argparse.Namespace) -> int:
-    path = asked.file
-    until_ms = None if asked.until is None else round(asked.until * 1000)
+def _replay(args: argparse.Namespace) -> int:
+    path = args.file
+    until_ms = None if args.until is None else round(args.until * 1000)
     if _read(path).startswith(RECORDING):
         return replay_recording(path, until_ms, sys.stdout)
     scenario = _load(path)
@@ -143,10 +143,10 @@ def _replay(asked: argparse.Namespace) -> int:
         text = f"faults end at {scenario.until_ms / 1000} s; omit --until to see the final result"
         raise Failure(f"{path}: {text}")
     run = Run(scenario)
-    if asked.trace:
-        run.world.trace.listener = _say
+    if args.trace:
+        run.world.trace.listener = _print_safely
     if until_ms is None:
-        return _told(scenario, run.play(), is_traced=asked.trace)
+        return _print_report(scenario, run.play(), is_traced=args.trace)
     try:
         run.until(until_ms)
     except Violation as violation:
@@ -154,54 +154,56 @@ def _replay(asked: argparse.Namespace) -> int:
         return 1
     print(f"at {until_ms / 1000} s, proof so far {run.world.trace.value}")
     for line in summary(run.world):
-        _say(line)
+        _print_safely(line)
     return 0
 
 
-def _timeline(asked: argparse.Namespace) -> int:
-    word = asked.scenario
+def _timeline(args: argparse.Namespace) -> int:
+    argument = args.scenario
     try:
-        scenario = _seed_or_file(word)
-        picture = show(scenario, profile=asked.profile, from_s=asked.begin, until_s=asked.until)
-        for path, made in ((asked.html, "html"), (asked.svg, "svg")):
+        scenario = _seed_or_file(argument)
+        picture = show(scenario, profile=args.profile, from_s=args.begin, until_s=args.until)
+        for path, output_format in ((args.html, "html"), (args.svg, "svg")):
             if path is not None:
-                path.write_text(getattr(picture, made), encoding="utf-8")
+                path.write_text(getattr(picture, output_format), encoding="utf-8")
     except TooManyHostsError as error:
-        raise Failure(f"{word}: {error}") from error
+        raise Failure(f"{argument}: {error}") from error
     except OSError as error:
         raise Failure(f"cannot write {error.filename}: {error.strerror}") from error
-    if asked.html is None and asked.svg is None:
-        _say(picture.text.rstrip("\n"))
+    if args.html is None and args.svg is None:
+        _print_safely(picture.text.rstrip("\n"))
     return 0
 
 
-def _record(asked: argparse.Namespace) -> int:
-    report = run_seed(asked.seed, profile=asked.profile)
-    title = f"Seed {asked.seed}: {headline(report.violation) or 'all invariants hold'}"
+def _record(args: argparse.Namespace) -> int:
+    report = run_seed(args.seed, profile=args.profile)
+    title = f"Seed {args.seed}: {headline(report.violation) or 'all invariants hold'}"
     try:
-        with asked.file.open("x", encoding="utf-8", errors=UNWRITABLE) as file:
+        with args.file.open("x", encoding="utf-8", errors=UNWRITABLE) as file:
             file.write(dump(replace(report.scenario, title=title)))
     except FileExistsError as error:
-        raise Failure(f"{asked.file} already exists: remove it, or choose another name") from error
+        raise Failure(f"{args.file} already exists: remove it, or choose another name") from error
     except OSError as error:
-        raise Failure(f"cannot write {asked.file}: {error.strerror}") from error
-    print(f"{asked.file}: {len(report.scenario.steps)} steps, {title}")
+        raise Failure(f"cannot write {args.file}: {error.strerror}") from error
+    print(f"{args.file}: {len(report.scenario.steps)} steps, {title}")
     return 0
 
 
 # Helpers.
 
 
-def _told(scenario: Scenario, report: Report, *, is_traced: bool) -> int:
-    """Print what came of a run; return the exit status."""
+def _print_report(scenario: Scenario, report: Report, *, is_traced: bool) -> int:
+    """Print the result of a run, and return the exit status."""
     if report.violation and not is_traced:
-        _say("\n".join(report.tail[-TAIL_SHOWN:]))
+        _print_safely("\n".join(report.tail[-TAIL_SHOWN:]))
     if scenario.title:
-        _say(scenario.title)
-    idle = len(scenario.steps) - len(report.scenario.steps)
-    if idle:
-        print(f"{idle} of {len(scenario.steps)} steps were skipped because they did not apply at their scheduled time")
-    _say(str(report))
+        _print_safely(scenario.title)
+    skipped = len(scenario.steps) - len(report.scenario.steps)
+    if skipped:
+        print(
+            f"{skipped} of {len(scenario.steps)} steps were skipped because they did not apply at their scheduled time"
+        )
+    _print_safely(str(report))
     return 1 if report.violation else 0
 
 
@@ -209,53 +211,53 @@ def _violation(scenario: Scenario) -> str:
     return play(scenario).violation
 
 
-def _passed(mark: str, scenario: Scenario) -> str:
+def _mark_reached(mark: str, scenario: Scenario) -> str:
     return f"mark: {mark} was reached" if play(scenario).marks.get(mark) else ""
 
 
-class _Shrinking:
-    """Tells how far shrinking is."""
+class _ShrinkProgress:
+    """Prints the progress of shrinking."""
 
     def __init__(self, is_terminal: bool) -> None:
         self._is_terminal = is_terminal
-        self._told: tuple[int, int] = (0, 0)
+        self._printed_counts: tuple[int, int] = (0, 0)
 
     def __call__(self, small: Shrunk) -> None:
         counts = len(small.scenario.steps), len(small.scenario.hosts)
         line = f"{small.runs} runs: {counts[0]} steps, {counts[1]} hosts, {small.scenario.until_ms / 1000} s of faults"
         if self._is_terminal:
             print(f"\r\033[K{line}", end="", file=sys.stderr, flush=True)
-        elif counts != self._told:
+        elif counts != self._printed_counts:
             print(line, file=sys.stderr, flush=True)
-        self._told = counts
+        self._printed_counts = counts
 
 
-def _engine(asked: argparse.Namespace) -> Engine | None:
-    """Return where seeds shall run; None for processes of this machine."""
-    if asked.engine == "local":
-        if asked.scheduler is not None:
+def _engine(args: argparse.Namespace) -> Engine | None:
+    """Return the engine that runs the seeds, or None for local worker processes."""
+    if args.engine == "local":
+        if args.scheduler is not None:
             raise Failure("--scheduler needs --engine dask")
         return None
-    if asked.scheduler is None:
+    if args.scheduler is None:
         raise Failure("--engine dask needs --scheduler ADDRESS, like tcp://10.1.2.3:8786")
-    if asked.jobs is not None:
+    if args.jobs is not None:
         raise Failure("--jobs applies only to --engine local: start more Dask workers instead")
-    return Cluster(asked.scheduler, asked.profile)
+    return Cluster(args.scheduler, args.profile)
 
 
-def _seed_or_file(word: str) -> int | Scenario:
-    """Take a word for a file if there is one, else for a seed if it is a number."""
-    path = Path(word)
-    if word.isdigit() and not path.exists():
+def _seed_or_file(argument: str) -> int | Scenario:
+    """Interpret an argument as a scenario file if that exists, and otherwise as a seed if it is a number."""
+    path = Path(argument)
+    if argument.isdigit() and not path.exists():
         try:
-            return _seed(word)
+            return _seed(argument)
         except argparse.ArgumentTypeError as error:
             raise Failure(str(error)) from error
     return _load(path)
 
 
-def _say(text: str) -> None:
-    """Print a text that may hold what cannot be printed, such as half a character in a name."""
+def _print_safely(text: str) -> None:
+    """Print text, replacing characters that cannot be encoded, such as a lone surrogate in a name."""
     print(text.encode(errors="replace").decode())
 
 
@@ -303,48 +305,50 @@ def _parser() -> argparse.ArgumentParser:
     verbs = parser.add_subparsers(metavar="VERB", required=True)
 
     def verb(name: str, action: Callable[[argparse.Namespace], int], text: str) -> argparse.ArgumentParser:
-        found = verbs.add_parser(name, help=text, description=text)
-        found.set_defaults(action=action)
-        return found
+        subparser = verbs.add_parser(name, help=text, description=text)
+        subparser.set_defaults(action=action)
+        return subparser
 
-    one = verb("explore", _explore, "Run many seeds, and write a scenario file for each that fails.")
-    one.add_argument(
+    command = verb("explore", _explore, "Run many seeds, and write a scenario file for each that fails.")
+    command.add_argument(
         "--seeds", type=_seeds, required=True, metavar="A:B", help="seeds from A up to, but not including, B"
     )
-    one.add_argument("--jobs", type=_count, metavar="N", help="number of worker processes (one per CPU)")
-    one.add_argument("--out", type=Path, metavar="FILE", help="write a JSON line per seed")
-    one.add_argument("--resume", action="store_true", help="continue FILE: skip the seeds in it")
+    command.add_argument("--jobs", type=_count, metavar="N", help="number of worker processes (one per CPU)")
+    command.add_argument("--out", type=Path, metavar="FILE", help="write a JSON line per seed")
+    command.add_argument("--resume", action="store_true", help="continue FILE: skip the seeds in it")
     text = "where to run: local (processes on this machine) or dask, a cluster (local)"
-    one.add_argument("--engine", choices=("local", "dask"), default="local", metavar="NAME", help=text)
-    one.add_argument("--scheduler", metavar="ADDRESS", help="address of the Dask scheduler, like tcp://10.1.2.3:8786")
-    _add_profile(one)
-    one = verb("shrink", _shrink, "Make a failing scenario as small as possible.")
-    one.add_argument("scenario", metavar="FILE|SEED", help="scenario file, or a seed")
-    one.add_argument("-o", "--out", type=Path, metavar="OUT", help="output file (the scenario's name with -small)")
+    command.add_argument("--engine", choices=("local", "dask"), default="local", metavar="NAME", help=text)
+    command.add_argument(
+        "--scheduler", metavar="ADDRESS", help="address of the Dask scheduler, like tcp://10.1.2.3:8786"
+    )
+    _add_profile(command)
+    command = verb("shrink", _shrink, "Make a failing scenario as small as possible.")
+    command.add_argument("scenario", metavar="FILE|SEED", help="scenario file, or a seed")
+    command.add_argument("-o", "--out", type=Path, metavar="OUT", help="output file (the scenario's name with -small)")
     text = "shrink while this coverage mark is reached, instead of a violation"
-    one.add_argument("--mark", choices=sorted(MARKS), metavar="NAME", help=text)
-    one.add_argument(
+    command.add_argument("--mark", choices=sorted(MARKS), metavar="NAME", help=text)
+    command.add_argument(
         "--max-runs", type=_count, default=RUNS_MAX, metavar="N", help=f"maximum number of runs ({RUNS_MAX})"
     )
-    _add_profile(one)
-    one = verb("replay", _replay, "Run a scenario or a recording of `weave launch --record`, and print the result.")
-    one.add_argument("file", type=Path, metavar="FILE", help="scenario file or recording")
-    one.add_argument(
+    _add_profile(command)
+    command = verb("replay", _replay, "Run a scenario or a recording of `weave launch --record`, and print the result.")
+    command.add_argument("file", type=Path, metavar="FILE", help="scenario file or recording")
+    command.add_argument(
         "--until", type=_seconds, metavar="SECONDS", help="stop at this time, and show the state of every host"
     )
-    one.add_argument("--trace", action="store_true", help="print every event and its effects")
-    one = verb("timeline", _timeline, "Show the timeline of a run, as text, HTML or SVG.")
-    one.add_argument("scenario", metavar="FILE|SEED", help="scenario file, or a seed")
-    one.add_argument("--html", type=Path, metavar="OUT", help="write a self-contained web page")
-    one.add_argument("--svg", type=Path, metavar="OUT", help="write an SVG image")
+    command.add_argument("--trace", action="store_true", help="print every event and its effects")
+    command = verb("timeline", _timeline, "Show the timeline of a run, as text, HTML or SVG.")
+    command.add_argument("scenario", metavar="FILE|SEED", help="scenario file, or a seed")
+    command.add_argument("--html", type=Path, metavar="OUT", help="write a self-contained web page")
+    command.add_argument("--svg", type=Path, metavar="OUT", help="write an SVG image")
     text = "only events from this time on"
-    one.add_argument("--from", dest="begin", type=_seconds, default=0.0, metavar="SECONDS", help=text)
-    one.add_argument("--until", type=_seconds, metavar="SECONDS", help="only events before this time")
-    _add_profile(one)
-    one = verb("record", _record, "Write the scenario of a seed to a file.")
-    one.add_argument("file", type=Path, metavar="FILE", help="file to write")
-    one.add_argument("seed", type=_seed, metavar="SEED", help="seed of the scenario")
-    _add_profile(one)
+    command.add_argument("--from", dest="begin", type=_seconds, default=0.0, metavar="SECONDS", help=text)
+    command.add_argument("--until", type=_seconds, metavar="SECONDS", help="only events before this time")
+    _add_profile(command)
+    command = verb("record", _record, "Write the scenario of a seed to a file.")
+    command.add_argument("file", type=Path, metavar="FILE", help="file to write")
+    command.add_argument("seed", type=_seed, metavar="SEED", help="seed of the scenario")
+    _add_profile(command)
     return parser
 
 

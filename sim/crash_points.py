@@ -1,12 +1,12 @@
-"""Every point at which a host can crash between two effects: one scenario for each.
+"""Exhaustive crash testing: one scenario for every point at which a host can crash between two effects.
 
-Promises about order break when an agent crashes between two effects of one event, and each event has only a few such
-points. So a small scenario can be played once for every point, instead of hoping that some seed draws it:
+Ordering guarantees break when an agent crashes between two effects of one event, and each event has only a few such
+points. A small scenario can therefore be run once per point, instead of relying on a random seed to hit it:
 
     for case in crash_points(scenario, host):
         assert not play(case).violation
 
-Points are counted from the host's first event on, up to the end of faults.
+The points range from the host's first event to the end of faults.
 """
 
 from __future__ import annotations
@@ -25,11 +25,14 @@ from sim.scenario import Scenario, Step
 from sim.world.names import peer_name
 
 DOWN_MS = 400
-"""How long the host stays down at most: a time for others to go on without it, and not to give it up."""
+"""The maximum downtime: long enough for the peers to proceed without the host, but not for them to time out."""
 
 
 def crash_points(scenario: Scenario, host: HostIndex) -> Iterator[Scenario]:
-    """Yield the scenario with each crash that its host may suffer, of the agent and of the machine. Plays it once."""
+    """Yield one scenario per crash point of a host, as an agent crash and as a power failure.
+
+    Runs the scenario once.
+    """
     late = _begun_by_step(scenario, host)
     for spared, count in enumerate(effect_counts(late, host)):
         for gap in range(count + 1):
@@ -43,7 +46,7 @@ def crash_points(scenario: Scenario, host: HostIndex) -> Iterator[Scenario]:
 
 
 def effect_counts(scenario: Scenario, host: HostIndex) -> tuple[int, ...]:
-    """Return how many effects each event of a host has that has any, in order, up to the end of faults."""
+    """Return the number of effects of each event on a host that has effects, in order, up to the end of faults."""
     counts: list[int] = []
 
     class Counted(Replica):
@@ -58,7 +61,7 @@ def effect_counts(scenario: Scenario, host: HostIndex) -> tuple[int, ...]:
 
 
 def _begun_by_step(scenario: Scenario, host: HostIndex) -> Scenario:
-    """Return the scenario with the start of a host as its first step, so that the host can be doomed before."""
+    """Make the host's start an explicit first step, so that a crash can be scheduled before it."""
     hosts = tuple(replace(spec, starts=spec.starts and index != host) for index, spec in enumerate(scenario.hosts))
     start = (Step(0, Start(host)),) if scenario.hosts[host].starts else ()
     return replace(scenario, hosts=hosts, steps=(*start, *scenario.steps))

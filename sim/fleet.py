@@ -162,7 +162,7 @@ class Ledger(Disk):
 
     def finish(self) -> list[tuple[Persist, str]]:
         """Complete the transaction."""
-        batch, self._under_way = self._under_way, []
+        batch, self._in_progress = self._in_progress, []
         return [(persist, "") for persist in batch]
 
 

@@ -1,6 +1,6 @@
-"""Makes the scenario of a seed: hosts, paths, ranges, how long faults last, and who must come right in the end.
+"""Generates the scenario of a seed: hosts, topology, address ranges, duration, and the hosts that must converge.
 
-`draw` returns a scenario without steps. `sim.run` plays it with generators that add the steps, see `sim.faults`.
+`draw` returns a scenario without steps. `sim.run` adds them during the run, using the generators in `sim.faults`.
 """
 
 from __future__ import annotations
@@ -14,105 +14,109 @@ from sim.scenario import RINGS, HostSpec, Scenario
 from sim.world.names import NEXT, TODAY
 
 SCARCE = ("10.32.0.0/24", "10.32.0.0/25", "10.32.0.0/26")
-"""So small that hosts live on each other's gifts; what is taken can be given back in the end, while containers stay."""
-PLENTY = ("10.32.0.0/12", "10.32.0.0/16")
-"""So large that they are never used up."""
+"""Ranges so small that hosts depend on donations. Used without kernels, where all addresses can be released."""
+LARGE_RANGES = ("10.32.0.0/12", "10.32.0.0/16")
+"""Ranges that are never exhausted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """What the scenarios of a profile look like."""
+    """The distribution of a profile's scenarios. One value is drawn from each tuple."""
 
     counts: tuple[int, ...]
-    """How many hosts there are, one of these."""
+    """The number of hosts."""
     rings: tuple[str, ...]
-    """How the range is divided, one of these."""
+    """The `--ipalloc-init` mode."""
     faults_ms: tuple[int, ...]
-    """Length of the first phase, one of these."""
+    """The duration of the safety phase."""
     kernels: float = 1.0
-    """Share of runs with kernels."""
+    """Probability that a run has kernels."""
     universes: tuple[str, ...] = ("10.32.0.0/22", "10.32.0.0/24")
-    """Small enough that space runs short and has to be passed on; without kernels, `SCARCE`."""
+    """Ranges small enough to need donations. Runs without kernels use `SCARCE` instead."""
     core: float = 0.25
-    """Share of runs, of those with more than two hosts, in which some of them need not come right in the end."""
+    """Probability that some hosts need not converge, in a run with more than two hosts."""
     late: float = 0.0
-    """Share of hosts that are not there from the beginning."""
+    """Probability that a host starts late."""
 
 
-SHAPES: dict[str, Shape] = {
-    # Short for many bursts of faults, long enough that links are given up for lost.
+PROFILE_SHAPES: dict[str, Shape] = {
+    # Short runs give many bursts of faults, and long runs let links time out.
     "all": Shape((1, 2, 3, 3, 4, 5), ("seed", "consensus", "consensus"), (60_000, 60_000, 240_000)),
-    # The dead are believed dead only when their links have been silent for half a minute. A takeover does not touch
-    # kernels, but what it leads to does.
+    # A host counts as dead only after its links have been silent for 30 seconds. A takeover does not involve kernels,
+    # but its consequences do.
     "takeover": Shape((3, 3, 4, 5, 5, 6), ("seed", "seed", "consensus"), (600_000,), kernels=0.2),
-    # What is exposed, hidden, meddled with and lost in the kernel.
+    # Exposed hosts, and out-of-band changes to their kernels.
     "edge": Shape((1, 2, 3, 3, 4), ("seed", "consensus"), (60_000, 60_000, 240_000)),
     "services": Shape((1, 2, 3, 3, 4), ("seed", "consensus"), (60_000, 60_000, 240_000)),
     "policy": Shape((1, 2, 3, 3, 4), ("seed", "consensus"), (60_000, 60_000, 240_000)),
     "rings": Shape((2, 3, 3, 4, 5), ("seed", "consensus", "consensus"), (240_000,)),
-    # Agreement takes less than a second where all are well.
-    # Machines of a cluster die, and others take over what they had; the API server is of little help.
+    # Kubernetes nodes fail and are taken over, while the API server is unreliable.
     "cluster": Shape((2, 3, 3, 4, 5), ("consensus",), (300_000,), kernels=0.4, core=0.0),
     "agreement": Shape((3, 3, 4, 5, 5), ("consensus",), (20_000,), kernels=0.0, core=0.0, late=0.4),
     "sparse": Shape((5, 5, 6, 7, 8), ("seed", "consensus"), (60_000,)),
     "ephemeral": Shape((2, 3, 4, 4, 5), ("seed", "consensus"), (900_000,), kernels=0.2, core=0.6),
-    # The counts are those of instances, which come and go beside the permanent hosts.
-    "autoscaling": Shape((*[20] * 24, *[40] * 8), ("observer",), (600_000,), 0.0, PLENTY),
+    # The counts are those of instances, which come and go alongside the permanent hosts.
+    "autoscaling": Shape((*[20] * 24, *[40] * 8), ("observer",), (600_000,), 0.0, LARGE_RANGES),
     "reinstall": Shape((2, 3, 3, 4), ("consensus",), (150_000,), core=0.0),
 }
-"""What a swarm looks at: everything; or above all the removal of dead peers, exposed hosts, services, network
-policy, hosts that share different ranges, nodes of a Kubernetes cluster, how a range comes to be divided, the
-sparse graph of large networks, ephemeral hosts under all faults, many instances that come and vanish, and a first host
-that is reinstalled."""
-PROFILES = tuple(SHAPES)
+"""The profiles. `all` tests everything, and each of the others focuses on one area.
 
-WALLED = 0.3
-"""Share of runs in which some hosts, chosen at random, have no path to each other."""
+These are peer removal, exposed hosts, services, network policy, mismatched ranges, Kubernetes nodes, the initial
+division of the range, the sparse graph of large networks, ephemeral hosts under all faults, many short-lived instances,
+and a reinstalled first host.
+"""
+PROFILES = tuple(PROFILE_SHAPES)
+
+MISSING_PATHS_PROBABILITY = 0.3
+"""Probability that some randomly chosen pairs of hosts have no path."""
 WITH_IPV6 = 0.3
-"""Share of runs whose range has IPv6, and of these, that with nothing else."""
+"""Probability that the range includes IPv6, and if so, that it has only IPv6."""
 NARROWER = (0, 0, 1, 2)
-"""Bits by which the IPv6 part is smaller than the IPv4 part: one family runs short while the other has plenty."""
+"""Bits by which the IPv6 range is smaller than the IPv4 range, so that one family is exhausted first."""
 MIXED = 0.15
-"""Share of runs in which some hosts run a later version of the software."""
-HIDDEN = 0.2
-"""Share of runs in which some hosts are behind NATs."""
+"""Probability that some hosts run a later software version."""
+NAT_PROBABILITY = 0.2
+"""Probability that some hosts are behind NATs."""
 
-SECRET = 0.35
-"""Share of runs in which there is a password."""
+PASSWORD_PROBABILITY = 0.35
+"""Probability that a run has a password."""
 TRUSTING = 0.3
-"""Share of hosts, where there is one, that trust the whole network."""
+"""Probability that a host with a password trusts the whole network."""
 ROTATES_MS = (3_600_000, 20_000)
-"""Longer than any run, and so short that keys change often."""
+"""Key lifetimes: longer than any run, and short enough for frequent rekeying."""
 ROTATES_BYTES = (1 << 36, 3 << 20)
-"""More than any run carries, and as much as a kernel of the simulator carries in three looks."""
-PICKY = 0.3
-"""Share of runs in which VXLAN does not pass everywhere, or is switched off on some hosts."""
-SLOW = 0.25
-"""Share of hosts, and of directions, without VXLAN there."""
+"""Key traffic limits: more than any run carries, and what a simulated kernel reports after three dumps."""
+PARTIAL_VXLAN_PROBABILITY = 0.3
+"""Probability that VXLAN is blocked on some paths, or disabled on some hosts."""
+NO_VXLAN_PROBABILITY = 0.25
+"""In such a run, the probability that a given host or direction has no VXLAN."""
 
 TCP_ONLY = 0.15
-"""Share of runs in which no UDP passes between some hosts."""
+"""Probability that UDP is blocked between some hosts."""
 NO_UDP = 0.3
-"""Share of directions without UDP there."""
+"""In such a run, the probability that UDP is blocked in a given direction."""
 
 Pair = tuple[HostIndex, HostIndex]
 
-APART = 0.3
-"""Share of hosts that are launched with settings of their own."""
+OWN_OPTIONS_PROBABILITY = 0.3
+"""Probability that a host in the `rings` profile has its own IPAM options."""
 NARROWEST = 122
-"""Prefix of a range that has room for what a host keeps which was called dead and lives: nobody gives that back."""
+"""The longest IPv6 prefix. It leaves room for the addresses of a live host that was declared dead and keeps them."""
 OTHER_UNIVERSES = ("", "", "10.32.0.0/25", "10.33.0.0/24", "none", "10.32.0.0/24,fd00::/120")
-"""Some overlap the others' range, one does not."""
+"""Alternative ranges. Some overlap the default range, and one does not."""
 
 EPHEMERAL_MS = 300_000
-"""The timeout of ephemeral hosts: shorter than in the product, to save time."""
+"""The timeout of ephemeral hosts, which is shorter than in production to save time."""
 WAVE_SIZE, WAVE_MS, WAVE_EVERY_MS = 25, 100_000, 300_000
-"""Many instances come in waves. A removal completes only in a pause: a host that dies without voting must join it."""
+"""Large numbers of instances start in waves.
+
+A removal completes only in a pause between waves, because a host that dies without voting must be added to it.
+"""
 
 
 def draw(seed: int | str, profile: str = "all") -> Scenario:
-    """Return the scenario of a seed, without steps: its choosers make them while it is played."""
-    entropy, shape = random.Random(f"{seed}/shape"), SHAPES[profile]
+    """Return the scenario of a seed, without steps. Generators add those during the run."""
+    entropy, shape = random.Random(f"{seed}/shape"), PROFILE_SHAPES[profile]
     count, ring = entropy.choice(shape.counts), entropy.choice(shape.rings)
     if profile == "autoscaling":
         return autoscaling(seed, count)
@@ -130,28 +134,30 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
     until_ms = entropy.choice(shape.faults_ms)
     core: tuple[HostIndex, ...] = ()
     if count > 2 and entropy.random() < shape.core:
-        # Each host has a path to one before it, so the first ones are connected without the others.
+        # Each host has a path to an earlier one, so any prefix of the hosts is connected.
         core = tuple(HostIndex(index) for index in range(entropy.randint(count // 2 + 1, count - 1)))
     walls = _line(count) if is_line else ()
-    if count > 2 and not is_line and entropy.random() < WALLED:
+    if count > 2 and not is_line and entropy.random() < MISSING_PATHS_PROBABILITY:
         walls = _graph(entropy, count)
-    if entropy.random() < HIDDEN and profile != "cluster":
-        hosts = _hide(entropy, hosts, walls)
+    if entropy.random() < NAT_PROBABILITY and profile != "cluster":
+        hosts = _add_nats(entropy, hosts, walls)
     if entropy.random() < MIXED:
         hosts = tuple(replace(host, release=entropy.choice((TODAY, NEXT))) for host in hosts)
     hosts = tuple(replace(host, starts=not shape.late or entropy.random() >= shape.late) for host in hosts)
     if profile == "rings":
-        told = [settings(entropy, count) if entropy.random() < APART else Settings() for _ in hosts]
+        options = [
+            settings(entropy, count) if entropy.random() < OWN_OPTIONS_PROBABILITY else Settings() for _ in hosts
+        ]
         hosts = tuple(
             replace(host, universe=one.universe, ring=one.ring, among=one.among)
-            for host, one in zip(hosts, told, strict=True)
+            for host, one in zip(hosts, options, strict=True)
         )
     if profile == "ephemeral":
         permanent = entropy.choice((0, 1, 1, 1, 2))
         hosts = (*hosts[:permanent], *(replace(host, ephemeral_ms=EPHEMERAL_MS) for host in hosts[permanent:]))
     universe = _families(random.Random(f"{seed}/families"), universe, kernels=kernels)
     frames = random.Random(f"{seed}/frames")
-    hosts, is_secret, firewalls = _frames(frames, hosts)
+    hosts, has_password, firewalls = _data_plane(frames, hosts)
     return Scenario(
         seed=str(seed),
         hosts=hosts,
@@ -161,7 +167,7 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
         walls=walls,
         core=core,
         kernels=kernels,
-        password=is_secret,
+        password=has_password,
         rotate_ms=frames.choice(ROTATES_MS),
         rotate_bytes=frames.choice(ROTATES_BYTES),
         firewalls=firewalls,
@@ -175,8 +181,8 @@ def draw(seed: int | str, profile: str = "all") -> Scenario:
 
 
 def autoscaling(seed: int | str, count: int) -> Scenario:
-    """Return a scenario in which so many ephemeral instances come and vanish beside one or two permanent hosts."""
-    entropy, shape = random.Random(f"{seed}/autoscaling"), SHAPES["autoscaling"]
+    """Return a scenario in which `count` ephemeral instances come and go alongside one or two permanent hosts."""
+    entropy, shape = random.Random(f"{seed}/autoscaling"), PROFILE_SHAPES["autoscaling"]
     permanent = tuple(map(HostIndex, range(entropy.randint(1, 2))))
     seeds = (HostSpec(f"h{index}", permanent[:index], ring="seed", among=permanent) for index in permanent)
     instances = (HostSpec(f"i{number}", permanent, starts=False, ephemeral_ms=EPHEMERAL_MS) for number in range(count))
@@ -193,46 +199,47 @@ def autoscaling(seed: int | str, count: int) -> Scenario:
 
 
 def start_span(number: int, count: int) -> tuple[int, int]:
-    """Return between which times one of `count` instances starts."""
+    """Return the interval in which instance `number` of `count` starts."""
     if count <= 2 * WAVE_SIZE:
-        return 0, SHAPES["autoscaling"].faults_ms[0]
+        return 0, PROFILE_SHAPES["autoscaling"].faults_ms[0]
     begin_ms = number // WAVE_SIZE * WAVE_EVERY_MS
     return begin_ms, begin_ms + WAVE_MS
 
 
 def _families(entropy: random.Random, universe: str, *, kernels: bool) -> str:
-    """Draw whether a range has IPv6 beside its IPv4, or instead of it."""
+    """Draw whether a range is IPv4-only, dual-stack or IPv6-only."""
     if entropy.random() >= WITH_IPV6:
         return universe
-    # With kernels, containers stay to the end, and all of them need room.
+    # With kernels, containers stay until the end, and all of them need addresses.
     narrower = 0 if kernels else entropy.choice(NARROWER)
     prefix = min(int(universe.rpartition("/")[2]) + 96 + narrower, NARROWEST)
     six = f"fd00::/{prefix}"
     return six if entropy.random() < WITH_IPV6 else f"{universe},{six}"
 
 
-def _frames(entropy: random.Random, hosts: tuple[HostSpec, ...]) -> tuple[tuple[HostSpec, ...], bool, tuple[Pair, ...]]:
-    """Draw what decides how frames travel: who may use VXLAN, whether there is a password, and who can or need not
-    encrypt."""
-    is_secret = entropy.random() < SECRET
-    slow = SLOW if entropy.random() < PICKY else 0.0
+def _data_plane(
+    entropy: random.Random, hosts: tuple[HostSpec, ...]
+) -> tuple[tuple[HostSpec, ...], bool, tuple[Pair, ...]]:
+    """Draw the data plane settings: VXLAN, ESP and trust per host, the password, and the paths that block VXLAN."""
+    has_password = entropy.random() < PASSWORD_PROBABILITY
+    slow = NO_VXLAN_PROBABILITY if entropy.random() < PARTIAL_VXLAN_PROBABILITY else 0.0
     share = entropy.choice((0.0, 0.6, 1.0))
     specs = tuple(
         replace(
             host,
             fastdp=entropy.random() >= slow,
-            esp=is_secret and entropy.random() < share,
-            trusts=is_secret and entropy.random() < TRUSTING,
+            esp=has_password and entropy.random() < share,
+            trusts=has_password and entropy.random() < TRUSTING,
         )
         for host in hosts
     )
     pairs = [(one, other) for one in range(len(hosts)) for other in range(len(hosts)) if one != other]
-    barred = [pair for pair in pairs if entropy.random() < slow]
-    return specs, is_secret, tuple((HostIndex(one), HostIndex(other)) for one, other in barred)
+    blocked = [pair for pair in pairs if entropy.random() < slow]
+    return specs, has_password, tuple((HostIndex(one), HostIndex(other)) for one, other in blocked)
 
 
 def _tcp_only(entropy: random.Random, count: int) -> tuple[Pair, ...]:
-    """Draw from whom to whom no UDP passes."""
+    """Draw the directions in which UDP is blocked."""
     if entropy.random() >= TCP_ONLY:
         return ()
     pairs = [(one, other) for one in range(count) for other in range(count) if one != other]
@@ -241,30 +248,30 @@ def _tcp_only(entropy: random.Random, count: int) -> tuple[Pair, ...]:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What a host is told of its range; empty for what the scenario says."""
+    """The IPAM options of a host. Empty fields default to the scenario's."""
 
     universe: str = ""
     """`--ipalloc-range`."""
     ring: str = ""
     """`--ipalloc-init`."""
     among: tuple[HostIndex, ...] = ()
-    """Whom `seed` names, or how many `consensus` expects."""
+    """The hosts that `seed` names, or whose number `consensus` expects."""
 
 
 def settings(entropy: random.Random, count: int) -> Settings:
-    """Draw what one of so many hosts might be told."""
+    """Draw IPAM options for one of `count` hosts."""
     among = tuple(HostIndex(index) for index in sorted(entropy.sample(range(count), entropy.randint(1, count))))
     return Settings(entropy.choice(OTHER_UNIVERSES), entropy.choice(("", "", *RINGS)), among)
 
 
 def _line(count: int) -> tuple[Pair, ...]:
-    """Return the walls that leave only the paths between neighbours in a line."""
+    """Return the blocked paths that leave a line topology."""
     pairs = ((one, other) for one in range(count) for other in range(count) if abs(one - other) > 1)
     return tuple((HostIndex(one), HostIndex(other)) for one, other in pairs)
 
 
 def _graph(entropy: random.Random, count: int) -> tuple[Pair, ...]:
-    """Return walls that leave every host a path to one before it, and few others."""
+    """Return the blocked paths that leave a sparse connected graph, in which each host reaches an earlier one."""
     open_pairs = {(entropy.randrange(host), host): None for host in range(1, count)}
     for one, other in combinations(range(count), 2):
         if entropy.random() < 0.3:
@@ -277,17 +284,17 @@ def _graph(entropy: random.Random, count: int) -> tuple[Pair, ...]:
     )
 
 
-def _hide(entropy: random.Random, hosts: tuple[HostSpec, ...], walls: tuple[Pair, ...]) -> tuple[HostSpec, ...]:
-    """Put some hosts behind NATs, each of which can still be connected with one before it."""
+def _add_nats(entropy: random.Random, hosts: tuple[HostSpec, ...], walls: tuple[Pair, ...]) -> tuple[HostSpec, ...]:
+    """Put some hosts behind NATs, such that each can still connect to an earlier host."""
     blocked = dict.fromkeys(walls)
-    hidden: dict[int, None] = {}
+    behind_nat: dict[int, None] = {}
     for index in range(1, len(hosts)):
         before = [HostIndex(other) for other in range(index) if (other, index) not in blocked]
-        calls = any(other not in hidden for other in before)
-        is_called = any(HostIndex(index) in hosts[other].targets for other in before)
-        if not calls and not is_called:
-            # Whoever is before it is hidden and does not know it: nobody could begin.
+        can_dial = any(other not in behind_nat for other in before)
+        is_dialled = any(HostIndex(index) in hosts[other].targets for other in before)
+        if not can_dial and not is_dialled:
+            # All earlier neighbours are behind NATs and none dials this host, so no connection is possible.
             return hosts
-        if calls and entropy.random() < 0.5:
-            hidden[index] = None
-    return tuple(replace(spec, behind_nat=index in hidden) for index, spec in enumerate(hosts))
+        if can_dial and entropy.random() < 0.5:
+            behind_nat[index] = None
+    return tuple(replace(spec, behind_nat=index in behind_nat) for index, spec in enumerate(hosts))

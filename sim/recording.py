@@ -1,11 +1,11 @@
-"""Replays a recording of `weave launch --record`: gives the Replica the same events at the same times.
+"""Replays a recording of `weave launch --record` by applying the same events to a Replica with the same timestamps.
 
     python -m sim.recording FILE [--until SECONDS]
 
-prints each event and the effects that follow, and compares these with the recorded ones. Nothing is simulated, and no
-time is waited for. The first difference ends the replay, because everything recorded after it follows from other
-effects. A difference comes from another version of the software, or from a bug: something other than events and
-settings has influenced the Replica. Of another version's recording, the remaining events are shown as recorded.
+This prints each event with its effects, and compares those with the recorded effects. Nothing is simulated, and the
+replay never sleeps. It stops at the first divergence, because all later events resulted from different effects. The
+cause is either another software version or a determinism bug: something other than events and settings influenced the
+Replica. For a recording of another version, the remaining events are printed as they were recorded.
 """
 
 from __future__ import annotations
@@ -48,48 +48,48 @@ from sim.world.trace import effects_text, event_text
 
 MakeReplica = Callable[[Config, Recovered, random.Random], Replica]
 DIFFERENCE_SIZE_MAX = 4_000
-"""Characters; one effect can hold a whole store."""
+"""In characters. A single effect can contain a whole store."""
 WALL_MAX_MS = 253_402_300_800_000
 """The year 10000."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One event, lived through again."""
+    """One replayed event."""
 
     number: int
-    """Of its record in the file, counted from 1."""
+    """The number of its record in the file, starting at 1."""
     at_ms: int
-    """Since the first event, on the clock that decides."""
+    """Monotonic time since the first event."""
     at: Instant
     """As recorded."""
     event: Event
     effects: tuple[Effect, ...]
-    """What was decided now."""
+    """The effects of the replay."""
     failure: str
-    """The traceback of what the replica raised now instead; empty when it decided."""
+    """The traceback if the replica raised an exception; otherwise empty."""
     difference: str
-    """How that differs from what was recorded; empty when it does not."""
+    """How the replay differs from the recording; empty if it does not."""
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What came of a replay."""
+    """The result of a replay."""
 
     events: int
     length_ms: int
-    """From the first to the last of them."""
+    """Time from the first to the last replayed event."""
     difference: str
-    """Of the last step, if it had one: there the replay ended."""
+    """The divergence that stopped the replay, if any."""
     ended: str
-    """Why it ends there; empty while it goes on, and after a difference."""
+    """Why the recording ends; empty during the replay and after a divergence."""
 
 
 class TimedReconciler(Reconciler):
-    """Starts its work as the reconciler did in the first recordings.
+    """A reconciler with the scheduling that the earliest recordings assume.
 
-    A change that a request waited for set a timer that was due at once. Dumps and results of operations had their
-    consequences in the middle of `apply`, not at its end.
+    A change that a request waited for set a timer with zero delay. Dumps and operation results were processed in the
+    middle of `apply`, not at its end.
     """
 
     def dirty(self, *owners: AttachmentId, is_awaited: bool = False) -> None:
@@ -114,23 +114,23 @@ class TimedReconciler(Reconciler):
         super().work()
 
     def work(self) -> None:
-        """Leave nothing for the end."""
+        """Do nothing at the end of `apply`."""
 
 
 class TimedReplica(Replica):
-    """A replica as in the first recordings."""
+    """A replica that can replay the earliest recordings."""
 
     make_reconciler = TimedReconciler
 
 
 class Replay:
-    """One recording and the replica that lives through it; `steps` can be taken once."""
+    """A recording and the replica that replays it. `steps` can be iterated only once."""
 
     def __init__(self, data: bytes, make: MakeReplica | None = None) -> None:
-        """Read the bytes of a recording up to the first event. Raises: RecordingError."""
+        """Parse a recording up to its first event. Raises: RecordingError."""
         self._recording = Recording(data)
         self.begun = self._recording.begun
-        """Who was recorded."""
+        """The header, which identifies the recorded agent."""
         if make is None:
             make = TimedReplica if _is_timed(data) else Replica
         entropy = random.Random(self.begun.entropy)
@@ -141,9 +141,9 @@ class Replay:
         self.outcome = Outcome(0, 0, "", "")
 
     def steps(self, until_ms: int | None = None) -> Iterator[Step]:
-        """Yield events, each after it was replayed, up to a moment or the first difference. Raises: RecordingError.
+        """Replay and yield events, up to `until_ms` or the first divergence. Raises: RecordingError.
 
-        After each step `replica` is as it was then, and can be asked all that a replica can be asked.
+        After each step, `replica` has the state that the agent had at that point, and can be inspected.
         """
         begin_ms: int | None = None
         for entry in self._recording.entries():
@@ -166,7 +166,7 @@ class Replay:
         try:
             effects = tuple(self.replica.apply(told.event, told.at))
         except Exception as error:
-            # Whether it failed then, too, is what is to be found out.
+            # The recording may contain the same failure, which is compared below.
             failure, error_text = "".join(traceback.format_exception(error)), repr(error)
         match recorded:
             case Decided(decisions) if failure:
@@ -190,8 +190,10 @@ class Replay:
 
 
 def _is_timed(data: bytes) -> bool:
-    """Say whether a recording is of the first kind: there the dump that an agent begins with was not the last effect of
-    its start. Whatever is wrong with the file is found when it is replayed."""
+    """Return whether a recording has the earliest format, in which the initial dump was not the last effect of startup.
+
+    Errors in the file are ignored here, and reported during the replay.
+    """
     try:
         first = next(Recording(data).entries(), None)
     except RecordingError:
@@ -201,57 +203,58 @@ def _is_timed(data: bytes) -> bool:
 
 
 def replay_recording(path: Path, until_ms: int | None, out: TextIO) -> int:
-    """Replay a file and print the story; return 0 when all is decided as recorded, else 1 with the reason.
+    """Replay a file and print its events. Return 0 if all effects match the recording, and 1 otherwise.
 
-    An unreadable file is explained on standard error.
+    An unreadable file is reported on standard error.
     """
 
-    def say(text: str) -> None:
-        # Texts from the operating system may hold what cannot be printed.
+    def emit(text: str) -> None:
+        # Strings from the operating system may contain characters that cannot be encoded.
         print(text.encode(errors="backslashreplace").decode(), file=out)
 
     try:
-        return _tell(path.read_bytes(), until_ms, say)
+        return _print_replay(path.read_bytes(), until_ms, emit)
     except (OSError, RecordingError) as error:
         out.flush()
         print(f"{path}: {error.strerror if isinstance(error, OSError) else error}", file=sys.stderr)
         return 1
 
 
-def _tell(data: bytes, until_ms: int | None, say: Callable[[str], None]) -> int:
-    """Say the lines of a replay; return the exit status. Raises: RecordingError."""
+def _print_replay(data: bytes, until_ms: int | None, emit: Callable[[str], None]) -> int:
+    """Print the lines of a replay with `emit`, and return the exit status. Raises: RecordingError."""
     version, last = version_of(data) or VERSION, 0
     try:
         replay = Replay(data)
-        say(_head(replay.begun))
+        emit(_head(replay.begun))
         for step in replay.steps(until_ms):
             if not last:
-                say(f"times are relative to {_date(step.at.wall_ms)}")
-            say("\n".join(_lines(step)))
+                emit(f"times are relative to {_date(step.at.wall_ms)}")
+            emit("\n".join(_lines(step)))
             last = step.number
     except RecordingError as error:
         if version == VERSION:
             raise
-        say(f"DIFFERENT: {error}")
+        emit(f"DIFFERENT: {error}")
     else:
         outcome = replay.outcome
         span = f"{outcome.events} events in {_seconds(outcome.length_ms)}"
         if not outcome.difference:
-            say(f"identical: {span}; the end: {outcome.ended}")
+            emit(f"identical: {span}; the end: {outcome.ended}")
             return 0
-        say(f"DIFFERENT: {span}, then, at record {last}, {event_text(step.event)}")
-        say(indent(outcome.difference, "  "))
-        say(f"recorded by {_software(replay.begun)}; replayed by weave {VERSION} on Python {platform.python_version()}")
+        emit(f"DIFFERENT: {span}, then, at record {last}, {event_text(step.event)}")
+        emit(indent(outcome.difference, "  "))
+        current = f"weave {VERSION} on Python {platform.python_version()}"
+        emit(f"recorded by {_software(replay.begun)}; replayed by {current}")
     if version != VERSION:
-        say("the remaining events are not replayed; each is shown with the kinds of its recorded effects")
+        emit("the remaining events are not replayed; each is shown with the kinds of its recorded effects")
         for line in _recorded_lines(data, last + 1, until_ms):
-            say(line)
-        say(f"only weave {version} replays all of this recording; this is {VERSION}")
+            emit(line)
+        emit(f"only weave {version} replays all of this recording; this is {VERSION}")
     return 1
 
 
 def _recorded_lines(data: bytes, after: int, until_ms: int | None) -> Iterator[str]:
-    """Yield a line for each event after the record with a number. Raises: RecordingError."""
+    """Yield a line for each event after record number `after`. Raises: RecordingError."""
     begin_ms: int | None = None
     for (number, record), (_, following) in pairwise(chain(records_of(data), [(0, None)])):
         if isinstance(record, RecordingError) and number > after:
@@ -290,7 +293,7 @@ def _lines(step: Step) -> Iterator[str]:
 
 
 def _difference(recorded: tuple[Decision, ...], effects: Sequence[Effect], *, ignore_wording: bool) -> str:
-    """Say where decisions first differ; nothing if they do not."""
+    """Describe the first difference between recorded and replayed effects; empty if there is none."""
     decided = effect_digests(effects).decisions
     shown = [effect for effect in effects if not isinstance(effect, Note)]
     if ignore_wording and len(decided) == len(recorded):
@@ -340,8 +343,8 @@ def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m sim.recording", description="Replay the recording of an agent.")
     parser.add_argument("file", type=Path, help="file written by `weave launch --record`")
     parser.add_argument("--until", type=float, metavar="SECONDS", help="stop this long after the first event")
-    asked = parser.parse_args(arguments)
-    return replay_recording(asked.file, None if asked.until is None else round(asked.until * 1000), sys.stdout)
+    args = parser.parse_args(arguments)
+    return replay_recording(args.file, None if args.until is None else round(args.until * 1000), sys.stdout)
 
 
 if __name__ == "__main__":

@@ -1,13 +1,13 @@
-"""Plays a scenario: a phase with faults, then a phase without, in which everything must come right.
+"""Runs a scenario: a safety phase with faults, then a liveness phase in which the cluster must converge.
 
-Actions come from the steps of the scenario, or, with a profile, from generators that the seed drives (`sim.faults`).
-Generated actions are recorded as steps, so every run is a scenario: played again, it gives the same trace.
+Actions come from the steps of the scenario or, with a profile, from seeded generators (`sim.faults`). Generated actions
+are recorded as steps, so every run yields a scenario that reproduces the same trace.
 
-    report = play(draw(17))              # the quiet world of seed 17
-    report = run_seed(17)                # with all that the seed lets happen
+    report = play(draw(17))              # the hosts of seed 17, without workload or faults
+    report = run_seed(17)                # with the workload and faults of that seed
     again = play(report.scenario)        # the same run, from its steps
 
-Source: TigerBeetle's VOPR (safety phase, then liveness phase).
+Source: TigerBeetle's VOPR.
 """
 
 from __future__ import annotations
@@ -38,26 +38,26 @@ from sim.world.releases import install
 from sim.world.world import World
 
 SNAPSHOT_MS = 1_000
-"""Between two looks at whole stores."""
+"""Interval between checks of whole stores."""
 SETTLE_US = 900_000_000
-"""Time to converge: back-off of up to 6 minutes, then held links, retries and rounds of gossip."""
-PATIENCE_US = 20_000_000
-"""After this long, who still waits may wait for space that others hold for nothing."""
-FIRST_LOOK_US = 100_000
-LOOK_MAX_US = 5_000_000
-"""After faults have ended, the world is looked at often at first, then more rarely."""
+"""The deadline for convergence. It covers a back-off of up to 6 minutes, held links, retries and gossip rounds."""
+RELEASE_IDLE_AFTER_US = 20_000_000
+"""After this time, idle addresses are released, because pending requests may be waiting for them."""
+FIRST_CHECK_US = 100_000
+CHECK_INTERVAL_MAX_US = 5_000_000
+"""In the liveness phase, the interval between convergence checks doubles up to this limit."""
 
 MakeReplica = Callable[[Config, Recovered, random.Random], Replica]
 
 
 class Source(Protocol):
-    """Where actions come from."""
+    """A source of actions."""
 
     def next_ms(self) -> int | None:
-        """Return when there is something to be done next; None when nothing is left."""
+        """Return the time of the next actions, or None if there are no more."""
 
     def take(self) -> Iterator[Action]:
-        """Yield what is to be done then."""
+        """Yield the actions that are due at that time."""
 
 
 class Script:
@@ -79,58 +79,61 @@ class Script:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What came of a run."""
+    """The result of a run."""
 
     scenario: Scenario
-    """All that happened, as a script."""
+    """The scenario with all steps that were applied."""
     proof: str
     """Hash of the whole trace."""
     events: int
-    """Lines of it."""
+    """Number of trace lines."""
     answers: int
-    """Requests that were answered well."""
+    """Number of successful requests."""
     virtual_ms: int
-    """How long it took in the world."""
+    """Simulated duration of the run."""
     converged_ms: int
-    """Virtual time from the end of faults until all was well."""
+    """Virtual time from the end of faults until convergence."""
     violation: str
-    """What went wrong; empty if nothing did."""
+    """Empty if the run passed."""
     marks: dict[str, int]
-    """How often each marked place in the replica was passed."""
+    """How often each coverage mark was reached."""
     actions: dict[str, int]
-    """How often each kind of action took place."""
+    """How often each kind of action was applied."""
     outcomes: dict[str, int]
-    """Answers by kind of request, those with no as `no <kind>`."""
+    """Responses by kind of request. Refusals are counted as `no <kind>`."""
     tail: tuple[str, ...]
-    """The end of the trace, if something went wrong."""
+    """The last lines of the trace, if the run failed."""
 
     def __str__(self) -> str:
-        said = (
+        summary = (
             f"hosts: {len(self.scenario.hosts)}, steps: {len(self.scenario.steps)}, {self.events} events in "
             f"{self.virtual_ms / 1000} virtual seconds, {self.answers} successful requests\nproof {self.proof}\n"
         )
         if self.violation:
-            return f"{said}VIOLATED: {self.violation}"
-        return f"{said}all invariants hold; converged {self.converged_ms / 1000} s after faults ended"
+            return f"{summary}VIOLATED: {self.violation}"
+        return f"{summary}all invariants hold; converged {self.converged_ms / 1000} s after faults ended"
 
     def _repr_html_(self) -> str:
-        """Return what notebooks show: not all fields, a scenario may have thousands of steps."""
+        """Return the summary for notebooks. The default would list thousands of steps."""
         return f"<pre>{escape(str(self))}</pre>"
 
 
 def play(scenario: Scenario, make: MakeReplica = Replica, *, profile: str = "") -> Report:
-    """Play a scenario to its end. With a profile, its seed chooses what happens instead of its steps."""
+    """Run a scenario to its end.
+
+    With a profile, actions are generated from its seed instead of taken from its steps.
+    """
     return Run(scenario, make, profile=profile).play()
 
 
 def run_seed(seed: int, make: MakeReplica = Replica, *, profile: str = "all") -> Report:
-    """Run what a seed stands for in a profile, one of `PROFILES`: the same on every machine and in every process."""
+    """Run a seed with one of `PROFILES`. The result is the same on every machine and in every process."""
     assert profile in PROFILES, f"unknown profile {profile}"
     return play(draw(seed, profile), make, profile=profile)
 
 
 class Run:
-    """One world from beginning to end; `until` lets it be looked at on the way."""
+    """One run of a scenario. `until` advances it partway, for inspection."""
 
     def __init__(self, scenario: Scenario, make: MakeReplica = Replica, *, profile: str = "") -> None:
         self.scenario = scenario
@@ -159,7 +162,7 @@ class Run:
         self._has_begun = False
 
     def play(self) -> Report:
-        """Play to the end, and say what came of it."""
+        """Run to the end, and return the report."""
         converged_us, violation = 0, ""
         try:
             for expectation in self.scenario.expect:
@@ -171,10 +174,10 @@ class Run:
             for expectation in self.scenario.expect:
                 if expectation.at_ms >= self.scenario.until_ms:
                     check_expectation(self.simulation, expectation)
-        except Violation as found:
-            violation = str(found)
+        except Violation as error:
+            violation = str(error)
         except Exception:
-            # A bug in the replica is a finding like any other, and its seed must be told.
+            # An exception in the replica is a finding too, and must be reported with its seed.
             violation = f"crash: {traceback.format_exc()}"
         world, expected = self.world, self.simulation.expected
         outcomes = {**expected.done, **{f"no {kind}": count for kind, count in expected.refusals.items()}}
@@ -193,7 +196,7 @@ class Run:
         )
 
     def until(self, end_ms: int) -> None:
-        """Let everything happen before a time of the phase with faults. Raises: Violation."""
+        """Advance the safety phase up to, but not including, `end_ms`. Raises: Violation."""
         if not self._has_begun:
             self._has_begun = True
             for index, spec in enumerate(self.scenario.hosts):
@@ -215,7 +218,7 @@ class Run:
                 return
 
     def _apply(self, step: Step) -> None:
-        """Take a step, and record it if it takes place; what breaks a promise at once has taken place."""
+        """Apply a step, and record it unless it was skipped. A step that raises a violation is recorded."""
         took_place = True
         try:
             took_place = self.simulation.apply(step.action)
@@ -224,18 +227,18 @@ class Run:
                 self._steps.append(step)
 
     def _settle(self) -> int:
-        """Wait until all is well; return how long it took, in virtual microseconds. Raises: Violation."""
-        begin_us, look_us = self.world.now_us, FIRST_LOOK_US
+        """Run the liveness phase, and return the virtual microseconds until convergence. Raises: Violation."""
+        begin_us, interval_us = self.world.now_us, FIRST_CHECK_US
         end_faults(self.simulation)
         problems = ["convergence was not checked"]
         while problems:
             if self.world.now_us - begin_us > SETTLE_US:
                 raise Violation("I8: " + "; ".join(problems))
-            self.world.run(self.world.now_us + look_us)
-            look_us = min(look_us * 2, LOOK_MAX_US)
+            self.world.run(self.world.now_us + interval_us)
+            interval_us = min(interval_us * 2, CHECK_INTERVAL_MAX_US)
             self.checks.snapshot()
             problems = self.checks.unfinished()
-            if problems and self.world.now_us - begin_us >= PATIENCE_US:
+            if problems and self.world.now_us - begin_us >= RELEASE_IDLE_AFTER_US:
                 free_idle_addresses(self.simulation)
         self.checks.promises()
         return self.world.now_us - begin_us

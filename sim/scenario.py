@@ -1,7 +1,7 @@
-"""A scenario: a whole run as data. Who is there, which paths exist, what happens when, what must be seen.
+"""A scenario describes a whole run as data: hosts, topology, timed steps, and expected output.
 
-A scenario and nothing else fixes a run: played again anywhere, it gives the same trace. `generate` makes one of a seed,
-`scenario_file` reads and writes files, `run` plays it, `shrink` makes it smaller.
+A scenario determines its run completely, and produces the same trace on any machine. `generate` derives one from a
+seed, `scenario_file` reads and writes files, `run` runs it, and `shrink` minimizes it.
 """
 
 from __future__ import annotations
@@ -16,12 +16,17 @@ from sim.action import Action, HostIndex
 from sim.world.names import address_of, peer_name
 
 ALLOWANCES = ("amnesia", "false-death", "lying-fsync", "two-rings")
-"""What goes beyond the promises: losing what nobody else holds; removing a host that lives; losing what was synced;
-launching hosts that are to share different ranges, or one range in different ways."""
+"""Faults outside the fault model, which a scenario must allow explicitly.
+
+- `amnesia`: losing state that no other host holds.
+- `false-death`: removing a host that is still running.
+- `lying-fsync`: losing synced writes.
+- `two-rings`: launching hosts with different ranges, or with different ways to divide one.
+"""
 EVERYWHERE = ("0.0.0.0/0",)
-"""What a host trusts that trusts all."""
+"""The trusted subnets of a host that trusts the whole network."""
 RINGS = ("consensus", "seed", "observer")
-"""How a host can be told that the range is divided."""
+"""The modes of `--ipalloc-init`."""
 
 
 PARTS = (
@@ -39,125 +44,127 @@ PARTS = (
     "terminations",
     "warnings",
 )
-"""What can be looked at; `sim.checks.expectations` says how each is written."""
+"""The parts of a host's status that an expectation can examine. `sim.checks.expectations` defines their formats."""
 STORY = "story"
-"""What a violation begins with when something is not shown."""
+"""The prefix of the violation for a failed expectation."""
 GAP = "…"
-"""In a pattern: anything, or nothing."""
+"""The wildcard in patterns, which matches any text."""
 
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """What some hosts must show, or must not."""
+    """A line that some hosts must show, or must not show."""
 
     at_ms: int
-    """When: before the steps of that moment. At or after the end of faults: once all has come right."""
+    """Checked before the steps at this time. At or after the end of faults, it is checked after convergence."""
     hosts: tuple[HostIndex, ...]
     part: str
-    """Where to look, of `PARTS`."""
+    """One of `PARTS`."""
     shows: str
-    """A pattern that a whole line must match; `…` stands for anything. Empty for no line at all."""
+    """A pattern that a whole line must match, with `…` as a wildcard. If it is empty, there must be no lines."""
     never: bool = False
-    """No line may match."""
+    """Inverts the expectation."""
 
     def is_met_by(self, lines: tuple[str, ...]) -> bool:
-        """Say whether lines are as expected."""
-        found = not lines if not self.shows else any(_matches(self.shows, line) for line in lines)
-        return found != self.never
+        """Return whether the lines satisfy the expectation."""
+        is_match = not lines if not self.shows else any(_matches(self.shows, line) for line in lines)
+        return is_match != self.never
 
 
 @dataclass(frozen=True, slots=True)
 class HostSpec:
-    """One host."""
+    """The settings of one host."""
 
     nickname: str
-    """What people and pictures call it."""
+    """Its name in reports."""
     targets: tuple[HostIndex, ...] = ()
-    """Whom it dials from the start."""
+    """The hosts that it dials from the start."""
     universe: str = ""
-    """Its own `--ipalloc-range`; empty for that of the scenario, `none` for a host that allocates nothing."""
+    """Its `--ipalloc-range`; empty for the scenario's, or `none` to disable allocation."""
     starts: bool = True
-    """Whether it is there from the beginning."""
+    """Whether it starts at time zero."""
     behind_nat: bool = False
-    """Nobody can call it, and others see the NAT's address instead of its own."""
+    """If set, it accepts no inbound connections, and peers see the NAT's address."""
     release: str = ""
-    """Version of its software, of `releases`; empty for today's."""
+    """Its software version, from `releases`; empty for the current one."""
     ring: str = ""
-    """Its own `--ipalloc-init`, of `RINGS`; empty for that of the scenario."""
+    """Its `--ipalloc-init`, one of `RINGS`; empty for the scenario's."""
     among: tuple[HostIndex, ...] = ()
-    """With it: whom `seed` names, or how many `consensus` expects; empty for all hosts."""
+    """The hosts that `seed` names, or whose number `consensus` expects; empty for all hosts."""
     fastdp: bool = True
-    """VXLAN may carry its frames."""
+    """Whether it may use VXLAN."""
     esp: bool = False
-    """Its kernel can encrypt VXLAN."""
+    """Whether its kernel supports ESP."""
     trusts: bool = False
-    """It trusts the whole network: where others do, too, frames need no encryption."""
+    """Whether it trusts the whole network. Traffic between two such hosts need not be encrypted."""
     cluster: str = ""
-    """If the scenario is one of nodes: the Kubernetes cluster of which it is one; empty for that of most, `none` for no
-    node. Only hosts with something here dial their targets."""
+    """Its cluster in a Kubernetes scenario: empty for the default cluster, or `none` if it is not a node.
+
+    In such a scenario, only hosts with a non-empty value dial their targets.
+    """
     ephemeral_ms: int = 0
-    """If it is ephemeral: how long it may be unreachable before the others remove it."""
+    """For an ephemeral host, how long it may be unreachable before it is removed; otherwise 0."""
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Something that is done at a time."""
+    """An action and its time."""
 
     at_ms: int
-    """Virtual milliseconds from the beginning."""
+    """Virtual time since the start of the run."""
     action: Action
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A run."""
+    """The complete description of a run."""
 
     seed: str
-    """Names all streams of randomness: latencies, the time a disk takes, what agents draw."""
+    """Seeds all random number generators: those of links, disks and agents."""
     hosts: tuple[HostSpec, ...]
     universe: str
-    """CIDR of the range that is shared, or one of each family with a comma between."""
+    """The allocation range: a CIDR, or one per address family, separated by a comma."""
     ring: str
-    """How it is divided, of `RINGS`; `consensus` expects all hosts, `seed` names them."""
+    """The default `--ipalloc-init`, one of `RINGS`. `consensus` expects all hosts, and `seed` names all."""
     until_ms: int
-    """When faults end and all must come right."""
+    """The end of the safety phase, when faults end and the cluster must start to converge."""
     steps: tuple[Step, ...] = ()
-    """What happens, ascending in time."""
+    """In chronological order."""
     walls: tuple[tuple[HostIndex, HostIndex], ...] = ()
-    """From whom to whom there never is a path."""
+    """Ordered pairs of hosts that never have a path."""
     core: tuple[HostIndex, ...] = ()
-    """Who must come right in the end; the others stay as they are. Empty for all."""
+    """The hosts that must converge; empty for all. The others are powered off when faults end."""
     allow: tuple[str, ...] = ()
-    """What may go beyond the promises, of `ALLOWANCES`."""
+    """A subset of `ALLOWANCES`."""
     kernels: bool = True
-    """Whether hosts have kernels, and containers can be attached; else they only gossip and give addresses."""
+    """Whether hosts have kernels and can attach containers. Otherwise they only gossip and allocate addresses."""
     password: bool = False
-    """All have the same password, and encrypt."""
+    """Whether all hosts share a password and encrypt their traffic."""
     rotate_ms: int = 3_600_000
-    """How long a key serves that encrypts VXLAN."""
+    """The lifetime of an ESP key."""
     rotate_bytes: int = 1 << 36
-    """How much such a key carries."""
+    """The traffic limit of an ESP key."""
     firewalls: tuple[tuple[HostIndex, HostIndex], ...] = ()
-    """From whom to whom VXLAN never passes, while connections and the sleeve do."""
+    """Ordered pairs of hosts between which VXLAN is always blocked, while TCP and the sleeve pass."""
     tcp_only: tuple[tuple[HostIndex, HostIndex], ...] = ()
-    """From whom to whom nothing but connections ever passes."""
+    """Ordered pairs of hosts between which only TCP passes."""
     cluster: bool = False
-    """The hosts are nodes of a Kubernetes cluster, and find each other by its API server."""
+    """Whether the hosts are Kubernetes nodes that discover each other through the API server."""
     title: str = ""
-    """What the story is, in a line."""
+    """A one-line description."""
     expect: tuple[Expectation, ...] = ()
-    """What must be seen on the way and at the end, ascending in time."""
+    """The expectations, in chronological order."""
     all_objects: bool = False
-    """Kernels also hold what no simulated frame depends on, such as the name server's port. That takes longer."""
+    """Whether kernels also hold objects that do not affect simulated frames, such as the DNS port. This is slower."""
     sparse: bool = False
-    """From four hosts on, each keeps two links and direct paths: a large network in small."""
+    """Whether hosts keep only two links plus direct paths once there are four, like a scaled-down large network."""
     default_init: bool = False
-    """Hosts are launched without `--ipalloc-init`: `consensus` expects as many hosts as each names, and itself."""
+    """Whether hosts omit `--ipalloc-init`, so that each one's quorum follows from its number of targets."""
     plenty: bool = False
-    """The range is so large that no address may be used twice, not even one of an ephemeral host that was removed."""
+    """Whether the range is so large that no address may be used twice, even after an ephemeral host is removed."""
 
     def configs(self) -> tuple[Config, ...]:
-        """Return the settings of the hosts."""
+        """Return the configuration of each host."""
         configs = tuple(
             Config(
                 peer=peer_name(index),
@@ -184,11 +191,11 @@ class Scenario:
         return tuple(replace(one, full_mesh_max=3, circles=1) for one in configs) if self.sparse else configs
 
     def shared_by(self, universe: str) -> Universe | None:
-        """Return what a host shares that was told so; empty for what the scenario says."""
+        """Return the allocation range for a host's `universe` setting, which is empty for the scenario's default."""
         return None if universe == "none" else universe_of(universe or self.universe)
 
     def seed_of(self, ring: str, among: tuple[HostIndex, ...]) -> SeedMode:
-        """Return how a host divides that was told so; empty for what the scenario says."""
+        """Return the seed mode for a host's `ring` and `among` settings, which are empty for the scenario's default."""
         mode = ring or self.ring
         names = tuple(peer_name(index) for index in among or range(len(self.hosts)))
         if mode == "consensus":
@@ -196,10 +203,10 @@ class Scenario:
         return SeedMode(mode, names if mode == "seed" else ())
 
     def members(self) -> tuple[HostIndex, ...]:
-        """Return who must come right in the end."""
+        """Return the hosts that must converge."""
         return self.core or tuple(HostIndex(index) for index in range(len(self.hosts)))
 
 
 def _matches(pattern: str, line: str) -> bool:
-    """Say whether a line is the pieces of a pattern in order, with anything in the gaps."""
+    """Return whether a whole line matches a pattern."""
     return re.fullmatch(".*".join(re.escape(piece) for piece in pattern.split(GAP)), line, re.DOTALL) is not None

@@ -1,10 +1,10 @@
-"""Makes a failing scenario small: fewer steps, fewer hosts, less time, rounder numbers, the same invariant violated.
+"""Shrinks a failing scenario to fewer steps, fewer hosts, less time and rounder numbers, with the same violation.
 
-Each candidate is played. Any part of a list of steps is a valid list of steps, and each link and host has its own
-randomness, so leaving something out changes little of the rest. Passes repeat until none finds a smaller scenario.
-`shrink_candidates` makes the candidates; here is the search.
+Every candidate is run. Any subsequence of steps is a valid scenario, and each link and host has its own random number
+generator, so removing one part barely perturbs the rest. The passes repeat until none finds a smaller scenario. This
+module does the search, and `shrink_candidates` constructs the candidates.
 
-Source: delta debugging (Zeller and Hildebrandt, 2002); Hypothesis' passes.
+Source: delta debugging (Zeller and Hildebrandt, 2002); the shrink passes of Hypothesis.
 """
 
 from __future__ import annotations
@@ -31,32 +31,32 @@ from sim.shrink_candidates import (
 
 RUNS_MAX = 5_000
 TIME_STEP_MS = 100
-"""Nearer than that to the earliest time at which a step may come, nobody sees the difference."""
+"""The resolution of the binary search for the earliest time of a step."""
 
 Fails = Callable[[Scenario], str]
-"""Plays a scenario and says what was violated; empty if nothing was."""
+"""Runs a scenario and returns its violation; empty if it passed."""
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Shrunk:
-    """How far shrinking got."""
+    """The result of shrinking."""
 
     scenario: Scenario
-    """The smallest that fails."""
+    """The smallest failing scenario that was found."""
     violation: str
     runs: int
-    """Candidates that were played."""
+    """Number of candidates that were run."""
     is_smallest: bool
-    """No pass finds anything more; else there were no runs left."""
+    """Whether no pass can shrink it further. False if shrinking was interrupted or reached its limit."""
 
 
 class NoViolationError(Exception):
-    """The scenario violates nothing, so there is nothing to shrink."""
+    """The scenario passes, so there is nothing to shrink."""
 
 
-class _Enough(Exception):
-    """No more runs are allowed."""
+class _RunLimitReached(Exception):
+    """The limit on runs was reached."""
 
 
 def shrink(
@@ -66,22 +66,22 @@ def shrink(
     runs_max: int = RUNS_MAX,
     watch: Callable[[Shrunk], None] = lambda shrunk: None,
 ) -> Shrunk:
-    """Return the smallest scenario found that violates the same invariant; `watch` is told of each better one.
+    """Return the smallest scenario found that violates the same invariant. `watch` is called after each improvement.
 
-    Ctrl-C ends it with what was found. Raises: NoViolationError.
+    Ctrl-C returns the best scenario so far. Raises: NoViolationError.
     """
     search = _Search(scenario, fails, runs_max, watch)
     is_smallest = False
     try:
         is_smallest = search.run()
-    except (_Enough, KeyboardInterrupt):
-        # What was found so far is smaller than before, and fails.
+    except (_RunLimitReached, KeyboardInterrupt):
+        # The best scenario so far still fails, so it is a valid result.
         is_smallest = False
     return replace(search.found(), is_smallest=is_smallest)
 
 
 def kind_of(violation: str) -> str:
-    """Return what makes two violations the same: the invariant, or the place and type of a crash."""
+    """Return the key by which violations are compared: the invariant, or the type and location of a crash."""
     if not violation.startswith(CRASH):
         return violation.partition(":")[0]
     lines = violation.strip().splitlines()
@@ -92,7 +92,7 @@ def kind_of(violation: str) -> str:
 
 @dataclass
 class _Search:
-    """The best so far, and the way to better ones."""
+    """The state of a search, and its shrink passes."""
 
     best: Scenario
     fails: Fails
@@ -102,16 +102,16 @@ class _Search:
     violation: str = ""
     kind: str = ""
     is_consistent: bool = True
-    """The scenario that came in does, so all that come out of it must."""
+    """Whether the original scenario is connected. If so, all candidates must be too."""
     known: dict[Scenario, None] = field(default_factory=dict)
-    """Candidates that were played: none is played twice, so no pass undoes what another did."""
+    """Candidates that were run. None runs twice, so one pass cannot undo another."""
 
     def found(self) -> Shrunk:
-        """Return the best so far."""
+        """Return the best scenario so far."""
         return Shrunk(self.best, self.violation, self.runs, False)
 
     def run(self) -> bool:
-        """Repeat all passes until none finds anything. Raises: NoViolationError, _Enough."""
+        """Repeat all passes until none makes progress. Raises: NoViolationError, _RunLimitReached."""
         self.violation = self.fails(self.best)
         self.runs += 1
         if not self.violation:
@@ -119,34 +119,34 @@ class _Search:
         self.kind = kind_of(self.violation)
         if self.kind == STORY:
             raise NoViolationError("no invariant is violated; only an entry of its 'expect' list fails")
-        # What people should see meanwhile would hide what is looked for.
+        # Drop the scenario's expectations, whose failures would mask the violation.
         self.accepts(replace(self.best, expect=()))
         self.is_consistent = is_consistent(self.best)
         before = None
         while before != self.best:
             before = self.best
-            for one in (self._steps, self._containers, self._steps, self._hosts, self._until, self._times):
-                one()
-            for one in (self._lists, self._numbers, self._names):
-                one()
+            for shrink_pass in (self._steps, self._containers, self._steps, self._hosts, self._until, self._times):
+                shrink_pass()
+            for shrink_pass in (self._lists, self._numbers, self._names):
+                shrink_pass()
         return True
 
     def accepts(self, candidate: Scenario) -> bool:
-        """Play a candidate, and keep it if it fails in the same way. Raises: _Enough."""
+        """Run a candidate, and keep it if it fails in the same way. Raises: _RunLimitReached."""
         if candidate == self.best or candidate in self.known:
             return False
         if candidate.steps and candidate.steps[-1].at_ms >= candidate.until_ms:
-            # A step that is never taken is not left out, it is only hidden.
+            # A step after the end of faults never runs, but would stay in the scenario.
             return False
         try:
             check(candidate)
         except ScenarioError:
             return False
         if self.is_consistent and not is_consistent(candidate):
-            # Hosts that never meet do not come right, whatever they do: that would hide what is looked for.
+            # Hosts that cannot connect never converge, which would mask the violation.
             return False
         if self.runs >= self.runs_max:
-            raise _Enough
+            raise _RunLimitReached
         self.runs += 1
         self.known[candidate] = None
         violation = self.fails(candidate)
@@ -159,11 +159,11 @@ class _Search:
     # Passes.
 
     def _steps(self) -> None:
-        """Leave steps out."""
-        self._fewer(lambda: self.best.steps, lambda steps: replace(self.best, steps=steps), least=0)
+        """Remove steps."""
+        self._remove_chunks(lambda: self.best.steps, lambda steps: replace(self.best, steps=steps), least=0)
 
     def _containers(self) -> None:
-        """Leave containers out, each with all that is done to it."""
+        """Remove containers, each with all its actions."""
         every = containers_of(self.best)
         gone: dict[str, None] = {}
         size = len(every)
@@ -175,11 +175,11 @@ class _Search:
             size //= 2
 
     def _lists(self) -> None:
-        """Leave out items of the lists in steps: names, hosts of a side."""
+        """Remove items from the lists in steps, such as names and the hosts of a partition."""
         for index in range(len(self.best.steps)):
             action = self.best.steps[index].action
             for name in [name for name, value in values_of(action) if isinstance(value, tuple)]:
-                self._fewer(partial(self._items, index, name), partial(self._with_items, index, name), least=1)
+                self._remove_chunks(partial(self._items, index, name), partial(self._with_items, index, name), least=1)
 
     def _items(self, index: int, name: str) -> tuple[object, ...]:
         items = getattr(self.best.steps[index].action, name)
@@ -189,10 +189,10 @@ class _Search:
     def _with_items(self, index: int, name: str, items: tuple[object, ...]) -> Scenario:
         return self._with_action(index, {name: items})
 
-    def _fewer(
+    def _remove_chunks(
         self, now: Callable[[], tuple[T, ...]], with_items: Callable[[tuple[T, ...]], Scenario], *, least: int
     ) -> None:
-        """Leave out large parts of a list, then smaller ones, as long as it fails."""
+        """Remove chunks of a list, halving their size, as long as the scenario still fails."""
         size = len(now())
         while size:
             first = max(0, len(now()) - size)
@@ -207,7 +207,7 @@ class _Search:
             size //= 2
 
     def _hosts(self) -> None:
-        """Leave hosts out, the last first, or let an earlier one do what they do."""
+        """Remove hosts, starting with the last, or merge them into an earlier host."""
         for index in reversed(range(1, len(self.best.hosts))):
             if not self.accepts(without_host(self.best, index)):
                 for other in range(index):
@@ -217,14 +217,14 @@ class _Search:
             self.accepts(without_host(self.best, 0))
 
     def _until(self) -> None:
-        """End faults sooner."""
+        """End the safety phase earlier."""
         last_ms = self.best.steps[-1].at_ms if self.best.steps else 0
         for end_ms in (last_ms + 1, last_ms + 1_000, last_ms + 10_000, (self.best.until_ms + last_ms) // 2):
             if end_ms < self.best.until_ms and self.accepts(replace(self.best, until_ms=end_ms)):
                 return
 
     def _times(self) -> None:
-        """Let steps come sooner, each with all that follow; then at round times, each for itself."""
+        """Move each step earlier together with those after it, then round the time of each step."""
         for index in range(len(self.best.steps)):
             least_ms = self.best.steps[index - 1].at_ms if index else 0
             low_ms = least_ms
@@ -239,7 +239,7 @@ class _Search:
                     break
 
     def _move(self, index: int, at_ms: int, *, alone: bool = False) -> bool:
-        """Let a step come at a time, and the later ones sooner with it unless `alone`; say whether it still fails."""
+        """Move a step to `at_ms`, and later steps with it unless `alone`. Return whether the scenario still fails."""
         steps = self.best.steps
         by_ms = steps[index].at_ms - at_ms
         end = index + 1 if alone else len(steps)
@@ -248,10 +248,10 @@ class _Search:
         return self.accepts(replace(self.best, steps=(*steps[:index], *moved, *steps[end:]), until_ms=until_ms))
 
     def _numbers(self) -> None:
-        """Make everything else simpler that a scenario holds: settings, walls, whom hosts dial, numbers in steps."""
+        """Simplify all other values: settings, blocked paths, dial targets, and numbers in steps."""
         for candidate_of in (self._simpler_settings, self._simpler_hosts, self._simpler_steps):
             index = 0
-            # What was accepted changes what follows, so candidates are made anew each time.
+            # An accepted candidate changes the following ones, so they are regenerated each time.
             while True:
                 candidates = list(candidate_of())
                 if index >= len(candidates):
@@ -278,14 +278,14 @@ class _Search:
                 yield self._with_action(index, changes)
 
     def _names(self) -> None:
-        """Number hosts and containers anew, in one go."""
+        """Renumber all hosts and containers at once."""
         names = {name: f"c{index + 1}" for index, name in enumerate(containers_of(self.best))}
         hosts = tuple(replace(host, nickname=f"h{index}") for index, host in enumerate(self.best.hosts))
         steps = tuple(replace(step, action=renamed(step.action, names)) for step in self.best.steps)
         self.accepts(replace(self.best, hosts=hosts, steps=steps))
 
     def _with_action(self, index: int, changes: dict[str, Any]) -> Scenario:
-        """Return the best with fields of one step changed. Any: fields differ."""
+        """Return the best scenario with some fields of one step changed. Any: the field types vary."""
         step = self.best.steps[index]
         new = replace(step, action=replace(step.action, **changes))
         return replace(self.best, steps=(*self.best.steps[:index], new, *self.best.steps[index + 1 :]))

@@ -1,7 +1,7 @@
-"""Simpler versions of a scenario: without a host, without a container, with rounder numbers. `shrink` plays them.
+"""Constructs simpler variants of a scenario for `shrink`: without a host, without a container, or with rounder numbers.
 
-Nothing here knows single actions: numbers, switches, lists and hosts are found by the types of fields, so new actions
-become simpler, too.
+This module knows no specific action. It finds numbers, flags, lists and hosts by field type, so new actions shrink
+without changes here.
 """
 
 from __future__ import annotations
@@ -15,37 +15,37 @@ from sim.action import Action, HostIndex, field_types
 from sim.scenario import Scenario
 
 CONTAINER = re.compile(r"c\d+")
-"""What workloads call containers."""
+"""The container names that workloads generate."""
 ROUND_TO = (10_000, 1_000, 100, 10)
-"""What numbers, times in milliseconds among them, are rounded down to; the roundest first."""
+"""Units to which numbers and times are rounded down, coarsest first."""
 _GONE = object()
-"""What named a host that is left out."""
+"""Sentinel for a value that refers to a removed host."""
 
 
 def without_host(scenario: Scenario, gone: int) -> Scenario:
-    """Return a scenario without a host and whatever is about it; the hosts after it get new numbers."""
+    """Return a scenario without one host and everything that refers to it. Later hosts are renumbered."""
     hosts = tuple(host for index, host in enumerate(scenario.hosts) if index != gone)
     numbers = {index: index - (index > gone) for index in range(len(scenario.hosts)) if index != gone}
-    found = _renumbered(Scenario, replace(scenario, hosts=hosts), numbers)
-    assert isinstance(found, Scenario), "a scenario is not about one host"
-    return found
+    renumbered = _renumbered(Scenario, replace(scenario, hosts=hosts), numbers)
+    assert isinstance(renumbered, Scenario), "a scenario is not about one host"
+    return renumbered
 
 
 def with_one_host_for_two(scenario: Scenario, gone: int, other: int) -> Scenario:
-    """Return a scenario in which what was done to one host is done to another one, too."""
+    """Return a scenario in which host `other` takes over the actions of host `gone`."""
     assert gone != other
     hosts = tuple(
         replace(host, targets=tuple(target for target in host.targets if (index, target) != (other, gone)))
         for index, host in enumerate(scenario.hosts)
     )
     numbers = {index: other if index == gone else index for index in range(len(scenario.hosts))}
-    found = _renumbered(Scenario, replace(scenario, hosts=hosts), numbers)
-    assert isinstance(found, Scenario), "every host has a number"
-    return without_host(found, gone)
+    renumbered = _renumbered(Scenario, replace(scenario, hosts=hosts), numbers)
+    assert isinstance(renumbered, Scenario), "every host has a number"
+    return without_host(renumbered, gone)
 
 
 def without_containers(scenario: Scenario, names: Iterable[str]) -> Scenario:
-    """Return a scenario without what is done to some containers."""
+    """Return a scenario without the actions on the given containers."""
     gone = dict.fromkeys(names)
     steps = []
     for step in scenario.steps:
@@ -63,7 +63,7 @@ def without_containers(scenario: Scenario, names: Iterable[str]) -> Scenario:
 
 
 def is_consistent(scenario: Scenario) -> bool:
-    """Say whether those who must come right can all get to know each other, by calls among themselves."""
+    """Return whether the hosts that must converge form a connected graph by dialling each other."""
     members = scenario.members()
     walls = dict.fromkeys(scenario.walls)
     links: dict[HostIndex, list[HostIndex]] = {index: [] for index in members}
@@ -84,18 +84,18 @@ def is_consistent(scenario: Scenario) -> bool:
 
 
 def containers_of(scenario: Scenario) -> tuple[str, ...]:
-    """Return the names of all containers in the steps, in the order in which they come."""
-    found: dict[str, None] = {}
+    """Return the names of all containers in the steps, in order of first appearance."""
+    names: dict[str, None] = {}
     for step in scenario.steps:
         for _, value in values_of(step.action):
             texts = value if isinstance(value, tuple) else (value,)
             words = [word for text in texts if isinstance(text, str) for word in text.split(" ")]
-            found.update((word, None) for word in words if CONTAINER.fullmatch(word))
-    return tuple(found)
+            names.update((word, None) for word in words if CONTAINER.fullmatch(word))
+    return tuple(names)
 
 
 def renamed(action: Action, names: dict[str, str]) -> Action:
-    """Return an action with the words in its texts replaced."""
+    """Return an action with the words in its string fields renamed."""
 
     def new(text: object) -> object:
         return " ".join(names.get(word, word) for word in text.split(" ")) if isinstance(text, str) else text
@@ -113,14 +113,14 @@ def values_of(action: Action) -> Iterator[tuple[str, object]]:
 
 
 def simpler(record: Any, skipped: tuple[str, ...] = ()) -> Iterator[dict[str, Any]]:
-    """Yield changes of single fields that make a dataclass simpler, the simplest first. Any: it may be any."""
+    """Yield single-field changes that simplify a dataclass, simplest first. Any: it accepts any dataclass."""
     hints = field_types(type(record))
     for field in fields(record):
         name, value = field.name, getattr(record, field.name)
         if name in skipped or value == field.default:
             continue
         if hints[name] is HostIndex:
-            # What needs two hosts may do with one.
+            # A failure that involves two hosts may also occur with one.
             yield from ({name: HostIndex(other)} for other in range(value))
             continue
         if field.default is not MISSING:
@@ -130,12 +130,12 @@ def simpler(record: Any, skipped: tuple[str, ...] = ()) -> Iterator[dict[str, An
 
 
 def _simpler_values(value: Any) -> Iterator[Any]:
-    """Yield simpler values of the same kind. Any: it may be any."""
+    """Yield simpler values of the same type. Any: it accepts any type."""
     if isinstance(value, bool):
         if value:
             yield False
     elif isinstance(value, int):
-        # Towards nothing: at once, by half, to round numbers.
+        # Shrink towards zero: directly, by halving, and by rounding.
         sign, size = (-1 if value < 0 else 1), abs(value)
         sizes = (0, 1, size // 2, *(size // unit * unit for unit in ROUND_TO))
         yield from dict.fromkeys(sign * other for other in sizes if other < size)
@@ -150,7 +150,7 @@ def _simpler_values(value: Any) -> Iterator[Any]:
 
 
 def _renumbered(hint: Any, value: Any, numbers: dict[int, int]) -> Any:
-    """Return a value with the hosts in it renumbered; `_GONE` if it needs one without number. Any: it may be any."""
+    """Renumber the hosts in a value, or return `_GONE` if it needs a removed host. Any: it accepts any type."""
     if hint is HostIndex:
         return HostIndex(numbers[value]) if value in numbers else _GONE
     if isinstance(value, tuple):

@@ -1,8 +1,8 @@
-"""A simulated world, the scenario that it plays, and what its users were promised.
+"""The state of a simulation: the world, its scenario, and the model of what users may expect.
 
-`apply` carries out actions. Generators ask which actions make sense just now, actions ask whether they may take place,
-checks read what is expected. What goes beyond the promises does not take place unless the scenario allows it: a disk is
-lost or set back only while all others hold what was on it; only a machine without power may be called dead.
+`apply` applies actions. Generators query which actions currently make sense, actions check their preconditions, and
+checks read the expected state. Faults outside the fault model are skipped unless the scenario allows them: a disk is
+wiped or rolled back only while all other hosts hold its facts, and only a powered-off machine may be declared dead.
 """
 
 from __future__ import annotations
@@ -23,73 +23,73 @@ from sim.world.names import netns_of
 from sim.world.world import World
 
 USERS_MAX = 80
-"""Per host: more say nothing new."""
+"""Per host. More would not add coverage."""
 
 
 class Simulation:
-    """A world and what is expected of it."""
+    """A world and its expected state."""
 
     def __init__(self, world: World, scenario: Scenario) -> None:
         self.world = world
         self.scenario = scenario
         self.expected = ExpectedState.of(len(world.hosts))
         self.leftovers: dict[tuple[int, str], None] = {}
-        """Containers of agents of long ago, by host, which nobody knows any more."""
+        """Containers that a much earlier agent left behind and that no host has a record of, by host."""
         self.moving: dict[str, None] = {}
-        """IP addresses that have come to containers which were on the network already."""
+        """IP addresses that were moved to already attached containers."""
         self.api_server = ApiServer(world, tuple(host.cluster for host in scenario.hosts)) if scenario.cluster else None
-        """None if the hosts are no nodes of a cluster."""
+        """None unless the hosts are Kubernetes nodes."""
         self.called_dead: dict[str, None] = {}
-        """Peers that operators have had removed."""
+        """Peers that operators have removed."""
         self.reinstalled: dict[int, None] = {}
         """Hosts that were reinstalled."""
         self.former_names: dict[str, None] = {}
-        """Peer names that reinstalled hosts have no more."""
+        """The previous peer names of reinstalled hosts."""
         self.is_over = False
-        """Faults have ended: a host that goes down comes back."""
+        """Whether faults have ended. From then on, a host that goes down is restarted."""
         self.done: dict[str, int] = {}
-        """How often each kind of action took place, by name."""
+        """How often each kind of action was applied, by name."""
         self.on_applied: Callable[[Action], None] | None = None
-        """Called after each action that took place."""
+        """Called after each applied action."""
 
     def apply(self, action: Action) -> bool:
-        """Let something happen now; say whether it made sense and took place."""
+        """Apply an action now. Return False if it was skipped."""
         took_place = action.apply(self)
         self.world.tunnels.look()
         if took_place:
             name = action_name(action)
             self.done[name] = self.done.get(name, 0) + 1
-            # These words are part of the hash of every trace.
+            # This text is part of every trace hash, so it must not change.
             self.world.trace.add(self.world.now_us, "stage", repr(action))
             if self.on_applied is not None:
                 self.on_applied(action)
         return took_place
 
-    # What generators ask.
+    # Queries for generators.
 
     def up(self) -> list[Host]:
-        """Return the hosts whose agents run."""
+        """Return the hosts whose agents are running."""
         return [host for host in self.world.hosts if host.replica is not None]
 
     def is_known(self, host: Host) -> bool:
-        """Say whether a host without memory finds others who have theirs: none has just lost it, or is still asking."""
+        """Return whether a host could recover from state loss: it can dial a peer, and all others have their state."""
         others = (other for other in self.world.hosts if other is not host)
         return self.can_call(host) and all(self.has_memory(other) for other in others)
 
     def has_memory(self, host: Host) -> bool:
-        """Say whether a host knows what others know, or has it on its disk, and is not about to forget it."""
+        """Return whether a host has the shared state, in memory or on disk, and is not being reset."""
         is_leaving = any(pending.kind == "reset" for pending in self.expected.pending[host.index].values())
         knows = not host.disk.has_forgotten if host.replica is None else self.has_agreed(host)
         return knows and not is_leaving
 
     def may_lose_state(self, host: Host) -> bool:
-        """Say whether a host may lose its memory: others have it, or nobody needs it yet."""
+        """Return whether a host may lose its state, because others hold it or nobody depends on it yet."""
         return self.is_remembered(host) or self.is_dispensable(host)
 
     def is_dispensable(self, host: Host) -> bool:
-        """Say whether a host may forget how it voted: all have heard all it said, and most who vote keep their memory.
+        """Return whether a host may forget its vote: all have its facts, and a majority of voters keep their state.
 
-        What is still under way to somebody would come after its next life has found that nobody knows of it.
+        A fact that is still in flight could arrive after the host's next incarnation has concluded that nobody has it.
         """
         replicas = {other.index: other.replica for other in self.world.hosts if isinstance(other.replica, Replica)}
         if len(replicas) < len(self.world.hosts) or not self.can_call(host):
@@ -108,25 +108,25 @@ class Simulation:
         return sum(replica.facts.me.incarnation == 1 for replica in members) > len(replicas) // 2
 
     def is_remembered(self, host: Host) -> bool:
-        """Say whether everything this host has said is held by all others, and it will hear of it again."""
+        """Return whether all other hosts hold every fact of this host, and it can fetch them again."""
         return self.is_known(host) and self.is_in_agreement()
 
     def is_in_agreement(self) -> bool:
-        """Say whether there are several hosts, and all run, hold the same facts, and have a ring."""
+        """Return whether there are several hosts, and all are running, hold the same facts, and have a ring."""
         hosts = self.world.hosts
         roots = {host.replica.store.digest.root: None for host in hosts if host.replica is not None}
         return len(hosts) > 1 and len(roots) == 1 and all(map(self.has_agreed, hosts))
 
     def has_agreed(self, host: Host) -> bool:
-        """Say whether a host knows what others know, and who shares the range.
+        """Return whether a host is in sync and has a ring.
 
-        A voter that forgets its vote would hold up the agreement for ever: consensus needs its acceptors' memory.
+        A voter that forgot its vote would block consensus forever, because Paxos relies on durable acceptors.
         """
         replica = host.replica
         return isinstance(replica, Replica) and replica.mesh.in_sync and replica.allocator.ring is not None
 
     def can_call(self, host: Host) -> bool:
-        """Say whether a host finds others by itself: somebody it dials is there to be called."""
+        """Return whether a host can connect on its own: at least one of its targets accepts its connections."""
         network, index = self.world.network, host.index
         return any(
             network.nat(target) is None
@@ -136,7 +136,7 @@ class Simulation:
         )
 
     def idle_users(self, host: Host, *, is_attached: bool) -> list[User]:
-        """Return the users of a host that have addresses and wait for nothing; not the host itself."""
+        """Return the users on a host that have addresses and no pending request, excluding the exposed host itself."""
         busy = {pending.user: None for pending in self.expected.pending[host.index].values()}
         return [
             user
@@ -144,39 +144,38 @@ class Simulation:
             if user.is_attached == is_attached and user.addresses and user.name not in (*busy, EXPOSED[0])
         ]
 
-    # What actions ask.
+    # Queries for actions.
 
     def may_start(self, host: Host) -> bool:
-        """Say whether an agent may start.
+        """Return whether an agent may start.
 
-        One without memory does only where somebody is there who remembers for it; none does on a disk that it cannot
-        write.
+        An agent that has lost its state starts only while all other hosts are up. No agent starts on a read-only disk.
         """
         if host.disk.is_read_only:
             return False
-        is_lonely = any(other.replica is None for other in self.world.hosts if other is not host)
-        return not (host.disk.has_forgotten and is_lonely) or "amnesia" in self.scenario.allow
+        is_any_peer_down = any(other.replica is None for other in self.world.hosts if other is not host)
+        return not (host.disk.has_forgotten and is_any_peer_down) or "amnesia" in self.scenario.allow
 
     def operate(self, host: Host, command: Command) -> bool:
-        """Let an operator command something; say whether anybody hears it."""
+        """Send an operator's command. Return False if the agent is down."""
         if host.replica is None:
             return False
         self.command(host, "", "operate", command)
         return True
 
     def command(self, host: Host, user: str, kind: str, command: Command, address: str = "") -> None:
-        """Command something on behalf of a user, and enter the request."""
+        """Send a command on behalf of a user, and record the request."""
         if host.replica is not None:
             self.world.apply(host, CommandReceived(self.new_request(host, user, kind, address), command))
 
     def new_request(self, host: Host, user: str, kind: str, address: str = "", label: str = "") -> Any:
-        """Enter a request and return its number. Any: a RequestId, which only events need to know."""
+        """Record a request and return its id. Any: a RequestId, which only events need to know."""
         request = host.next_request()
         self.expected.ask(host.index, request, Pending(user, kind, self.world.now_us, address, label))
         return request
 
     def new_user(self, host: Host, name: str, *, is_attached: bool) -> bool:
-        """Enter a user, if there is room and the name is free."""
+        """Add a user. Return False if the agent is down, the name is in use, or the host is full."""
         users = self.expected.users[host.index]
         if host.replica is None or name in users or len(users) >= USERS_MAX:
             return False
@@ -184,20 +183,20 @@ class Simulation:
         return True
 
     def is_idle(self, host: Host, name: str, *, is_attached: bool) -> bool:
-        """Say whether a user is there, has addresses and waits for nothing, and an agent is there to be asked."""
+        """Return whether a user exists, has addresses and no pending request, and its agent is running."""
         return host.replica is not None and self.is_settled(host, name, is_attached=is_attached)
 
     def is_settled(self, host: Host, name: str, *, is_attached: bool) -> bool:
-        """Say whether a user is there, has addresses and waits for nothing."""
+        """Return whether a user exists, and has addresses and no pending request."""
         user = self.expected.users[host.index].get(name)
         if user is None or user.is_attached != is_attached or not user.addresses:
             return False
         return not self.expected.is_busy(host.index, name)
 
-    # What the checks pass on.
+    # Notifications from the checks.
 
     def answered(self, host: Host, answer: Answer, *, is_unaware: bool) -> tuple[str, ...]:
-        """Enter an answer; return the addresses newly given with it. Raises: Violation."""
+        """Record a response, and return the addresses that it newly allocates. Raises: Violation."""
         ring = host.replica.allocator.ring if isinstance(host.replica, Replica) else None
         ring_id = "" if ring is None else ring.ring_id
         expected = self.expected
@@ -209,10 +208,10 @@ class Simulation:
         return addresses
 
     def crashed(self, host: Host) -> None:
-        """Forget the requests of a host that went down; with its power, its containers have gone, too."""
+        """Drop the pending requests of a crashed host. After a power failure, drop its containers too."""
         self.expected.crashed(host.index)
         if host.disk.has_forgotten:
-            # The disk had lied: who sees a machine lose its memory relies on nothing that it had given.
+            # The disk lost synced writes, so no earlier allocation of this host can be relied on.
             self.expected.names.forget(host.index)
             self.expected.services.forget(host.index)
             for name in tuple(self.expected.users[host.index]):
@@ -231,7 +230,7 @@ class Simulation:
                 self.world.start(host)
 
     def _end_host(self, host: Host) -> None:
-        """Finish a reset: agent, kernel and memory are gone; containers live on."""
+        """Finish a reset: the agent, its kernel objects and its state are removed, and containers keep running."""
         if host.replica is not None:
             containers = dict(host.netns)
             self.world.crash(host, power=True)

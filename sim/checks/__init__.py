@@ -1,1 +1,1 @@
-"""The invariants of a run: `invariants` lists them and looks on; each other file checks one group."""
+"""The invariant checkers. `invariants` lists all invariants, and calls the other modules to check them."""

@@ -1,13 +1,13 @@
-"""Checks of addresses on single hosts (I2, I8, I12).
+"""Checks the addresses of individual hosts (I2, I8, I12).
 
-I2  No host gives an address for the first time while an unknown machine on its bridge answers for it. A machine that
-    comes later, or between probe and gift, cannot be helped.
-I8  Once faults have ended, no host holds an address for an interface that is gone.
-I12 An address that people gave to containers on several hosts is on one of them, once all have heard of it. The ring
-    does not manage such addresses, so nothing keeps them from being given twice. `core.attach.address_conflicts`
-    decides who keeps one. While hosts do not know of each other, an address may be on several.
+I2  No host newly allocates an address while a foreign machine on its bridge responds to probes for it. A machine that
+    appears later, or between the probe and the allocation, cannot be detected.
+I8  After faults end, no host holds an address for an interface that no longer exists.
+I12 An address that was assigned manually on several hosts ends up on exactly one. IPAM does not manage such addresses,
+    so nothing prevents duplicates while hosts are unaware of each other. `core.attach.address_conflicts` decides which
+    container keeps the address.
 
-`invariants` calls these functions: the first at each decision, the others when everything must have come right.
+`invariants` runs the first check after each event, and the others in the liveness phase.
 """
 
 from __future__ import annotations
@@ -28,21 +28,21 @@ from sim.simulation import Simulation
 from sim.world.host import Host, is_managed
 
 QUICK_US = 5_000_000
-"""From question to gift: a paused agent, or a wait for a second address."""
+"""Maximum time from a probe to the allocation, allowing for a paused agent or a wait for a second address."""
 AGAIN = (Mark.ADOPTED, Mark.FOUND)
-"""What was given earlier has one of these."""
+"""Marks of a lease that records an earlier allocation."""
 
 
 class ForeignAddressChecks:
-    """Looks at what hosts decide to give."""
+    """Checks that hosts do not allocate addresses that foreign machines use."""
 
     def __init__(self) -> None:
         self._decided: dict[tuple[Origin, int], None] = {}
 
     def applied(self, host: Host, facts: FactIndex, effects: Sequence[Effect], now_us: int) -> None:
-        """Check what a host has just decided to write; `facts` are those of the observer. Raises: Violation.
+        """Check the leases that a host is about to write. `facts` are those of the observer. Raises: Violation.
 
-        What a disk has refused is offered to it again, and was decided before.
+        A write that the disk rejected is retried, and is checked only the first time.
         """
         for effect in effects:
             for delta in effect.deltas if isinstance(effect, Persist) else ():
@@ -61,33 +61,33 @@ class ForeignAddressChecks:
 
 
 def leaked_addresses(simulation: Simulation, host: Host, replica: Replica) -> list[str]:
-    """Name the addresses that a host holds for interfaces that are gone."""
+    """Describe the addresses that a host holds for interfaces that no longer exist."""
     me, facts = host.config.peer, replica.facts
     carried: dict[tuple[str, str], None] = {}
     for key, attachment in facts.of(me, AttachmentRecord):
         carried.update(dict.fromkeys((read_attachment_key(key)[0], text) for text in attachment.addresses))
     busy = [pending.user for pending in simulation.expected.pending[host.index].values()]
-    found = []
+    leaks = []
     for key, record in facts.of(me, AddressRecord):
         ident, text = read_address_key(key)[0], address_text(Address(record.address))
         served = record.why.cause is Cause.ATTACH or Mark.ENDED in record.why.marks
         if served and (ident, f"{text}/{record.prefix}") not in carried and ident not in busy:
-            found.append(f"{host.name} still holds {text} for {ident}, which is gone")
-    return found
+            leaks.append(f"{host.name} still holds {text} for {ident}, which is gone")
+    return leaks
 
 
 def users_in_conflict(replica: Replica, at: Instant) -> dict[str, None]:
-    """Return the containers that wait for an address which another has, if their host says so."""
+    """Return the containers that, according to their host, wait for an address which another container has."""
     return {item.container: None for item in replica.describe(at).attachments if item.rival}
 
 
 def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterator[str]:
-    """Yield the addresses that are on several interfaces, or on none though containers were given them."""
-    given: dict[str, None] = {}
+    """Yield a problem for each manually assigned address that is not on exactly one interface."""
+    assigned: dict[str, None] = {}
     for host in members:
         for user in expected.users[host.index].values():
-            given.update(dict.fromkeys(text for text in user.addresses if not is_managed(host, text)))
-    for address in given:
+            assigned.update(dict.fromkeys(text for text in user.addresses if not is_managed(host, text)))
+    for address in assigned:
         places = [
             f"{item.container} at {host.name}"
             for host in members

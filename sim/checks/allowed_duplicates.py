@@ -1,10 +1,10 @@
-"""Which addresses may be in use twice (an exception to I2): those of a host that was called dead, and lives.
+"""The exceptions to I2: addresses that may be in use twice, because a live host was declared dead.
 
-Such a host gives away its addresses until it hears of its own removal, and others take them over meanwhile. The same
-holds for hosts that a removal has passed over: they lose what the removed host gave them. A forced removal passes over
-hosts that did not answer. Any removal passes over a host that its remover has never heard of, or believes to be dead.
+Such a host keeps allocating until it learns of its removal, while other hosts take over its ranges. The same applies to
+hosts that a removal skips, because they lose what the removed host donated to them. A forced removal skips hosts that
+did not respond. Any removal skips hosts that the remover has never heard of, or considers dead.
 
-`invariants` tells this class of every decision and every removal; it adds addresses to `allowed_duplicates` of the
+`invariants` reports every decision and every removal to this class, which adds addresses to `allowed_duplicates` in the
 expected state. As soon as a host can know of the removal, its new addresses must be unique again.
 """
 
@@ -25,45 +25,45 @@ from sim.world.host import Host
 from sim.world.world import World
 
 Removals = dict[tuple[PeerName, str], RetiredRecord]
-"""By remover, and key of the record."""
+"""Keyed by the remover and the key of the record."""
 
 
 class AllowedDuplicates:
-    """Keeps the list of addresses that may be given twice, in the expected state."""
+    """Maintains `allowed_duplicates` in the expected state."""
 
     def __init__(self, world: World, expected: ExpectedState, facts: FactIndex) -> None:
-        """`facts` are those of the observer who knows all."""
+        """`facts` are those of the global observer."""
         self._world = world
         self._expected = expected
         self._facts = facts
         self._seen: Removals = {}
-        self._passed_over: dict[tuple[PeerName, str], dict[PeerName, None]] = {}
+        self._skipped: dict[tuple[PeerName, str], dict[PeerName, None]] = {}
         self._decided: dict[tuple[PeerName, str], tuple[RetiredRecord, dict[PeerName, None]]] = {}
 
     def note_removals(self) -> None:
-        """Take note of removals that are new: all that the hosts concerned use now is in doubt, if they live."""
+        """Process new removals. Every address that an affected host uses may now be allocated again."""
         now = {(taker, key): record for taker, key, record in self._facts.all(RetiredRecord)}
         fresh = {place: record for place, record in now.items() if self._seen.get(place) != record}
         self._seen = now
         for place, record in fresh.items():
             decided = self._decided.get(place)
             is_same = decided is not None and decided[0] == record
-            self._passed_over[place] = decided[1] if decided and is_same else self._unasked(place[0])
+            self._skipped[place] = decided[1] if decided and is_same else self._non_voters(place[0])
         for host in self._world.hosts:
             if not self._concerning(host, fresh):
                 continue
             for user in self._expected.users[host.index].values():
                 self._expected.allowed_duplicates.update(dict.fromkeys(user.addresses))
             if isinstance(host.replica, Replica):
-                # What it has given already, and will tell when it is on disk.
-                for _, given in host.replica.facts.of(host.config.peer, AddressRecord):
-                    self._allow(given.address, given.address + 1)
+                # Include allocations that are decided, but not yet durable or reported.
+                for _, lease in host.replica.facts.of(host.config.peer, AddressRecord):
+                    self._allow(lease.address, lease.address + 1)
             for item in host.kernel.observe():
                 if isinstance(item, EndpointAddress):
                     self._expected.allowed_duplicates[item.cidr.partition("/")[0]] = None
 
     def note_decisions(self, host: Host, effects: Sequence[Effect]) -> None:
-        """Take note of whom a removal passes over, and of what a host gives before it can know of its own."""
+        """Record which hosts a removal skips, and what a host allocates before it can know of its own removal."""
         own = [
             fact
             for effect in effects
@@ -72,25 +72,25 @@ class AllowedDuplicates:
             if delta.origin.peer == host.config.peer
             for fact in delta.facts
         ]
-        puts_up = [
+        configured_ips = [
             op.object.cidr.partition("/")[0]
             for effect in effects
             if isinstance(effect, Execute)
             for op in effect.ops
             if isinstance(op.object, EndpointAddress | BridgeAddress) and op.verb is not Verb.REMOVE
         ]
-        is_unaware = bool(own or puts_up) and self.is_unaware(host)
+        is_unaware = bool(own or configured_ips) and self.is_unaware(host)
         if is_unaware:
-            # The kernel will have it when more is known.
-            self._expected.allowed_duplicates.update(dict.fromkeys(puts_up))
+            # The kernel operation runs later, when the host may already know of the removal.
+            self._expected.allowed_duplicates.update(dict.fromkeys(configured_ips))
         for fact in own:
             body = None if fact.body is None else parse(fact.kind, fact.body)
             place = (host.config.peer, fact.key)
             if isinstance(body, RetiredRecord):
                 before = self._decided.get(place)
                 if before is None or before[0] != body:
-                    # It may be on disk much later, when more is known.
-                    self._decided[place] = (body, self._unasked(host.config.peer))
+                    # The record may become durable much later, when the remover knows more hosts.
+                    self._decided[place] = (body, self._non_voters(host.config.peer))
             elif not is_unaware:
                 continue
             elif isinstance(body, AddressRecord):
@@ -99,28 +99,28 @@ class AllowedDuplicates:
                 self._allow(body.lo, body.hi)
 
     def note_isolated_founder(self, host: Host) -> None:
-        """Take note of what a reinstalled host has assigned before it has heard from the others."""
+        """Record the allocations that a reinstalled host made before it heard from its peers."""
         assert host.replica is not None, "it has just handled an event"
-        for _, given in host.replica.facts.of(host.config.peer, AddressRecord):
-            self._allow(given.address, given.address + 1)
+        for _, lease in host.replica.facts.of(host.config.peer, AddressRecord):
+            self._allow(lease.address, lease.address + 1)
 
-    def _may_accept(self, receiver: PeerName, giver: Host) -> bool:
-        """Say whether who gets something of a host that was removed knows that its remover was removed as well.
+    def _may_accept(self, receiver: PeerName, donor: Host) -> bool:
+        """Return whether the recipient of a removed host's donation knows that the remover was removed as well.
 
-        Then it need not wait for the end of that removal, of which it may never hear. Else it was asked, or passed
-        over, and should take nothing.
+        If so, it need not wait for the end of that removal, which it may never learn of. Otherwise it either voted or
+        was skipped, and must not accept the donation.
         """
         for host in self._world.hosts:
-            if host.config.peer == receiver and host is not giver and isinstance(host.replica, Replica):
+            if host.config.peer == receiver and host is not donor and isinstance(host.replica, Replica):
                 dead = {read_retired_key(key): None for _, key, _ in host.replica.facts.all(RetiredRecord)}
-                return any(taker in dead for taker, _ in self._concerning(giver, self._seen))
+                return any(taker in dead for taker, _ in self._concerning(donor, self._seen))
         return False
 
     def _allow(self, lo: int, hi: int) -> None:
         self._expected.allowed_duplicates.update((address_text(Address(address)), None) for address in range(lo, hi))
 
     def is_unaware(self, host: Host) -> bool:
-        """Say whether a host was removed, or passed over, and cannot know it."""
+        """Return whether a host was removed or skipped by a removal, and cannot know that yet."""
         replica = host.replica
         if not isinstance(replica, Replica):
             return False
@@ -130,17 +130,19 @@ class AllowedDuplicates:
         heard = {(taker, key): record for taker, key, record in replica.facts.all(RetiredRecord)}
         return any(heard.get(place) != record for place, record in concerning.items())
 
-    def _unasked(self, taker: PeerName) -> dict[PeerName, None]:
-        """Return the hosts that a remover does not know to be there."""
+    def _non_voters(self, taker: PeerName) -> dict[PeerName, None]:
+        """Return the hosts that are not among a remover's voters."""
         replicas = [host.replica for host in self._world.hosts if host.config.peer == taker]
-        asked = dict.fromkeys(peer for replica in replicas if isinstance(replica, Replica) for peer in replica.voters())
-        return {host.config.peer: None for host in self._world.hosts if host.config.peer not in asked}
+        voters = dict.fromkeys(
+            peer for replica in replicas if isinstance(replica, Replica) for peer in replica.voters()
+        )
+        return {host.config.peer: None for host in self._world.hosts if host.config.peer not in voters}
 
     def _concerning(self, host: Host, removals: Removals) -> Removals:
-        """Return the removals that may have taken something from a host."""
+        """Return the removals that may have taken addresses from a host."""
         peer = host.config.peer
         return {
             place: record
             for place, record in removals.items()
-            if place[1] == retired_key(peer) or peer in record.missing or peer in self._passed_over[place]
+            if place[1] == retired_key(peer) or peer in record.missing or peer in self._skipped[place]
         }

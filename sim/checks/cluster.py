@@ -1,8 +1,8 @@
-"""Checks I15 and I16 on the nodes of Kubernetes clusters.
+"""Checks I15 and I16 on Kubernetes nodes.
 
-I15: nobody takes over the addresses of a node that exists, unless an operator wants it. I16: once faults have ended,
-every host knows the labels of all pods and the policies of every cluster, and nothing is said of containers that have
-ended.
+I15 The addresses of an existing node are never taken over, unless an operator requests it.
+I16 After faults end, every host knows the labels of all pods and the policies of every cluster, and no host publishes
+    containers that have exited.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from sim.world.names import netns_of
 
 
 class ClusterChecks:
-    """Looks on what hosts say of each other."""
+    """Checks the removals, labels and policies of Kubernetes nodes."""
 
     def __init__(self, simulation: Simulation, store: Store, facts: FactIndex) -> None:
-        """`store` and `facts` have all that is durable."""
+        """`store` and `facts` are those of the global observer."""
         self._simulation = simulation
         self._store = store
         self._facts = facts
@@ -48,22 +48,22 @@ class ClusterChecks:
             stream = self._store.stream(Origin(peer, record.incarnation))
             fact = None if stream is None else stream.get(node_key())
             if fact is None or fact.body is None or fact.seq > record.seq:
-                # It has become another node since it was removed.
+                # The host has become a different node since its removal.
                 continue
             node = parse(fact.kind, fact.body)
             if isinstance(node, NodeRecord) and not server.was_deleted(node.uid):
                 raise Violation(f"I15: {taker} took over the addresses of {peer}, whose node {node.uid} exists")
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
-        """Say what hosts do not know yet of pods and policies."""
+        """Describe the pods and policies that hosts do not know yet."""
         server = self._simulation.api_server
         if server is None:
             return
         for cluster, policies in server.policies.items():
             for host, replica in replicas:
                 known = replica.policy.registry.known.values()
-                said = [json.loads(one.record.document) for one in known if one.record.cluster == cluster]
-                if {one["metadata"]["name"]: one["spec"] for one in said} != {
+                documents = [json.loads(one.record.document) for one in known if one.record.cluster == cluster]
+                if {one["metadata"]["name"]: one["spec"] for one in documents} != {
                     name: json.loads(document)["spec"] for name, document in policies.items()
                 }:
                     yield f"{host.name} does not know the policies of {cluster}"
@@ -73,10 +73,10 @@ class ClusterChecks:
                 if netns_of(read_workload_key(key)) not in host.netns:
                     yield f"{host.name} still publishes {read_workload_key(key)}, which has exited"
             for other, replica in replicas:
-                found = {
+                known_labels = {
                     read_workload_key(key): record.labels
                     for key, record in replica.facts.of(host.config.peer, WorkloadRecord)
                 }
-                wrong = [container for container, label in labels.items() if found.get(container) != (label,)]
+                wrong = [container for container, label in labels.items() if known_labels.get(container) != (label,)]
                 if wrong:
                     yield f"{other.name} does not know the labels of {', '.join(wrong)} on {host.name}"

@@ -1,10 +1,10 @@
-"""Checks I6: what a host's name server answers is what reachable hosts say, no more and no less.
+"""Checks I6: a host's DNS server resolves exactly the records of reachable hosts.
 
-At every look: it answers all that reachable hosts say, its own containers first. It may also answer for hosts that were
-reachable a moment ago, that have just connected, or that frames have not reached yet.
+At every snapshot, it must resolve all records of reachable hosts, with local containers first. It may also resolve
+records of hosts that were reachable a moment ago, have just connected, or are not reachable on the data plane yet.
 
-Once faults have ended: every promised name is answered on every host that reaches its container; names that were
-removed, or that nobody says any more, are answered nowhere.
+After faults end, every acknowledged name resolves on every host that reaches its container, and names that were removed
+or are no longer published resolve nowhere.
 """
 
 from __future__ import annotations
@@ -24,76 +24,80 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import name_of
 
-Said = tuple[str, str]
-"""A name in lower case, and one thing that it answers."""
+DnsRecord = tuple[str, str]
+"""A lower-case name, and one address, port or text that it resolves to."""
 SLACK_MS = 1_000
-"""By how much a hold-down may be late on its host's own clock, whose speed may change while it lasts."""
+"""Tolerance for a hold-down on its host's clock, whose rate may change in the meantime."""
 
 
 @dataclass(slots=True)
 class SeenPeers:
-    """Whom a host has seen in one life."""
+    """The peers that an agent has seen since it started."""
 
     links: dict[PeerName, None]
-    """Peers whose links have changed since we last looked."""
-    frames: Collection[PeerName] = ()
-    """Whom frames reach."""
-    letters: frozenset[PeerName] = frozenset()
-    """Whom letters reach."""
+    """Peers whose links have changed since the last check."""
+    data_plane: Collection[PeerName] = ()
+    """Peers that are reachable on the data plane."""
+    control_plane: frozenset[PeerName] = frozenset()
+    """Peers that are reachable on the control plane."""
     lately_ms: dict[PeerName, int] = field(default_factory=dict)
-    """When there was last a reason to answer for a peer out of reach, on the host's monotonic clock."""
+    """When there was last a reason to resolve an unreachable peer's names, on the host's monotonic clock."""
 
 
 class NameChecks:
-    """Looks at names."""
+    """Checks the records that DNS servers resolve."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
-        self._sights: dict[int, SeenPeers] = {}
+        self._seen_peers: dict[int, SeenPeers] = {}
 
     def stepped(self, host: Host) -> None:
-        """Remember when a host had reason to answer for whom; cheap when nothing has changed."""
+        """Record for which peers a host has reason to resolve names. This is cheap when nothing has changed."""
         replica = host.replica
         if not isinstance(replica, Replica):
             return
-        sight = self._sights.get(host.index)
-        if sight is None:
-            sight = self._sights[host.index] = SeenPeers(replica.facts.watch(LinkRecord))
+        seen_peers = self._seen_peers.get(host.index)
+        if seen_peers is None:
+            seen_peers = self._seen_peers[host.index] = SeenPeers(replica.facts.watch(LinkRecord))
         zone = replica.zone
         if zone.is_starting:
             now_ms = host.clock.at(self._simulation.world.now_us).mono_ms
-            sight.lately_ms.update(dict.fromkeys(sorted(zone.connected), now_ms))
-        if zone.reached is sight.frames and zone.connected is sight.letters and not sight.links:
+            seen_peers.lately_ms.update(dict.fromkeys(sorted(zone.connected), now_ms))
+        if (
+            zone.reached is seen_peers.data_plane
+            and zone.connected is seen_peers.control_plane
+            and not seen_peers.links
+        ):
             return
         now_ms = host.clock.at(self._simulation.world.now_us).mono_ms
-        lost = [peer for peer in sight.frames if peer not in zone.reached]
-        connected = sorted(zone.connected - sight.letters)
-        told = [peer for peer in sight.links if peer in zone.connected]
-        sight.lately_ms.update(dict.fromkeys((*lost, *connected, *told), now_ms))
-        sight.frames, sight.letters = zone.reached, zone.connected
-        sight.links.clear()
+        lost = [peer for peer in seen_peers.data_plane if peer not in zone.reached]
+        connected = sorted(zone.connected - seen_peers.control_plane)
+        changed = [peer for peer in seen_peers.links if peer in zone.connected]
+        seen_peers.lately_ms.update(dict.fromkeys((*lost, *connected, *changed), now_ms))
+        seen_peers.data_plane, seen_peers.control_plane = zone.reached, zone.connected
+        seen_peers.links.clear()
 
     def crashed(self, host: Host) -> None:
-        """Begin anew with the next life."""
-        self._sights.pop(host.index, None)
+        """Drop the state of a crashed agent."""
+        self._seen_peers.pop(host.index, None)
 
     def snapshot(self) -> None:
-        """Check what servers answer. Raises: Violation."""
+        """Check the records of all DNS servers. Raises: Violation."""
         for host in self._simulation.world.hosts:
             replica = host.replica
             if not isinstance(replica, Replica) or not host.is_serving:
                 continue
-            answered = dict.fromkeys(_answered(host))
+            answered = dict.fromkeys(_served(host))
             present = (host.config.peer, *replica.zone.reached)
-            for said in _said(replica, present):
-                if said not in answered:
-                    raise Violation(f"I6: {host.name} does not resolve {said[0]} to {said[1]}, which is reachable")
-            # What an agent that stands still has let its server answer is answered on.
-            possible = dict.fromkeys(_said(replica, (*present, *self._lately(host))))
-            for said in () if host.is_paused else answered:
-                if said not in possible:
-                    raise Violation(f"I6: {host.name} resolves {said[0]} to {said[1]}, which is not reachable")
-            ours = dict.fromkeys(_said(replica, (host.config.peer,)))
+            for record in _published(replica, present):
+                if record not in answered:
+                    raise Violation(f"I6: {host.name} does not resolve {record[0]} to {record[1]}, which is reachable")
+            # The DNS server of a paused agent keeps serving its last records.
+            possible = dict.fromkeys(_published(replica, (*present, *self._lately(host))))
+            for record in () if host.is_paused else answered:
+                if record not in possible:
+                    raise Violation(f"I6: {host.name} resolves {record[0]} to {record[1]}, which is not reachable")
+            ours = dict.fromkeys(_published(replica, (host.config.peer,)))
             for answers in host.served.values():
                 are_others = [(answers.key, address_text(answer.address)) not in ours for answer in answers.hosts]
                 ranks = [answer.rank for answer in answers.hosts]
@@ -101,14 +105,14 @@ class NameChecks:
                     raise Violation(f"I6: {host.name} resolves {answers.key} with remote addresses before local ones")
 
     def _lately(self, host: Host) -> tuple[PeerName, ...]:
-        """Return peers for which a host may still answer, by its own clock."""
-        sight = self._sights.get(host.index)
+        """Return the peers whose hold-down has not expired on the host's clock."""
+        seen_peers = self._seen_peers.get(host.index)
         now_ms = host.clock.at(self._simulation.world.now_us).mono_ms
-        seen = {} if sight is None else sight.lately_ms
+        seen = {} if seen_peers is None else seen_peers.lately_ms
         return tuple(peer for peer, seen_ms in seen.items() if now_ms - seen_ms <= HOLD_DOWN_MS + SLACK_MS)
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> list[str]:
-        """Say which names are not answered as they should be, now that nothing goes wrong any more."""
+        """Describe the names that do not resolve as expected after faults have ended."""
         problems: list[str] = []
         promised = {
             (name_of(user.name), address): holder.name
@@ -116,22 +120,24 @@ class NameChecks:
             for user in self._simulation.expected.users[holder.index].values()
             if user.is_attached and user.addresses
             for address in user.addresses
-            # The kernel shows addresses, not names: who lost its journal with nobody to remember has none.
+            # Addresses can be recovered from the kernel, but names are lost with the last copy of the journal.
             if "amnesia" not in self._simulation.scenario.allow
         }
-        book = self._simulation.expected.names
+        manual_names = self._simulation.expected.names
         for holder, _ in replicas:
-            promised.update((said, holder.name) for said in book.promised(holder.index))
+            promised.update((record, holder.name) for record in manual_names.promised(holder.index))
         for host, replica in replicas:
             problems.extend(_orphans(host, replica))
-            answered = dict.fromkeys(_answered(host))
-            expected = dict.fromkeys(_said(replica, (host.config.peer, *replica.mesh.next_hops)))
-            missing = [said for said in (*expected, *promised) if said not in answered]
+            answered = dict.fromkeys(_served(host))
+            expected = dict.fromkeys(_published(replica, (host.config.peer, *replica.mesh.next_hops)))
+            missing = [record for record in (*expected, *promised) if record not in answered]
             if missing:
                 name, what = missing[0]
                 problems.append(f"{host.name} does not resolve {name} to {what}")
-            extra = [said for said in answered if said not in expected]
-            extra += [said for holder, _ in replicas for said in book.removed(holder.index) if said in answered]
+            extra = [record for record in answered if record not in expected]
+            extra += [
+                record for holder, _ in replicas for record in manual_names.removed(holder.index) if record in answered
+            ]
             if extra:
                 name, what = extra[0]
                 problems.append(f"{host.name} resolves {name} to {what}, which no reachable host publishes")
@@ -139,14 +145,14 @@ class NameChecks:
 
 
 def _orphans(host: Host, replica: Replica) -> Iterator[str]:
-    """Say which names have outlived their containers: workloads give names to attached ones only."""
+    """Describe names that have outlived their containers. Workloads name only attached containers."""
     attached = {read_attachment_key(key)[0]: None for key, _ in replica.facts.of(host.config.peer, AttachmentRecord)}
     for _, record in replica.facts.of(host.config.peer, NameRecord):
         if record.container not in (*attached, EXPORTED, IMPORTED):
             yield f"{host.name} still publishes {record.name} for {record.container}, which is not attached"
 
 
-def _answered(host: Host) -> Iterator[Said]:
+def _served(host: Host) -> Iterator[DnsRecord]:
     for key, answers in host.served.items():
         for one in answers.hosts:
             yield key, address_text(one.address)
@@ -157,8 +163,8 @@ def _answered(host: Host) -> Iterator[Said]:
         assert answers != NameAnswers(key), "names without records are removed"
 
 
-def _said(replica: Replica, peers: tuple[PeerName, ...]) -> Iterator[Said]:
-    """Yield what peers say of names, as the facts that a host holds have it."""
+def _published(replica: Replica, peers: tuple[PeerName, ...]) -> Iterator[DnsRecord]:
+    """Yield the DNS records of some peers, according to a replica's facts."""
     for peer in peers:
         for _, name in replica.facts.of(peer, NameRecord):
             yield name.name.lower(), address_text(Address(name.address))

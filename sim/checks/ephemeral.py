@@ -1,9 +1,9 @@
-"""Checks I19: ephemeral hosts are removed when they have vanished, and no others are.
+"""Checks I19: vanished ephemeral hosts are removed, and no others are.
 
-- No host is removed without an operator, unless it is ephemeral. No such removal is forced.
-- An ephemeral host that was removed while it was cut off has stopped allocating before.
-- Where the range is never used up (`Scenario.plenty`), no address is used twice at all.
-- Once faults have ended, vanished ephemeral hosts own nothing, unless a permanent host has vanished, too.
+- Only ephemeral hosts are removed without an operator, and such a removal is never forced.
+- An ephemeral host that is removed during a partition has stopped allocating beforehand.
+- If the range is never exhausted (`Scenario.plenty`), no address is ever used twice.
+- After faults end, vanished ephemeral hosts own no addresses, unless a permanent host has vanished too.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ from sim.world.host import Host
 
 
 class EphemeralChecks:
-    """Idle in a scenario without ephemeral hosts."""
+    """Checks I19. Does nothing in a scenario without ephemeral hosts."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._ephemeral = {host.config.peer: host for host in simulation.world.hosts if host.config.ephemeral_ms}
         self._removals: dict[str, tuple[Host, RetiredRecord]] = {}
-        """By peer: who removed it last without an operator, and the record of that."""
+        """The remover and the record of each peer's latest automatic removal."""
 
     def persisted(self, host: Host, deltas: tuple[Delta, ...]) -> None:
         """Check the removals and leases that a host has written. Raises: Violation."""
@@ -40,7 +40,7 @@ class EphemeralChecks:
                 self._leased(host, body)
 
     def snapshot(self) -> None:
-        """Check that no address is used twice where there are plenty. Raises: Violation."""
+        """Check that no address is used twice while the range has free ones. Raises: Violation."""
         shared = self._simulation.expected.shared
         if shared and self._simulation.scenario.plenty:
             raise Violation(f"I19: addresses are used twice although others are free: {shared}")

@@ -1,7 +1,7 @@
-"""Checks what a scenario expects to be seen: lines of the status of a host, and answers that were given there.
+"""Checks a scenario's `expect` list against a host's status lines and earlier responses.
 
-`sim.run` calls `look` with each expectation of the scenario when its time comes. A line that is missing, or that must
-not be there, raises a `Violation` that quotes what is shown instead.
+`sim.run` calls `check_expectation` at the time of each expectation. A missing or forbidden line raises a `Violation`
+that quotes the actual lines.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from sim.world.host import Host
 
 
 def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
-    """Check that some hosts show what is expected. Raises: Violation."""
+    """Check an expectation on each of its hosts. Raises: Violation."""
     for index in expectation.hosts:
         host = simulation.world.hosts[index]
         lines = lines_of(simulation, host, expectation.part)
@@ -33,7 +33,7 @@ def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
 
 
 def lines_of(simulation: Simulation, host: Host, part: str) -> tuple[str, ...]:
-    """Return a part of what a host shows now; nothing while its agent is down, but for answers given before."""
+    """Return one part of a host's status. While its agent is down, only earlier responses and DNS records are shown."""
     if part == "answers":
         return tuple(simulation.expected.replies[host.index])
     if part == "names":
@@ -44,7 +44,7 @@ def lines_of(simulation: Simulation, host: Host, part: str) -> tuple[str, ...]:
 
 
 def _names(host: Host) -> Iterable[str]:
-    """What the name server answers."""
+    """Yield the records that the DNS server resolves."""
     for key in sorted(host.served):
         yield f"{key} {' '.join(address_text(answer.address) for answer in host.served[key].hosts)}"
 
@@ -104,4 +104,4 @@ _READERS: dict[str, Callable[[Status], Iterable[str]]] = {
     "warnings": _of_ipam(lambda ipam: ipam.warnings),
     "terminations": lambda status: (str(status.mesh.terminations),),
 }
-"""How each part is written."""
+"""The line format of each part."""

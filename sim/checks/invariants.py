@@ -67,30 +67,31 @@ from sim.simulation import Simulation
 from sim.world.host import Host, is_managed
 
 REPAIR_US = 80_000_000
-"""A sweep finds what nobody has told, and one retry may have to be waited for."""
+"""Time for a periodic resync to find a change without a notification, plus one retry."""
 
 
-EXCUSES = (Obstacle.UNREACHABLE, Obstacle.ELSEWHERE, Obstacle.NO_RING, Obstacle.DISAGREED)
-"""What users may wait for when not all hosts come back, or not all share one range.
+ACCEPTED_OBSTACLES = (Obstacle.UNREACHABLE, Obstacle.ELSEWHERE, Obstacle.NO_RING, Obstacle.DISAGREED)
+"""Acceptable reasons for a pending request when some hosts stay down, or not all share one range.
 
-`DISAGREED` is `NO_RING` with an alarm: too few hosts have this host's range to form a quorum."""
+`DISAGREED` is `NO_RING` with an alarm: too few hosts have this host's range to form a quorum.
+"""
 
 
 class Checks:
-    """Looks on, and raises `Violation`."""
+    """Observes a run, and raises `Violation` when an invariant does not hold."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._simulation = simulation
         self._world = simulation.world
         self._expected = simulation.expected
-        self._said: dict[tuple[Origin, int], Fact] = {}
-        # An observer who knows all: every fact from the moment at which its writer had it on disk.
+        self._sent_facts: dict[tuple[Origin, int], Fact] = {}
+        # The global observer, which has every fact from the moment at which it is durable on its writer's disk.
         self._store, self._facts = Store(), FactIndex(Origin("", 0))
         self._rings = RingChecks(simulation, self._facts)
         self._reachability = ReachabilityChecks(simulation, self._store, self._facts)
         self._differs: dict[int, tuple[dict[tuple[str, ...], KernelObject], int]] = {}
         self._relayed = RelayedFacts()
-        self._strangers = ForeignAddressChecks()
+        self._foreign_addresses = ForeignAddressChecks()
         self._mobility = MobilityChecks(simulation)
         self._links = LinkChecks(simulation, self._facts)
         self._names = NameChecks(simulation)
@@ -99,10 +100,10 @@ class Checks:
         self._ephemeral = EphemeralChecks(simulation)
         self._duplicates = AllowedDuplicates(simulation.world, simulation.expected, self._facts)
 
-    # While things happen.
+    # Checks on each event.
 
     def sent(self, host: Host, message: Message) -> None:
-        """Check I1 on everything that leaves a host."""
+        """Check I1 on every message that a host sends."""
         if isinstance(message, Have):
             for origin, seq in message.heads:
                 self._check_durable(host, origin, seq)
@@ -110,17 +111,17 @@ class Checks:
             for delta in message.deltas:
                 self._check_durable(host, delta.origin, delta.head.seq)
                 for fact in delta.facts:
-                    before = self._said.setdefault((delta.origin, fact.seq), fact)
+                    before = self._sent_facts.setdefault((delta.origin, fact.seq), fact)
                     if before is not fact and before != fact:
                         raise Violation(f"I1: sequence number {fact.seq} of {delta.origin} is both {before} and {fact}")
 
     def persisted(self, host: Host, effect: Persist) -> None:
-        """Let the observer know what is durable now, and who was called dead."""
+        """Pass durable facts, including removals, to the observer."""
         self._ephemeral.persisted(host, effect.deltas)
         self._observe(host, effect.deltas)
 
     def answered(self, host: Host, answer: Answer) -> None:
-        """Check I2 on what was promised, and I3 on who promised it."""
+        """Check I2 on the addresses in a response, and I3 on the host that allocated them."""
         is_unaware = self._duplicates.is_unaware(host)
         addresses = self._simulation.answered(host, answer, is_unaware=is_unaware)
         view = self._rings.of(host)
@@ -130,7 +131,7 @@ class Checks:
                 raise Violation(f"I3: {host.name} allocated {text}, which belongs to {owner}")
 
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
-        """Check I2 on the interfaces themselves, and I5."""
+        """Check I2 on the configured interfaces, and I5."""
         self._reachability.operated(host, op, result)
         self._policies.operated(host, op, result)
         item = op.object
@@ -145,27 +146,30 @@ class Checks:
         if ip in self._expected.allowed_duplicates:
             return
         for other in self._world.hosts:
-            for found in other.kernel.using(ip):
-                if (other.index, _user(found)) == (host.index, user):
+            for holder in other.kernel.using(ip):
+                if (other.index, _user(holder)) == (host.index, user):
                     continue
-                if self._rings.are_in_different_rings(host, other, _user(found), ip):
+                if self._rings.are_in_different_rings(host, other, _user(holder), ip):
                     continue
-                places = f"{user} at {host.name} and {_user(found)} at {other.name}"
+                places = f"{user} at {host.name} and {_user(holder)} at {other.name}"
                 raise Violation(f"I2: {item.cidr} is on {places}")
 
     def crashed(self, host: Host) -> None:
-        """Forget what nobody relies on any more."""
+        """Drop the expectations that a crash invalidates."""
         self._simulation.crashed(host)
         self._names.crashed(host)
 
     def started(self, host: Host, recovered: Recovered) -> None:
-        """Let the observer know what is durable though nobody was told: a commit may survive the crash it ran into."""
+        """Pass recovered facts to the observer, because a commit can be durable without having been acknowledged."""
         self._observe(host, recovered.streams)
         self._reachability.started(host, recovered)
 
     def applied(self, host: Host, event: Event, effects: Sequence[Effect]) -> None:
-        """Remember where it gives from, and what in ignorance; all else is looked at when it is carried out."""
-        self._strangers.applied(host, self._facts, effects, self._world.now_us)
+        """Record the host's ring and the duplicates that it cannot avoid.
+
+        Effects are checked when they are executed.
+        """
+        self._foreign_addresses.applied(host, self._facts, effects, self._world.now_us)
         self._rings.applied(host)
         self._policies.applied(host)
         self._duplicates.note_decisions(host, effects)
@@ -173,13 +177,13 @@ class Checks:
             self._duplicates.note_isolated_founder(host)
 
     def stepped(self, host: Host) -> None:
-        """Remember whom it reaches; `snapshot` looks at whole stores."""
+        """Record which peers the host reaches. `snapshot` checks whole stores."""
         self._names.stepped(host)
 
-    # Now and then.
+    # Periodic checks.
 
     def snapshot(self) -> None:
-        """Check I3 to I7 on everything there is."""
+        """Check I3 to I7 on the whole cluster."""
         self._rings.check()
         self._reachability.snapshot()
         self._mobility.snapshot()
@@ -192,21 +196,21 @@ class Checks:
             replica = host.replica
             if not isinstance(replica, Replica):
                 continue
-            grown = exceeded_limit(host, replica, len(self._expected.users[host.index]), len(self._world.hosts))
-            # What waits while an agent stands still waits in its kernel.
-            if grown and not host.is_paused:
-                raise Violation(f"I7: on {host.name}, {grown}")
-            lie = contradiction(replica)
-            if lie and "lying-fsync" not in self._simulation.scenario.allow:
-                raise Violation(f"I4: {host.name} {lie}")
+            excess = exceeded_limit(host, replica, len(self._expected.users[host.index]), len(self._world.hosts))
+            # The backlog of a paused agent is held by its kernel, not in its own queues.
+            if excess and not host.is_paused:
+                raise Violation(f"I7: on {host.name}, {excess}")
+            inconsistency = contradiction(replica)
+            if inconsistency and "lying-fsync" not in self._simulation.scenario.allow:
+                raise Violation(f"I4: {host.name} {inconsistency}")
             first_host, first = by_root.setdefault(replica.store.digest.root, (host, replica))
             if replica is not first and replica.store != first.store:
                 raise Violation(f"I4: {host.name} and {first_host.name} have equal digests and different facts")
 
-    # At the end.
+    # Checks in the liveness phase.
 
     def unfinished(self) -> list[str]:
-        """Say what keeps the cluster from having converged: host, key, reason; empty when I8 and I9 hold."""
+        """Return the reasons why the cluster has not converged; empty when I8 and I9 hold."""
         members = [self._world.hosts[index] for index in self._simulation.scenario.members()]
         replicas = [(host, host.replica) for host in members if isinstance(host.replica, Replica)]
         problems = [f"{host.name} is down" for host in members if host.replica is None]
@@ -232,13 +236,13 @@ class Checks:
             lost = [other.name for other, _ in replicas if other is not host and not _reaches(replica, other)]
             if lost:
                 problems.append(f"{host.name} does not reach {', '.join(lost)}")
-            ghosts = [
+            stale_routes = [
                 other.name
                 for other in self._world.hosts
                 if other.is_powered_off and not other.is_copy and _reaches(replica, other)
             ]
-            if ghosts:
-                problems.append(f"{host.name} has routes to {', '.join(ghosts)}, which lost power")
+            if stale_routes:
+                problems.append(f"{host.name} has routes to {', '.join(stale_routes)}, which lost power")
             problems.extend(self._rings.unacknowledged_donations(host))
             problems.extend(leaked_addresses(self._simulation, host, replica))
         problems.extend(self._links.unfinished(replicas))
@@ -252,7 +256,7 @@ class Checks:
         return problems or self._reachability.unreachable()
 
     def promises(self) -> None:
-        """Check that what was promised to those who are still there is still theirs, and that double use is shown.
+        """Check that surviving users still have their acknowledged addresses, and that duplicates are reported.
 
         Raises: Violation.
         """
@@ -275,18 +279,18 @@ class Checks:
                 if user.is_attached and any(is_managed(host, text) for text in user.addresses) and not is_up:
                     raise Violation(f"I8: {user.name} on {host.name} was attached, but has no interface")
                 carried = {_ip(item): None for item in host.kernel.exposed()}
-                hidden = [text for text in user.addresses if text not in carried]
-                if user.name == EXPOSED[0] and hidden:
-                    raise Violation(f"I8: {host.name} was exposed on {hidden}, but no longer is")
-            self._check_shown(host, replica)
-            untold = self._rings.unreported_ring(host)
-            if untold:
-                raise Violation(f"I3: {untold}, but {host.name} does not report it")
+                missing = [text for text in user.addresses if text not in carried]
+                if user.name == EXPOSED[0] and missing:
+                    raise Violation(f"I8: {host.name} was exposed on {missing}, but no longer is")
+            self._check_conflicts_reported(host, replica)
+            unreported = self._rings.unreported_ring(host)
+            if unreported:
+                raise Violation(f"I3: {unreported}, but {host.name} does not report it")
 
     # Helpers.
 
     def _observe(self, host: Host, deltas: tuple[Delta, ...]) -> None:
-        """Join what a host says of itself, but for copies: under their names others speak."""
+        """Add a host's own facts to the observer. Clones are ignored, because the original writes under their name."""
         if host.is_copy:
             return
         reinstalls.note_renumbering(self._simulation, host, deltas)
@@ -308,7 +312,7 @@ class Checks:
             raise Violation(f"I1: {host.name} sent its sequence number {seq}, which is not on its disk")
 
     def _check_repaired(self, host: Host, want: dict[tuple[str, ...], KernelObject], problem: str) -> None:
-        """Check that a kernel does not differ for long from what has been wanted of it all the time."""
+        """Check that a kernel does not differ for long from an unchanged desired state."""
         now_us = self._world.now_us
         wanted, since_us = self._differs.setdefault(host.index, (want, now_us))
         if wanted != want:
@@ -317,7 +321,7 @@ class Checks:
             raise Violation(f"I8: {problem} for {REPAIR_US // 1_000_000} s")
 
     def _check_relayed(self) -> None:
-        """Check that everybody holds untouched what it does not understand."""
+        """Check that all hosts hold unmodified copies of the facts that they cannot parse."""
         if any(name in self._simulation.scenario.allow for name in ("amnesia", "lying-fsync")):
             return
         members = [self._world.hosts[index] for index in self._simulation.scenario.members()]
@@ -325,8 +329,8 @@ class Checks:
         if loss:
             raise Violation(f"I1: {loss}")
 
-    def _check_shown(self, host: Host, replica: Replica) -> None:
-        """Check that every address in double use is a conflict in the status of a host."""
+    def _check_conflicts_reported(self, host: Host, replica: Replica) -> None:
+        """Check that a host's status reports every duplicate address as a conflict."""
         status = replica.describe(host.clock.at(self._world.now_us)).ipam
         for address, holders in self._expected.shared.items():
             if not all(self._world.hosts[holder.host].replica is not None for holder in holders):
@@ -336,7 +340,7 @@ class Checks:
                 raise Violation(f"I2: {address} is in use twice ({holders}), but {host.name} does not report it")
 
     def _excused(self, host: Host, replica: Replica) -> dict[str, None]:
-        """Return the users that wait for others who stay away, or are elsewhere, if their host says so."""
+        """Return the users that, according to their host, wait for peers that stay down or are in another ring."""
         scenario = self._simulation.scenario
         if len(scenario.members()) == len(self._world.hosts) and "two-rings" not in scenario.allow:
             return {}
@@ -344,11 +348,11 @@ class Checks:
         if status is None:
             return {}
         is_halted = status.is_removing
-        return {wait.ident: None for wait in status.pending if is_halted or wait.obstacle in EXCUSES}
+        return {wait.ident: None for wait in status.pending if is_halted or wait.obstacle in ACCEPTED_OBSTACLES}
 
 
 def _difference(replicas: list[tuple[Host, Replica]]) -> str:
-    """Name the first stream in which stores differ, and who holds how much of it."""
+    """Describe the first stream that differs between stores, with each host's sequence number."""
     origins = sorted({origin: None for _, replica in replicas for origin in replica.store.origins()})
     for origin in origins:
         heads = [(host.name, replica.store.head(origin)) for host, replica in replicas]
@@ -367,5 +371,5 @@ def _ip(item: EndpointAddress | BridgeAddress) -> str:
 
 
 def _user(item: EndpointAddress | BridgeAddress) -> str:
-    """Return who has an address: a container, or the host itself."""
+    """Return the user of an address: a container, or the exposed host."""
     return EXPOSED[0] if isinstance(item, BridgeAddress) else item.container

@@ -1,7 +1,7 @@
-"""Checks I18: in a sparse graph the links come to rest once faults have ended.
+"""Checks I18: the links of a sparse graph become stable after faults end.
 
-Then no link fact has changed for `REST_US`, both ends report each link, and one of them needs it: so no fact names a
-direct path. I9 is checked on that graph, and not on one that hosts are still thinning out.
+Stable means that no link fact has changed for `REST_US`, both ends report each link, and at least one end needs it, so
+no fact describes a direct path. I9 is checked on that graph, not on one that hosts are still pruning.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 
 REST_US = 30_000_000
-"""Three times as long as a host waits for a neighbour before it passes it over."""
+"""Three times as long as a host waits for a neighbour before it skips it."""
 
 
 class LinkChecks:
     """Watches the link facts of all hosts."""
 
     def __init__(self, simulation: Simulation, facts: FactIndex) -> None:
-        """`facts` hold what everybody has on disk about themselves."""
+        """`facts` are those of the global observer."""
         self._simulation = simulation
         self._facts = facts
         self._version: tuple[int, ...] = ()
         self._since_us = 0
 
     def unfinished(self, replicas: Sequence[tuple[Host, Replica]]) -> Iterator[str]:
-        """Say why the graph is not at rest."""
+        """Yield the reasons why the graph is not stable yet."""
         if not self._simulation.scenario.sparse:
             return
         now_us, version = self._simulation.world.now_us, self._facts.version(LinkRecord)

@@ -1,10 +1,11 @@
 """Checks I14: a container reaches an address about a second after it has moved to another interface.
 
-Containers on all hosts talk to the addresses that move (`Move`), so their neighbour caches hold them. The check looks
-at these caches alone: whoever broadcasts a question gets a right answer, but frames go where the cache says. Nothing is
-demanded while agents are down, paused or cut off from each other, or of addresses that moved while a kernel lost
-notifications: there the caches must expire. A host tells of lost frames by a fact, which goes to its disk first: so the
-delay of a slow disk is allowed on top.
+Containers on all hosts send to the addresses that move (`Move`), so these are in their neighbour caches. The check
+examines only those caches: a new ARP request would be answered correctly, but frames follow the cached entry.
+
+Nothing is required while agents are down, paused or partitioned, or for addresses that moved while a kernel lost
+notifications. In those cases the entries must expire. A host reports misdirected frames in a fact, which must be
+durable first, so the delay of a slow disk is added to the deadline.
 """
 
 from __future__ import annotations
@@ -19,48 +20,48 @@ from sim.world.host import Host
 from sim.world.packets import EndpointId, Plug
 
 LIMIT_US = 1_500_000
-"""What is wrong at one look and at all looks for so long is wrong for too long."""
+"""A cache entry that is stale at every snapshot for this long is a violation."""
 SWEEP_US = 65_000_000
-"""A kernel that was taken apart in silence is whole again after this long."""
-TALKERS_MAX = 4
-"""Containers that talk at each look; others have their turn at the next."""
+"""Time for a periodic resync to repair changes whose notifications were lost."""
+SENDERS_MAX = 4
+"""Number of containers that send at each snapshot, in round-robin order."""
 
-Talk = tuple[int, EndpointId, str]
-"""Who talks, by host and endpoint, to which address."""
+Flow = tuple[int, EndpointId, str]
+"""The sending host and endpoint, and the destination address."""
 
 
 class MobilityChecks:
-    """Lets containers talk, and looks whether they find each other."""
+    """Sends traffic to moving addresses, and checks the senders' neighbour caches."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._hosts = simulation.world.hosts
         self._traffic = simulation.world.traffic
         self._simulation = simulation
-        self._looks = 0
+        self._snapshots = 0
         self._written_us = 0
-        """When slow disks will have written what they were given until now."""
-        self._lost: dict[Talk, tuple[object, int]] = {}
+        """The time by which slow disks will have completed all current writes."""
+        self._lost: dict[Flow, tuple[object, int]] = {}
         self._arrived: dict[str, tuple[object, bool]] = {}
 
     def snapshot(self) -> None:
         """Check I14. Raises: Violation."""
         if not self._simulation.scenario.kernels:
             return
-        self._looks += 1
+        self._snapshots += 1
         self._note_arrivals()
-        now_us, lost = self._simulation.world.now_us, dict[Talk, tuple[object, int]]()
+        now_us, lost = self._simulation.world.now_us, dict[Flow, tuple[object, int]]()
         self._written_us = max(self._written_us, *(now_us + host.disk.slow_us for host in self._hosts))
-        for host, plug, ip in self._talks():
-            talk = (host.index, plug.endpoint, ip)
+        for host, plug, ip in self._flows():
+            flow = (host.index, plug.endpoint, ip)
             holder = self._lost_holder(host, plug, ip)
             if holder is None:
                 continue
             other, target = holder
-            # Another holder, or another life of an agent, is another story.
-            story = (other.index, target.endpoint, target.ifindex, other.life, host.life)
-            before, since_us = self._lost.get(talk, (None, 0))
-            lost[talk] = (story, since_us if before == story else max(now_us, self._written_us))
-            if now_us - lost[talk][1] > LIMIT_US:
+            # A new holder, or a restart of either agent, restarts the deadline.
+            episode = (other.index, target.endpoint, target.ifindex, other.life, host.life)
+            before, since_us = self._lost.get(flow, (None, 0))
+            lost[flow] = (episode, since_us if before == episode else max(now_us, self._written_us))
+            if now_us - lost[flow][1] > LIMIT_US:
                 cached = self._traffic.neighbours.look_up(host, plug, ip)
                 raise Violation(
                     f"I14: {'/'.join(plug.endpoint)} on {host.name} does not reach {ip}, which is at "
@@ -69,7 +70,7 @@ class MobilityChecks:
         self._lost = lost
 
     def _note_arrivals(self) -> None:
-        """Note where the addresses that move about are, and whether a kernel may have swallowed the news of it."""
+        """Record the holders of the moving addresses, and whether a notification of the move may have been lost."""
         now_us = self._simulation.world.now_us
         links = [host.netlink for host in self._hosts]
         is_doubtful = any(
@@ -80,8 +81,8 @@ class MobilityChecks:
             before, was_doubtful = self._arrived.get(ip, ([], False))
             self._arrived[ip] = (holders, is_doubtful or (was_doubtful and before == holders))
 
-    def _talks(self) -> Iterator[tuple[Host, Plug, str]]:
-        """Yield who talks to which address at this look: whoever was lost at the last one, and some more."""
+    def _flows(self) -> Iterator[tuple[Host, Plug, str]]:
+        """Yield the flows to check: those that were stale at the previous snapshot, and some more."""
         every = [(host, plug) for host in self._hosts for plug in self._traffic.plugs(host)]
         by_place = {(host.index, plug.endpoint): (host, plug) for host, plug in every}
         for index, endpoint, ip in self._lost:
@@ -90,15 +91,15 @@ class MobilityChecks:
         if len(every) < 2:
             return
         moving = self._simulation.moving
-        first = self._looks * TALKERS_MAX
-        for count in range(min(TALKERS_MAX, len(every))):
+        first = self._snapshots * SENDERS_MAX
+        for count in range(min(SENDERS_MAX, len(every))):
             host, plug = every[(first + count) % len(every)]
             for ip in moving:
                 if (host.index, plug.endpoint, ip) not in self._lost:
                     yield host, plug, ip
 
     def _lost_holder(self, host: Host, plug: Plug, ip: str) -> tuple[Host, Plug] | None:
-        """Return who has an address that a container would find, and does not because of what it believes."""
+        """Return the holder of an address if only a stale cache entry keeps the container from reaching it."""
         holders = [(other, item) for other in self._hosts for item in other.kernel.using(ip)]
         if self._arrived.get(ip, ((), False))[1]:
             return None
@@ -108,13 +109,13 @@ class MobilityChecks:
         target = other.kernel.tables().plug_of((item.container, item.ifname))
         if target is None or target == plug:
             return None
-        believed = self._traffic.neighbours.look_up(host, plug, ip)
-        if not believed or believed == target.mac or not self._can_tell(other, host):
+        cached = self._traffic.neighbours.look_up(host, plug, ip)
+        if not cached or cached == target.mac or not self._can_announce(other, host):
             return None
         return (other, target) if self._traffic.neighbours.ask(host, plug, ip) == target.mac else None
 
-    def _can_tell(self, holder: Host, host: Host) -> bool:
-        """Say whether one agent is able to let everybody know, and reaches the other."""
+    def _can_announce(self, holder: Host, host: Host) -> bool:
+        """Return whether the holder's agent can announce the move, and is connected to the sender's agent."""
         one, other = holder.replica, host.replica
         if not isinstance(one, Replica) or not isinstance(other, Replica):
             return False

@@ -1,8 +1,8 @@
-"""Checks I17: a kernel lets nothing pass that the policies known at its host deny.
+"""Checks I17: no kernel forwards traffic that the policies known to its host deny.
 
-The kernel's tables are read as the programs read them, and compared with a plain reading of the policies. A change
-takes a moment to reach the kernel, and longer where the kernel refuses it. So a difference counts if it lasts. An
-interface that comes up must have its policies at once, unless they have just changed.
+The kernel's maps are evaluated as the eBPF programs would, and compared with a direct evaluation of the policies. A
+change takes time to reach the kernel, especially if operations fail, so a difference is a violation only if it
+persists. An interface must have its policies as soon as it comes up, unless they have just changed.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 
 SETTLED_US = 10_000_000
-"""After a change of policies, until all that was decided before it has reached the kernel."""
+"""Time after a policy change until all earlier decisions have reached the kernel."""
 LASTS_US = 80_000_000
-"""A difference counts after this time: several tries may have to be waited for."""
+"""A difference that persists this long is a violation. It allows for several retries."""
 OTHERS_MAX = 12
-"""Containers with which each one is compared."""
-CALLS = ((6, 80), (6, 81), (17, 53), (1, 0))
-"""Protocol and port."""
+"""Number of peer addresses that each container is tested against."""
+TESTED_PORTS = ((6, 80), (6, 81), (17, 53), (1, 0))
+"""The protocols and ports that are tested."""
 
 
 class PolicyChecks:
-    """Looks at hosts that know a policy."""
+    """Checks the hosts that have network policies."""
 
     def __init__(self, simulation: Simulation) -> None:
         self._world = simulation.world
@@ -47,7 +47,7 @@ class PolicyChecks:
         self._since_us: dict[tuple[int, str], int] = {}
 
     def applied(self, host: Host) -> None:
-        """Note when the policies of a host have changed."""
+        """Record when a host's policies change."""
         if isinstance(host.replica, Replica):
             revision = host.replica.policy.registry.revision
             if self._revisions.get(host.index, (-1, 0))[0] != revision:
@@ -62,14 +62,14 @@ class PolicyChecks:
         if not isinstance(replica, Replica) or self._world.now_us - since_us < SETTLED_US:
             return
         workload = replica.policy.tables.classes.workloads.get((host.config.peer, item.container))
-        found = [one for one in host.kernel.observe() if isinstance(one, PolicyPort) and one.key[1:] == item.key[1:]]
+        ports = [one for one in host.kernel.observe() if isinstance(one, PolicyPort) and one.key[1:] == item.key[1:]]
         for is_into in (True, False) if workload else ():
-            number = (found[0].into if is_into else found[0].out_of) if found else NO_SET
+            number = (ports[0].into if is_into else ports[0].out_of) if ports else NO_SET
             if workload and _selecting(replica, workload, is_into=is_into) and number == NO_SET:
                 raise Violation(f"I17: {item.container} at {host.name} is up, but the kernel has no policy for it")
 
     def snapshot(self) -> None:
-        """Check that nothing passes for long that should not."""
+        """Check that no denied traffic passes for long."""
         now_us, before = self._world.now_us, self._since_us
         self._since_us = {}
         for host in self._world.hosts:
@@ -81,7 +81,7 @@ class PolicyChecks:
                     raise Violation(f"I17: {leak} at {host.name} for {LASTS_US // 1_000_000} s")
 
     def unfinished(self, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
-        """Say which kernels do not hold what policies want."""
+        """Describe the kernels whose policy maps differ from the desired state."""
         for host, replica in replicas:
             if replica.policy.is_active and host.kernel.policy != replica.policy.tables.entries:
                 yield f"the policy tables of {host.name} are not as desired"
@@ -90,23 +90,23 @@ class PolicyChecks:
 
 
 def _wrong_holders(host: Host, replica: Replica, members: list[Host]) -> Iterator[str]:
-    """Yield the addresses that a host's policies take for one container's, while only others have them."""
+    """Yield the addresses that a host's policy maps attribute to the wrong container."""
     tables, peers = replica.policy.tables, [other.config.peer for other in members]
     for each, workload in tables.classes.workloads.items():
         for address in workload.addresses if each[0] in peers and workload.namespace is not None else ():
             text = address_text(address)
-            found = [
+            holders = [
                 (other.config.peer, item.container)
                 for other in members
                 for item in other.kernel.using(text)
                 if isinstance(item, EndpointAddress)
             ]
-            if tables.holder(address) == each and found and each not in found:
-                yield f"{host.name} attributes {text} to {each[1]} in its policies, but {found[0][1]} has it"
+            if tables.holder(address) == each and holders and each not in holders:
+                yield f"{host.name} attributes {text} to {each[1]} in its policies, but {holders[0][1]} has it"
 
 
 def leaks(host: Host, replica: Replica) -> Iterator[str]:
-    """Yield what the kernel of a host lets pass, and policies that the host knows deny."""
+    """Yield the traffic that a host's kernel allows although the policies known to that host deny it."""
     if not replica.policy.is_active:
         return
     known, me = replica.policy.tables.classes.workloads, host.config.peer
@@ -126,18 +126,18 @@ def leaks(host: Host, replica: Replica) -> Iterator[str]:
             policies = _selecting(replica, own, is_into=is_into)
             number = NO_SET if port is None else port.into if is_into else port.out_of
             for address, other in others if policies else ():
-                for protocol, to in CALLS:
+                for protocol, to in TESTED_PORTS:
                     passes = verdict(rules, number, classes[address], protocol, to)
                     end, call = (address, other), (protocol, to)
-                    if other is not own and passes and not _may(replica, policies, end, call, is_into=is_into):
-                        way = "from" if is_into else "to"
-                        yield f"{container} allows traffic {way} {address_text(address)} on {protocol}/{to}"
+                    if other is not own and passes and not _is_allowed(replica, policies, end, call, is_into=is_into):
+                        direction = "from" if is_into else "to"
+                        yield f"{container} allows traffic {direction} {address_text(address)} on {protocol}/{to}"
 
 
-def _may(
+def _is_allowed(
     replica: Replica, policies: list[Policy], end: tuple[Address, Workload], to: tuple[int, int], *, is_into: bool
 ) -> bool:
-    """Say whether the policies, as they read, let a container talk with somebody."""
+    """Return whether a direct evaluation of the policies allows traffic with a peer."""
     address, other = end
     protocol, port = to
 
@@ -158,18 +158,18 @@ def _may(
 
 
 def _selecting(replica: Replica, workload: Workload, *, is_into: bool) -> list[Policy]:
-    """Return the policies that select a container, as the registry has them."""
+    """Return the policies in the registry that select a container."""
     if workload.namespace is None:
         return []
-    around = replica.policy.tables.classes.labels_of(workload.namespace, workload.cluster)
-    found = (known.content for known in replica.policy.registry.known.values())
+    namespace_labels = replica.policy.tables.classes.labels_of(workload.namespace, workload.cluster)
+    contents = (known.content for known in replica.policy.registry.known.values())
     return sorted(
         (
             one
-            for one in found
+            for one in contents
             if isinstance(one, Policy)
             and one.rules(is_into=is_into) is not None
-            and one.subject.selects(around, dict(workload.labels))
+            and one.subject.selects(namespace_labels, dict(workload.labels))
         ),
         key=order,
     )

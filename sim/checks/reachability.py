@@ -1,12 +1,13 @@
-"""Checks where frames go: always (I5, I11), and once faults have ended (I9).
+"""Checks frame forwarding: always (I5, I11), and after faults end (I9).
 
-I5  After any operation, nothing enters or leaves an endpoint that is not up with addresses that were granted to it. No
-    frame arrives twice or circulates for ever, even while hosts disagree. No object is removed before it is certain
-    that nobody needs it. What is not ours and stands in the way is reported.
-I11 Between hosts with a password nothing leaves by VXLAN in the clear, after any operation, unless both trust.
-I9  Every two endpoints reach each other, and a broadcast arrives at each of the others once.
+I5  After every operation, an endpoint passes traffic only if it is up with addresses that were granted to it. No frame
+    arrives twice or loops, even while hosts disagree. No object is removed before it is certain to be unused. A foreign
+    object that blocks a managed one is reported.
+I11 After every operation, hosts with a password send no plaintext VXLAN, unless both trust the network.
+I9  All endpoints reach each other, and a broadcast reaches every other endpoint exactly once.
 
-Frames are symbolic (`sim.world.packets`). `invariants` calls this after each kernel operation and at each look.
+Frames are symbolic (`sim.world.packets`). `invariants` calls this module after each kernel operation and at each
+snapshot.
 """
 
 from __future__ import annotations
@@ -40,45 +41,45 @@ from sim.world.ipsec_model import CLEAR
 from sim.world.packets import Drop, EndpointId, PacketTrace, Plug
 
 PAIRS_MAX = 200
-"""At the end, so many pairs are tried; with more endpoints, each with one on every host."""
+"""Maximum number of pairs that are tested exhaustively. Beyond it, each endpoint is tested with one per host."""
 SAMPLE_MAX = 8
-"""Hosts that send something at each look; others have their turn at the next."""
+"""Number of hosts that send frames at each snapshot, in round-robin order."""
 LOOK_US = 1_000_000
-"""Between two looks."""
+"""Interval between snapshots."""
 REPORT_US = (10_000_000, 75_000_000)
-"""After so long status names what is in the way: where there is news of it, and where only the sweep finds it."""
+"""Deadline for status to report a foreign object: with a notification, and when only a resync can find it."""
 
 
 class ReachabilityChecks:
-    """Sends frames and looks where they come out."""
+    """Sends frames and checks where they are delivered."""
 
     def __init__(self, simulation: Simulation, store: Store, facts: FactIndex) -> None:
-        """`store` and `facts` hold what everybody has on disk about themselves."""
+        """`store` and `facts` are those of the global observer."""
         self._simulation = simulation
         self._hosts = simulation.world.hosts
         self._traffic = simulation.world.traffic
         self._store, self._facts = store, facts
-        self._looks = 0
-        self._lives: dict[int, int] = {}
-        self._in_the_way: dict[int, dict[tuple[str, ...], tuple[KernelObject, int, bool]]] = {}
+        self._snapshots = 0
+        self._incarnations: dict[int, int] = {}
+        self._blockers: dict[int, dict[tuple[str, ...], tuple[KernelObject, int, bool]]] = {}
 
-    # While things happen.
+    # Checks on each event.
 
     def started(self, host: Host, recovered: Recovered) -> None:
-        """Note under which name a life begins: it may be reborn under another."""
-        self._lives[host.index] = recovered.origin.incarnation
-        self._in_the_way.pop(host.index, None)
+        """Record the incarnation with which an agent starts, because it may switch to a new one."""
+        self._incarnations[host.index] = recovered.origin.incarnation
+        self._blockers.pop(host.index, None)
 
     def operated(self, host: Host, op: Op, _result: OpResult) -> None:
-        """Check I5 on what an operation has touched. Raises: Violation."""
+        """Check I5 on the objects that an operation affects. Raises: Violation."""
         item = op.object
         if op.verb is Verb.REMOVE:
-            self._check_needless(host, op)
+            self._check_removal(host, op)
         place = attachment_of(item)
         if place is not None:
-            self._check_closed(host, place)
+            self._check_configured(host, place)
         elif isinstance(item, OverlayFirewall | PlaintextPeer | EspPolicy | EspAssociation | VxlanPort):
-            self._check_sealed(host)
+            self._check_encrypted(host)
         elif isinstance(item, BroadcastTree):
             for other in self._hosts:
                 if other.kernel.tables().number == item.source:
@@ -88,76 +89,80 @@ class ReachabilityChecks:
         """Check I5 on all endpoints, and send some frames. Raises: Violation."""
         for host in self._hosts:
             for plug in self._traffic.plugs(host):
-                self._check_closed(host, plug.endpoint)
+                self._check_configured(host, plug.endpoint)
             self._check_reported(host)
-            self._check_sealed(host)
-        self._looks += 1
+            self._check_encrypted(host)
+        self._snapshots += 1
         senders = [host for host in self._hosts if host.kernel.tables().plugs]
         for count in range(min(SAMPLE_MAX, len(senders))):
-            self._try(senders[(self._looks * SAMPLE_MAX + count) % len(senders)], senders)
+            self._exchange_frames(senders[(self._snapshots * SAMPLE_MAX + count) % len(senders)], senders)
 
-    # At the end.
+    # Checks in the liveness phase.
 
     def unreachable(self) -> list[str]:
-        """Say who does not reach whom, where frames end and why; empty when I9 holds. Raises: Violation."""
+        """Return the unreachable pairs, with where and why frames are dropped; empty if I9 holds. Raises: Violation."""
         if not self._simulation.scenario.kernels:
             return []
         members = [self._hosts[index] for index in self._simulation.scenario.members()]
         ends = [(host, plug) for host in members for plug in self._traffic.plugs(host)]
         problems: list[str] = []
         for host, plug in [*((host, None) for host in members), *ends]:
-            problems.extend(self._unheard(host, plug, members, ends))
+            problems.extend(self._broadcast_problems(host, plug, members, ends))
         for (host, plug), (other, target) in _pairs(ends):
-            journey = self._check(host, plug, self._traffic.send(host, plug, target.mac))
-            if journey.copies != {(other.index, target.endpoint): 1}:
+            trace = self._check(host, plug, self._traffic.send(host, plug, target.mac))
+            if trace.copies != {(other.index, target.endpoint): 1}:
                 text = f"{_name(plug)} on {host.name} does not reach {_name(target)} on {other.name}"
-                problems.append(f"I9: {text}: {self._ends(journey)}")
+                problems.append(f"I9: {text}: {self._drops_text(trace)}")
         return problems
 
     # Helpers.
 
-    def _try(self, host: Host, others: list[Host]) -> None:
-        """Let an endpoint ask everybody for somebody, and somebody answer."""
+    def _exchange_frames(self, host: Host, others: list[Host]) -> None:
+        """Send a broadcast from one endpoint, and unicast frames in both directions, like an ARP exchange."""
         plugs = self._traffic.plugs(host)
         if not plugs:
             return
-        plug = plugs[self._looks % len(plugs)]
+        plug = plugs[self._snapshots % len(plugs)]
         self._check_broadcast(host, plug)
-        other = others[(self._looks + host.index) % len(others)]
-        answering = [found for found in self._traffic.plugs(other) if found.endpoint != plug.endpoint]
+        other = others[(self._snapshots + host.index) % len(others)]
+        answering = [candidate for candidate in self._traffic.plugs(other) if candidate.endpoint != plug.endpoint]
         if answering:
-            answer = answering[self._looks % len(answering)]
+            answer = answering[self._snapshots % len(answering)]
             self._check(other, answer, self._traffic.send(other, answer, plug.mac))
             self._check(host, plug, self._traffic.send(host, plug, answer.mac))
 
     def _check_broadcast(self, host: Host, plug: Plug | None) -> None:
         self._check(host, plug, self._traffic.broadcast(host, plug))
 
-    def _check(self, host: Host, plug: Plug | None, journey: PacketTrace) -> PacketTrace:
-        """Check that nothing of a journey came twice or went in circles, and who it came to."""
+    def _check(self, host: Host, plug: Plug | None, trace: PacketTrace) -> PacketTrace:
+        """Check that a frame neither looped, nor was duplicated, nor returned to its sender."""
         sender = f"{_name(plug)} on {host.name}" if plug is not None else host.name
-        storms = [drop for drop in journey.drops if drop.why == "storm"]
+        storms = [drop for drop in trace.drops if drop.why == "storm"]
         if storms:
             raise Violation(f"I5: a frame from {sender} loops: {self._drop_text(storms[0])}")
         if self._simulation.former_names:
-            # While links to a machine's former name are held, it gets broadcasts once for each name.
-            return journey
-        for index, count in journey.arrivals.items():
+            # While links to a machine's former name are held, it receives broadcasts once per name.
+            return trace
+        for index, count in trace.arrivals.items():
             if count > 1 or index == host.index:
                 where = self._hosts[index].name
-                raise Violation(f"I5: a frame from {sender} reached {where} {count} times, via {self._way(journey)}")
-        for (index, endpoint), count in journey.copies.items():
+                raise Violation(
+                    f"I5: a frame from {sender} reached {where} {count} times, via {self._path_text(trace)}"
+                )
+        for (index, endpoint), count in trace.copies.items():
             where = f"{'/'.join(endpoint)} on {self._hosts[index].name}"
             if count > 1:
-                raise Violation(f"I5: a frame from {sender} reached {where} {count} times, via {self._way(journey)}")
+                raise Violation(
+                    f"I5: a frame from {sender} reached {where} {count} times, via {self._path_text(trace)}"
+                )
             if plug is not None and (index, endpoint) == (host.index, plug.endpoint):
-                raise Violation(f"I5: a frame from {sender} returned to its sender, via {self._way(journey)}")
-        return journey
+                raise Violation(f"I5: a frame from {sender} returned to its sender, via {self._path_text(trace)}")
+        return trace
 
-    def _check_closed(self, host: Host, endpoint: EndpointId) -> None:
-        """Check that an endpoint that carries frames may do so, and a host that is exposed has its rules."""
+    def _check_configured(self, host: Host, endpoint: EndpointId) -> None:
+        """Check that an endpoint is up only with granted addresses, and that an exposed host has its NAT rules."""
         if endpoint == EXPOSED:
-            self._check_edge(host)
+            self._check_exposure(host)
             return
         plug = host.kernel.tables().plug_of(endpoint)
         if plug is None or not plug.is_up or endpoint in host.kernel.meddled:
@@ -173,8 +178,8 @@ class ReachabilityChecks:
             if cidr not in granted:
                 raise Violation(f"I5: {name} is up with {cidr}, which it was not granted; it was granted {granted}")
 
-    def _check_edge(self, host: Host) -> None:
-        """Check that an exposed host has rules, and only addresses that it was granted."""
+    def _check_exposure(self, host: Host) -> None:
+        """Check that an exposed host has NAT rules, and only addresses that were granted to it."""
         addresses = host.kernel.exposed()
         if not addresses or EXPOSED in host.kernel.meddled or "amnesia" in self._simulation.scenario.allow:
             return
@@ -185,8 +190,8 @@ class ReachabilityChecks:
             if item.cidr not in granted:
                 raise Violation(f"I5: {host.name} is exposed on {item.cidr}, which it was not granted")
 
-    def _check_sealed(self, host: Host) -> None:
-        """Check that nothing leaves a host by VXLAN in the clear that must be encrypted (I11)."""
+    def _check_encrypted(self, host: Host) -> None:
+        """Check that a host sends no plaintext VXLAN where encryption is required (I11)."""
         if not host.config.has_password or host.config.accepts_none or not host.kernel.tables().has_port:
             return
         for other in self._hosts:
@@ -196,13 +201,13 @@ class ReachabilityChecks:
                 raise Violation(f"I11: {host.name} sends unencrypted VXLAN to {other.name}")
 
     def _granted(self, host: Host, endpoint: EndpointId) -> tuple[str, ...]:
-        """Return the addresses that an attachment has on disk, if need be in the words of a previous incarnation."""
+        """Return the durable addresses of an attachment, falling back to the facts of earlier incarnations."""
         key = attachment_key(*endpoint)
         record = self._facts.get(host.config.peer, key, AttachmentRecord)
         if record is not None:
             return record.addresses
-        lives = [origin for origin in self._store.origins() if origin.peer == host.config.peer]
-        for origin in sorted(lives, key=lambda origin: -origin.incarnation):
+        incarnations = [origin for origin in self._store.origins() if origin.peer == host.config.peer]
+        for origin in sorted(incarnations, key=lambda origin: -origin.incarnation):
             stream = self._store.stream(origin)
             fact = None if stream is None else stream.get(key)
             if fact is not None:
@@ -210,30 +215,30 @@ class ReachabilityChecks:
                 return body.addresses if isinstance(body, AttachmentRecord) else ()
         return ()
 
-    def _check_needless(self, host: Host, op: Op) -> None:
-        """Check that nothing is removed by a life that cannot know yet whether it is needed."""
+    def _check_removal(self, host: Host, op: Op) -> None:
+        """Check that an agent removes nothing before it can know whether the object is needed."""
         replica = host.replica
         if not isinstance(replica, Replica) or replica.mesh.in_sync:
             return
-        if replica.facts.me.incarnation == self._lives[host.index]:
+        if replica.facts.me.incarnation == self._incarnations[host.index]:
             raise Violation(f"I5: {host.name} removes {' '.join(op.object.key)} before it is in sync")
 
     def _check_reported(self, host: Host) -> None:
-        """Check that status names what has been in the way for some time."""
+        """Check that status reports foreign objects that have blocked managed ones for some time."""
         now_us = self._simulation.world.now_us
         replica, foreign = host.replica, host.kernel.foreign
-        before = self._in_the_way.pop(host.index, {})
+        before = self._blockers.pop(host.index, {})
         if not foreign or host.is_paused or host.netlink.has_faults or not isinstance(replica, Replica):
             return
-        seen = self._in_the_way[host.index] = {}
+        seen = self._blockers[host.index] = {}
         for item in foreign:
-            found, since_us, was_mute = before.get(item.key, (item, now_us, False))
-            if found is not item:
-                # The one before it has gone, and this one come, between two looks.
+            previous, since_us, was_mute = before.get(item.key, (item, now_us, False))
+            if previous is not item:
+                # One foreign object was replaced by another between two snapshots.
                 since_us, was_mute = now_us, False
-            # It came at some time since the look before.
-            is_news_lost = host.netlink.is_mute or host.netlink.heard_again_us >= since_us - LOOK_US
-            seen[item.key] = (item, since_us, was_mute or is_news_lost)
+            # The object appeared at some time since the previous snapshot.
+            is_notification_lost = host.netlink.is_mute or host.netlink.heard_again_us >= since_us - LOOK_US
+            seen[item.key] = (item, since_us, was_mute or is_notification_lost)
             is_late = now_us - since_us >= REPORT_US[seen[item.key][2]]
             if not is_late or item.key not in {wanted.key for wanted in replica.desired()}:
                 continue
@@ -241,33 +246,33 @@ class ReachabilityChecks:
             if not any(name in fault.what for fault in replica.describe(host.clock.at(now_us)).kernel):
                 raise Violation(f"I5: a foreign object is named {name} on {host.name}, but status does not report it")
 
-    def _unheard(
+    def _broadcast_problems(
         self, host: Host, plug: Plug | None, members: list[Host], ends: list[tuple[Host, Plug]]
     ) -> Iterator[str]:
-        """Yield where a frame to everybody has not come."""
-        journey = self._check(host, plug, self._traffic.broadcast(host, plug))
+        """Yield a problem if a broadcast misses a host or an endpoint, or takes unnecessary hops."""
+        trace = self._check(host, plug, self._traffic.broadcast(host, plug))
         sender = f"{_name(plug)} on {host.name}" if plug is not None else host.name
-        missed = [other.name for other in members if other is not host and other.index not in journey.arrivals]
+        missed = [other.name for other in members if other is not host and other.index not in trace.arrivals]
         missed += [
             f"{_name(other)} on {where.name}"
             for where, other in ends
-            if other is not plug and (where.index, other.endpoint) not in journey.copies
+            if other is not plug and (where.index, other.endpoint) not in trace.copies
         ]
         if missed:
             text = f"a broadcast from {sender} does not reach {', '.join(missed[:3])}"
-            yield f"I9: {text}: {self._ends(journey)}"
-        elif len(journey.hops) != len(journey.arrivals):
-            yield f"I9: a broadcast from {sender} is sent to a host that drops it: {self._ends(journey)}"
+            yield f"I9: {text}: {self._drops_text(trace)}"
+        elif len(trace.hops) != len(trace.arrivals):
+            yield f"I9: a broadcast from {sender} is sent to a host that drops it: {self._drops_text(trace)}"
 
-    def _ends(self, journey: PacketTrace) -> str:
-        drops = "; ".join(self._drop_text(drop) for drop in journey.drops[:3]) or "not delivered"
-        return f"{drops} (path: {self._way(journey)})"
+    def _drops_text(self, trace: PacketTrace) -> str:
+        drops = "; ".join(self._drop_text(drop) for drop in trace.drops[:3]) or "not delivered"
+        return f"{drops} (path: {self._path_text(trace)})"
 
     def _drop_text(self, drop: Drop) -> str:
         return f"dropped at {self._hosts[drop.host].name}, {drop.why}: {drop.about}"
 
-    def _way(self, journey: PacketTrace) -> str:
-        hops = [f"{self._hosts[one].name}>{self._hosts[other].name}" for one, other in journey.hops[:12]]
+    def _path_text(self, trace: PacketTrace) -> str:
+        hops = [f"{self._hosts[one].name}>{self._hosts[other].name}" for one, other in trace.hops[:12]]
         return " ".join(hops) or "no other host"
 
 
@@ -275,7 +280,7 @@ End = tuple[Host, Plug]
 
 
 def _pairs(ends: list[End]) -> Iterator[tuple[End, End]]:
-    """Yield pairs of endpoints, in both directions: all, or if those are many, each with one on every host."""
+    """Yield ordered pairs of endpoints: all of them or, above `PAIRS_MAX`, one partner per host for each endpoint."""
     count = len(ends)
     by_host: dict[int, list[End]] = {}
     for end in ends:

@@ -1,8 +1,8 @@
-"""Checks I20: a reinstalled first host gives way, and only its own containers pay for that.
+"""Checks I20: a reinstalled first host yields to the older ring, and only its own containers are renumbered.
 
-- Only a container on a reinstalled host ever gets another address while it runs.
-- Once faults have ended, no provisional address is on an interface while another container has it, and no host keeps
-  to itself a new ring that it may abandon.
+- Only containers on a reinstalled host change their address while they run.
+- After faults end, no provisional address is in use while another container has it, and no host stays in a new ring
+  that it is allowed to abandon.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from sim.world.host import Host
 
 
 def note_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ...]) -> None:
-    """Expect the new address of each container that a host has renumbered. Raises: Violation."""
+    """Update the expected address of each container that a host has renumbered. Raises: Violation."""
     own = (delta for delta in deltas if simulation.scenario.default_init and delta.origin.peer == host.config.peer)
     for fact in (fact for delta in own for fact in delta.facts):
         lease = None if fact.body is None else parse(fact.kind, fact.body)
@@ -35,13 +35,13 @@ def note_renumbering(simulation: Simulation, host: Host, deltas: tuple[Delta, ..
 
 
 def is_isolated_after_reinstall(simulation: Simulation, host: Host) -> bool:
-    """Say whether a host was reinstalled and has not heard from the others yet, so it may reuse their addresses."""
+    """Return whether a reinstalled host has not heard from its peers yet, and so may reuse their addresses."""
     replica = host.replica
-    return host.index in simulation.reinstalled and isinstance(replica, Replica) and _may_still_give_way(replica)
+    return host.index in simulation.reinstalled and isinstance(replica, Replica) and _may_still_yield(replica)
 
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
-    """Yield the provisional addresses that are used twice, and the hosts that have yet to give way."""
+    """Yield a problem for each provisional address that is used twice."""
     for host, replica in replicas if simulation.scenario.default_init else ():
         users = simulation.expected.users[host.index]
         for key, lease in replica.facts.of(host.config.peer, AddressRecord):
@@ -52,16 +52,16 @@ def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> 
 
 
 def check_ring_yielded(simulation: Simulation) -> None:
-    """Check that no host stays in a ring of its own though it may give way to a shared one. Raises: Violation."""
+    """Check that no host stays in its own ring when it may yield to a shared one. Raises: Violation."""
     rings = [ring for ring in map(ring_of, simulation.up()) if ring is not None]
     for host in simulation.up():
         ours = ring_of(host)
-        if ours is not None and isinstance(host.replica, Replica) and _may_still_give_way(host.replica):
+        if ours is not None and isinstance(host.replica, Replica) and _may_still_yield(host.replica):
             for ring in rings:
                 if ring.ring_id != ours.ring_id and ring.universe == ours.universe and len(ring.view().shares()) > 1:
                     raise Violation(f"I20: {host.name} has not yielded to ring {ring.ring_id}")
 
 
-def _may_still_give_way(replica: Replica) -> bool:
+def _may_still_yield(replica: Replica) -> bool:
     record = replica.facts.get(replica.config.peer, founder_key(), FounderRecord)
     return record is not None and not record.is_final

@@ -1,11 +1,11 @@
-"""Checks each replica by itself, and replicas that hold the same facts (I1, I4, I7).
+"""Checks individual replicas, and compares replicas that hold the same facts (I1, I4, I7).
 
-I1  Hosts pass on unchanged what they do not understand: facts of a later version, byte for byte. What counts is what a
-    host of that version has on disk. Facts that were overwritten, or went with a superseded incarnation, do not count.
-I4  Replicas with equal facts show equal views, and views follow from the facts. A replica updates its views change by
-    change; the check builds them anew from the streams and compares. A host that has given a fence sees some claims
-    differently, so rings are compared only between hosts without fences.
-I7  Each queue has a limit that no fault may lift.
+I1  Hosts relay the facts of a later version byte for byte. The reference is what a host of that version has on disk.
+    Facts that were overwritten, or belong to a superseded incarnation, are ignored.
+I4  Replicas with equal facts compute equal views. A replica updates its views incrementally, so the check rebuilds them
+    from the streams and compares. A host that has granted a fence evaluates some claims differently, so rings are
+    compared only between hosts without fences.
+I7  Every queue has a limit, which holds under all faults.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from sim.world.releases import is_ahead
 
 
 def view_difference(replicas: list[tuple[Host, Replica]]) -> str:
-    """Say who sees what does not follow from its facts, or what another with equal facts does not see."""
+    """Describe a view that does not match its host's facts, or another host's view of equal facts; else empty."""
     first: dict[int, tuple[Host, Replica]] = {}
     for host, replica in replicas:
         problem = _staleness(replica)
@@ -37,7 +37,7 @@ def view_difference(replicas: list[tuple[Host, Replica]]) -> str:
 
 
 def contradiction(replica: Replica) -> str:
-    """Say that a host was told what contradicts itself or what it holds; among honest hosts that is never so."""
+    """Describe contradictory gossip that a replica has received, which correct hosts never send; else empty."""
     if replica.marks.get("gossip.equivocation"):
         return "received two different facts with the same sequence number"
     return (
@@ -46,7 +46,7 @@ def contradiction(replica: Replica) -> str:
 
 
 def _staleness(replica: Replica) -> str:
-    """Name the first kind of facts that an index made from the streams shows otherwise; empty when none is."""
+    """Describe the first kind of fact for which a rebuilt index differs from the replica's; else empty."""
     facts = replica.facts
     fresh = FactIndex(facts.me)
     for origin in replica.store.origins():
@@ -73,20 +73,20 @@ def _difference(one: Replica, other: Replica) -> str:
 
 
 class RelayedFacts:
-    """Remembers what was said in a later version's words."""
+    """Tracks the facts that hosts of a later version have written."""
 
     def __init__(self) -> None:
         self._ahead: dict[int, None] = {}
         self._facts: dict[tuple[Origin, str], Fact] = {}
 
     def observe(self, host: Host, delta: Delta) -> None:
-        """Take note of what a host has made durable; without cost where nobody ever ran a later version."""
+        """Record a host's durable facts. This costs nothing unless the host has run a later version."""
         if host.release != TODAY:
             self._ahead[host.index] = None
         if host.index not in self._ahead:
             return
         if delta.since == 0:
-            # The whole stream: what is not in it was deleted, and the deletion forgotten.
+            # This delta is the whole stream, so missing facts were deleted and their tombstones dropped.
             for place in [place for place in self._facts if place[0] == delta.origin]:
                 del self._facts[place]
         for fact in delta.facts:
@@ -95,7 +95,7 @@ class RelayedFacts:
                 self._facts[delta.origin, fact.key] = fact
 
     def loss(self, replicas: list[tuple[Host, Replica]]) -> str:
-        """Say who has lost or changed what it did not understand; empty when nobody has."""
+        """Describe a host that has lost or changed a fact that it cannot parse; empty if there is none."""
         writers = {replica.facts.me: None for _, replica in replicas}
         for (origin, key), fact in self._facts.items():
             if fact.body is None or not is_ahead(fact) or origin not in writers:
@@ -110,15 +110,15 @@ class RelayedFacts:
 
 QUEUES: dict[str, int] = {"commits": COMMITS_MAX, "effects": 2 * PENDING_MAX, "addresses": PENDING_MAX}
 TIMERS_MAX = 32
-"""Of an agent itself, besides those for each connection, container, address of one that has just ended, and peer."""
+"""An agent's own timers, excluding those per connection, container, delayed release and peer."""
 TIMERS_PER_PEER_MAX = 3
-"""For its link, its transports, and its keys."""
+"""One each for the link, the transports and the keys."""
 LINKS_PER_PEER_MAX = 8
-"""Connections to one peer while several dials cross, and old ones have not been given up."""
+"""Connections to one peer, allowing for simultaneous dials and old connections that have not timed out."""
 
 
 def exceeded_limit(host: Host, replica: Replica, users: int, hosts: int) -> str:
-    """Say what of an agent has grown beyond its limit; empty when nothing has."""
+    """Describe a limit that an agent exceeds; empty if there is none."""
     for name, size in replica.queues().items():
         if size > QUEUES[name]:
             return f"{size} {name} are queued, more than {QUEUES[name]}"

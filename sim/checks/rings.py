@@ -1,7 +1,7 @@
-"""Checks I3: who owns which addresses, by what all hosts have on disk.
+"""Checks I3, the ownership of address ranges, against the durable facts of all hosts.
 
-Hosts that are launched with different ranges, or with different ideas of how one is divided, live in separate rings.
-Nothing passes from one ring to another. An address may be in use in both; then every host shows the conflict.
+Hosts that are launched with different ranges or different `--ipalloc-init` options form separate rings. No range passes
+from one ring to another. An address may be in use in both, in which case every host reports the conflict.
 """
 
 from __future__ import annotations
@@ -21,49 +21,49 @@ from sim.world.host import Host
 
 
 class RingChecks:
-    """All rings that any host has lived in."""
+    """Checks every ring that any host has been a member of."""
 
     def __init__(self, simulation: Simulation, facts: FactIndex) -> None:
-        """`facts` show what everybody has on disk about themselves."""
+        """`facts` are those of the global observer."""
         self._simulation = simulation
         self._facts = facts
         self._known: dict[str, Ring] = {}
-        self._lived: dict[str, dict[str, None]] = {}
+        self._members: dict[str, dict[str, None]] = {}
         self._are_several = "two-rings" in simulation.scenario.allow
 
     def of(self, host: Host) -> RingView | None:
-        """Return the ring that a host gives from; None while it has none. Raises: Violation."""
-        self._look()
+        """Return the observer's view of a host's ring, or None if the host has none. Raises: Violation."""
+        self._discover_rings()
         ring = ring_of(host)
         return None if ring is None else self._known[ring.ring_id].view()
 
     def applied(self, host: Host) -> None:
-        """Remember who has lived in which ring."""
+        """Record the host as a member of its current ring."""
         ring = ring_of(host) if self._are_several else None
         if ring is not None:
-            self._lived.setdefault(ring.ring_id, {})[host.config.peer] = None
+            self._members.setdefault(ring.ring_id, {})[host.config.peer] = None
 
     def check(self) -> None:
-        """Check that each ring covers its universe, and that nothing was given across. Raises: Violation."""
-        self._look()
+        """Check that each ring covers its universe, and that no range was donated across rings. Raises: Violation."""
+        self._discover_rings()
         for ring in self._known.values():
             for part in ring.universe.parts:
-                _check_whole(part, ring.view())
+                _check_covered(part, ring.view())
             owned, size = sum(ring.view().shares().values()), ring.universe.size
             if owned != size:
                 raise Violation(f"I3: {owned} addresses have an owner in {ring.universe}, which has {size}")
             if self._are_several:
-                self._check_apart(ring)
+                self._check_owners_are_members(ring)
 
     def are_in_different_rings(self, host: Host, other: Host, user: str, address: str) -> bool:
-        """Say whether a user of the other host has an address from another ring than this host gives from now."""
+        """Return whether a user on `other` got its address from a different ring than `host` is in now."""
         mine, theirs = ring_of(host), ring_of(other)
         here = "" if mine is None else mine.ring_id
         there = "" if theirs is None else theirs.ring_id
         return here != (self._simulation.expected.ring_of(other.index, user, address) or there)
 
     def unreported_ring(self, host: Host) -> str:
-        """Say whose ring is another than a host's, without its status naming both; empty when all is told."""
+        """Describe a peer in a different ring that the host's status does not report; empty if there is none."""
         mine = ring_of(host)
         if mine is None or not isinstance(host.replica, Replica):
             return ""
@@ -85,34 +85,34 @@ class RingChecks:
         return ""
 
     def unacknowledged_donations(self, host: Host) -> Iterator[str]:
-        """Yield what others have given to a host and it has not said to own; at rest everybody speaks for himself.
+        """Yield the donations that a host has not claimed yet. After convergence, every owner has its own claim.
 
-        Of a giver that does not come back, nobody else may have heard that it gave anything. Of one that is being
-        removed nothing may be taken, until the remover is done or is removed itself.
+        If a donor stays down, its donation may never have reached another host. A donation from a host that is being
+        removed must not be claimed until the remover finishes or is removed itself.
         """
         view = self.of(host)
         if view is None or not isinstance(host.replica, Replica):
             return
         fenced = host.replica.facts.fences
-        givers = {
+        donors = {
             self._simulation.world.hosts[index].config.peer: None for index in self._simulation.scenario.members()
         }
         for writer, claim in view.claims:
-            if claim.owner != host.config.peer or writer == claim.owner or writer not in givers or writer in fenced:
+            if claim.owner != host.config.peer or writer == claim.owner or writer not in donors or writer in fenced:
                 continue
             for run in view.between(Address(claim.lo), Address(claim.hi)):
                 if run.rank == rank_of(claim):
                     where = f"from {address_text(run.lo)} up to {address_text(run.hi)}"
                     yield f"{host.name} has not claimed the range that {writer} donated, {where}"
 
-    def _check_apart(self, ring: Ring) -> None:
-        lived = self._lived.get(ring.ring_id, {})
+    def _check_owners_are_members(self, ring: Ring) -> None:
+        members = self._members.get(ring.ring_id, {})
         for run in ring.view().runs:
-            # What nobody has spoken of since the division may belong to somebody who was never launched like that.
-            if run.rank[:2] != (0, 0) and run.owner != NOBODY and run.owner not in lived:
+            # An untouched part of the initial division may belong to a host that never joined this ring.
+            if run.rank[:2] != (0, 0) and run.owner != NOBODY and run.owner not in members:
                 raise Violation(f"I3: {run.owner} owns {run.lo:x} in ring {ring.ring_id}, which it never joined")
 
-    def _look(self) -> None:
+    def _discover_rings(self) -> None:
         for host in self._simulation.world.hosts:
             ring = ring_of(host)
             if ring is not None and ring.ring_id not in self._known:
@@ -121,7 +121,7 @@ class RingChecks:
             raise Violation(f"I3: there are several rings: {sorted(self._known)}")
 
 
-def _check_whole(part: Subnet, view: RingView) -> None:
+def _check_covered(part: Subnet, view: RingView) -> None:
     at = part.lo
     for run in view.between(part.lo, part.hi):
         if run.lo != at:
@@ -132,5 +132,5 @@ def _check_whole(part: Subnet, view: RingView) -> None:
 
 
 def ring_of(host: Host) -> Ring | None:
-    """Return the ring that a host lives in; None while it has none."""
+    """Return a host's ring, or None if it has none."""
     return host.replica.allocator.ring if isinstance(host.replica, Replica) else None

@@ -1,7 +1,7 @@
-"""Checks I13: once faults have ended, services lead where they should.
+"""Checks I13: after faults end, services forward to their endpoints.
 
-On every host that has the port of a service, the port leads to all endpoints of the service that answer (of very many,
-to as many as there is room for), and to nothing else. A removed service has no port anywhere.
+On every host that listens for a service, the port forwards to all healthy endpoints, up to the limit on targets, and to
+nothing else. A removed service has no listener on any host.
 """
 
 from __future__ import annotations
@@ -20,74 +20,76 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 from sim.world.names import TOGETHER
 
-Places = dict[tuple[str, int], None]
+Targets = dict[tuple[str, int], None]
 
 
 def unfinished(simulation: Simulation, replicas: list[tuple[Host, Replica]]) -> Iterator[str]:
-    """Say at which hosts services are not yet as promised."""
-    book = simulation.expected.services
+    """Yield a problem for each host whose services differ from the expected state."""
+    services = simulation.expected.services
     present = {host.index: None for host, _ in replicas}
-    for number, promised in book.sure():
+    for number, promised in services.sure():
         if promised.host not in present:
-            # Nobody else may have heard of it.
+            # The service may never have reached another host.
             continue
         expected = dict.fromkeys(
-            place for host, replica in replicas for place in _meant(host, replica, promised.container)
+            place for host, replica in replicas for place in _healthy_endpoints(host, replica, promised.container)
         )
         for host, replica in replicas:
             service = next((item for item in replica.services.describe() if item.name == f"s{number}"), None)
-            found = _led_to(host, book.port_of(number))
+            targets = _installed_targets(host, services.port_of(number))
             if promised.is_gone:
-                if service is not None or found:
+                if service is not None or targets:
                     yield f"service s{number} was removed, but {host.name} still has it"
                 continue
             if service is None:
                 yield f"{host.name} does not know service s{number}"
                 continue
             if service.hosts and host.config.peer not in service.hosts:
-                expected_here: Places = {}
+                expected_here: Targets = {}
             elif not expected:
-                # Endpoints at hosts that stay away may still be tried when there are no others.
+                # Endpoints on hosts that stay down may still be tried when there are no others.
                 continue
             else:
                 expected_here = expected
-            if not _is_complete(found, expected_here):
-                yield f"service s{number} on {host.name} forwards to {sorted(found)}, not {sorted(expected_here)}"
+            if not _is_complete(targets, expected_here):
+                yield f"service s{number} on {host.name} forwards to {sorted(targets)}, not {sorted(expected_here)}"
 
 
-def _is_complete(found: Places, expected: Places) -> bool:
-    """Say whether all endpoints are led to; of very many, as many as a host can."""
+def _is_complete(targets: Targets, expected: Targets) -> bool:
+    """Return whether the port forwards to all expected endpoints, up to the limit per address family."""
     count = 0
     for is_six in (False, True):
         family = sum((":" in address) == is_six for address, _ in expected)
         count += min(family, TARGETS_MAX)
-    return len(found) == count and all(place in expected for place in found)
+    return len(targets) == count and all(place in expected for place in targets)
 
 
-def _meant(host: Host, replica: Replica, container: str) -> Iterator[tuple[str, int]]:
-    """Yield where containers of a host answer: one at all its addresses, or all that are called alike where they are.
+def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator[tuple[str, int]]:
+    """Yield a host's healthy endpoints: all addresses of one container, or those of the shared DNS name.
 
-    Their own agent says which these are: of whom it has attached nobody may have been told.
+    They are read from the host's own facts, because the response to an attach request may have been lost.
     """
     facts, me = replica.facts, host.config.peer
     if container:
-        of_it = [record for key, record in facts.of(me, AttachmentRecord) if read_attachment_key(key)[0] == container]
-        places = [(container, text.partition("/")[0]) for record in of_it for text in record.addresses]
+        attachments = [
+            record for key, record in facts.of(me, AttachmentRecord) if read_attachment_key(key)[0] == container
+        ]
+        places = [(container, text.partition("/")[0]) for record in attachments for text in record.addresses]
     else:
         together = (record for _, record in facts.of(me, NameRecord) if record.name == TOGETHER)
         names = [record for record in together if record.why.cause is Cause.ATTACH]
         places = [(record.container, address_text(Address(record.address))) for record in names]
-    for who, address in places:
-        # Another container here may have taken the address over.
+    for holder, address in places:
+        # Another local container may have taken over the address.
         holders = {item.container: None for item in host.kernel.using(address) if isinstance(item, EndpointAddress)}
-        if who not in host.sick and who in holders:
+        if holder not in host.sick and holder in holders:
             yield address, 80
 
 
-def _led_to(host: Host, port: int) -> Places:
-    found: Places = {}
+def _installed_targets(host: Host, port: int) -> Targets:
+    targets: Targets = {}
     for item in host.kernel.observe():
         for listener in item.listeners if isinstance(item, Services) else ():
             if listener.port == port:
-                found.update(dict.fromkeys(listener.targets))
-    return found
+                targets.update(dict.fromkeys(listener.targets))
+    return targets

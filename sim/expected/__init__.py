@@ -1,1 +1,1 @@
-"""What users and operators were promised, and may rely on."""
+"""The reference model: what users and operators may rely on, given the responses that they received."""

@@ -1,6 +1,6 @@
-"""Which names must be answered: those that people added and removed by hand, and were told that it is done.
+"""The reference model of DNS names that were added and removed manually.
 
-Every name is added only once, so an answer can come from nowhere else.
+Each name is added only once, so a record can have no other source.
 """
 
 from __future__ import annotations
@@ -10,37 +10,37 @@ from enum import Enum
 
 
 class NameProgress(Enum):
-    """What is known of a name."""
+    """The known state of a name."""
 
     ASKED = "asked"
-    """Nobody knows yet whether it is there."""
+    """The name is being added, and may or may not exist."""
     THERE = "there"
-    """Promised."""
+    """The addition was acknowledged."""
     GOING = "going"
-    """Nobody knows whether it is gone."""
+    """The name is being removed, and may or may not exist."""
     GONE = "gone"
-    """Promised to be gone."""
+    """The removal was acknowledged."""
 
 
 @dataclass(slots=True)
 class Added:
-    """One name."""
+    """A manually added name."""
 
     container: str
     answers: tuple[tuple[str, str], ...]
-    """What it answers: names in lower case, with address, port or text."""
+    """Its records: pairs of a lower-case name and an address, port or text."""
     state: NameProgress = NameProgress.ASKED
 
 
 class ExpectedNames:
-    """Of all hosts."""
+    """The manually added names of all hosts."""
 
     def __init__(self, host_count: int) -> None:
         self._names: tuple[dict[str, Added], ...] = tuple({} for _ in range(host_count))
         self._used: dict[str, None] = {}
 
     def add(self, host: int, name: str, container: str, answers: tuple[tuple[str, str], ...]) -> bool:
-        """Enter a request; say whether the name is new."""
+        """Record a request to add a name. Return False if the name was used before."""
         if name in self._used:
             return False
         self._used[name] = None
@@ -48,7 +48,7 @@ class ExpectedNames:
         return True
 
     def remove(self, host: int, name: str) -> bool:
-        """Enter a request; say whether there is such a name."""
+        """Record a request to remove a name. Return False if the name does not exist."""
         added = self._names[host].get(name)
         if added is None or added.state is not NameProgress.THERE:
             return False
@@ -56,11 +56,11 @@ class ExpectedNames:
         return True
 
     def there(self, host: int) -> tuple[str, ...]:
-        """Return the names that were promised."""
+        """Return the names whose addition was acknowledged."""
         return tuple(name for name, added in self._names[host].items() if added.state is NameProgress.THERE)
 
     def answered(self, host: int, name: str, *, is_done: bool) -> None:
-        """Enter what came of a request; a refusal leaves open whether something was done."""
+        """Record a response. After a refusal, the state of the name is unknown."""
         added = self._names[host].get(name)
         if added is None:
             return
@@ -70,35 +70,35 @@ class ExpectedNames:
             del self._names[host][name]
 
     def release_all(self, host: int, container: str) -> None:
-        """A container has lost its names."""
+        """Drop all names of a container."""
         for name in [name for name, added in self._names[host].items() if added.container == container]:
             del self._names[host][name]
 
     def renumber(self, host: int, container: str, old: str, new: str) -> None:
-        """The names of a container follow it to another address."""
+        """Update the names of a container whose address has changed."""
         for added in self._names[host].values():
             if added.container == container:
                 added.answers = tuple((name, new if answer == old else answer) for name, answer in added.answers)
 
     def crashed(self, host: int) -> None:
-        """Nobody hears what came of what was asked."""
+        """Drop the names with pending requests, whose outcome is unknown after a crash."""
         for name in [name for name, added in self._names[host].items() if added.state in _AFTER]:
             del self._names[host][name]
 
     def forget(self, host: int) -> None:
-        """Nothing that a host has promised is relied on any more."""
+        """Drop all expectations about a host's names."""
         self._names[host].clear()
 
     def promised(self, host: int) -> tuple[tuple[str, str], ...]:
-        """Return what is to be answered for a host."""
+        """Return a host's records that must resolve."""
         return self._in(host, NameProgress.THERE)
 
     def removed(self, host: int) -> tuple[tuple[str, str], ...]:
-        """Return what is to be answered by nobody."""
+        """Return a host's records that must not resolve anywhere."""
         return self._in(host, NameProgress.GONE)
 
     def _in(self, host: int, state: NameProgress) -> tuple[tuple[str, str], ...]:
-        return tuple(said for added in self._names[host].values() if added.state is state for said in added.answers)
+        return tuple(record for added in self._names[host].values() if added.state is state for record in added.answers)
 
 
 _AFTER = {NameProgress.ASKED: NameProgress.THERE, NameProgress.GOING: NameProgress.GONE}

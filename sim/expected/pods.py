@@ -1,29 +1,29 @@
-"""Which labels the pods of all hosts must have, as their hosts were told."""
+"""The reference model of pod labels: the last label that each pod's host acknowledged."""
 
 from __future__ import annotations
 
 
 class ExpectedPods:
-    """The containers of pods, by host and name."""
+    """The labels of pod containers, by host and name."""
 
     def __init__(self) -> None:
         self._labels: dict[tuple[int, str], str] = {}
-        """Empty while nobody knows which one it is: somebody was told to change it."""
+        """A label is empty while a request to change it is pending."""
 
     def ask(self, host: int, container: str) -> None:
-        """Enter a request to label a pod."""
+        """Record a request to label a pod."""
         self._labels[host, container] = ""
 
     def answered(self, host: int, what: str) -> None:
-        """Enter that a host has labelled a pod; `what` is the container, a blank, and the label."""
+        """Record that a pod was labelled. `what` is the container and the label, separated by a space."""
         container, _, label = what.partition(" ")
         if (host, container) in self._labels:
             self._labels[host, container] = label
 
     def end(self, host: int, container: str) -> None:
-        """Enter that a container has ended."""
+        """Record that a container has exited."""
         self._labels.pop((host, container), None)
 
     def sure(self, host: int) -> dict[str, str]:
-        """Return the labels that are known for sure, by container."""
+        """Return the acknowledged labels, by container."""
         return {container: label for (at, container), label in self._labels.items() if at == host and label}

@@ -1,7 +1,7 @@
-"""Which services must exist, and where they lead, as operators were told.
+"""The reference model of services: which must exist, and where they forward to.
 
-Each service is changed on one host only, so the last change is known. Concurrent changes are tested in the laws of
-`core`.
+Each service is changed on only one host, so its last change is known. The property tests of `core` cover concurrent
+changes.
 """
 
 from __future__ import annotations
@@ -9,68 +9,68 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 PORT = 10_000
-"""Of the first service."""
+"""The port of service 0."""
 
 
 @dataclass(slots=True)
 class Promised:
-    """One service."""
+    """The expected state of a service."""
 
     host: int
-    """From where it is looked after."""
+    """The host on which it is changed."""
     container: str
-    """To whom it leads; empty for everybody."""
+    """Its endpoint; empty for all containers."""
     is_sure: bool = False
-    """Somebody was told that it is so."""
+    """Whether the last change was acknowledged."""
     is_gone: bool = False
-    """It was removed, or that was tried."""
+    """Whether the last change was a removal."""
 
 
 class ExpectedServices:
-    """Of all hosts."""
+    """The services of all hosts."""
 
     def __init__(self) -> None:
         self._services: dict[int, Promised] = {}
 
     def port_of(self, service: int) -> int:
-        """Return the port of a service, which no other has."""
+        """Return the unique port of a service."""
         return PORT + service
 
     def is_there(self, host: int, service: int) -> bool:
-        """Say whether a service is there for sure, and looked after from that host."""
-        found = self._services.get(service)
-        return found is not None and found.host == host and found.is_sure and not found.is_gone
+        """Return whether a service is known to exist, and is managed on that host."""
+        expected = self._services.get(service)
+        return expected is not None and expected.host == host and expected.is_sure and not expected.is_gone
 
     def ask(self, host: int, service: int, container: str) -> bool:
-        """Enter a request to make or change a service; say whether it may be made from there now."""
-        found = self._services.get(service)
-        if found is not None and (found.host != host or not found.is_sure):
+        """Record a request to create or update a service. Return False if that host may not change it now."""
+        expected = self._services.get(service)
+        if expected is not None and (expected.host != host or not expected.is_sure):
             return False
         self._services[service] = Promised(host, container)
         return True
 
     def remove(self, host: int, service: int) -> bool:
-        """Enter a request to remove a service; say whether it is there."""
+        """Record a request to remove a service. Return False if it does not exist."""
         if not self.is_there(host, service):
             return False
         self._services[service] = Promised(host, "", is_gone=True)
         return True
 
     def answered(self, name: str, *, is_done: bool) -> None:
-        """Enter what came of a request; after a refusal nobody knows how it is."""
-        found = self._services.get(int(name.removeprefix("s")))
-        if found is not None:
-            found.is_sure = is_done
+        """Record a response. After a refusal, the state of the service is unknown."""
+        expected = self._services.get(int(name.removeprefix("s")))
+        if expected is not None:
+            expected.is_sure = is_done
 
     def forget(self, host: int) -> None:
-        """Nothing that a host has promised is relied on any more."""
-        self._services = {number: found for number, found in self._services.items() if found.host != host}
+        """Drop all expectations about a host's services."""
+        self._services = {number: expected for number, expected in self._services.items() if expected.host != host}
 
     def sure(self) -> tuple[tuple[int, Promised], ...]:
-        """Return what was promised, by number."""
-        return tuple((number, found) for number, found in sorted(self._services.items()) if found.is_sure)
+        """Return the services whose last change was acknowledged, by number."""
+        return tuple((number, expected) for number, expected in sorted(self._services.items()) if expected.is_sure)
 
 
 def name_of(service: int) -> str:
-    """Return what a service is called."""
+    """Return the name of a service."""
     return f"s{service}"

@@ -1,8 +1,8 @@
-"""Who was told that it may use which address, and which requests still wait.
+"""The reference model of addresses and requests: who was allocated which address, and which requests are pending.
 
-An address that two users were given is a `Violation`, unless the host that gave it could not know: it had not heard of
-its own removal, because the operator called it dead while it lived; or the hosts were told to share different ranges.
-Such double use is recorded, and every host has to show it in the end.
+Allocating an address to two users is a `Violation`, unless the allocating host could not know. That happens if an
+operator declared it dead and it has not learned of that yet, or if hosts were launched with different ranges. Such
+duplicates are recorded, and every host must eventually report them.
 """
 
 from __future__ import annotations
@@ -17,80 +17,78 @@ from sim.expected.pods import ExpectedPods
 from sim.expected.services import ExpectedServices
 
 REPLIES_MAX = 1_000
-"""Answers remembered of each host."""
+"""Number of responses that are kept per host."""
 
 
 class Violation(AssertionError):
-    """A promise was broken."""
+    """An invariant was violated."""
 
 
 @dataclass(slots=True)
 class User:
-    """A container, or just a name, as its host's users see it."""
+    """A container or a bare IPAM identifier, as seen by clients of the API."""
 
     name: str
     is_attached: bool
-    """On the network, not just given an address."""
+    """Whether it has an interface, and not only an address."""
     addresses: tuple[str, ...] = ()
-    """What it was told it may use."""
+    """The addresses that it was allocated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pending:
-    """A request without an answer yet."""
+    """A request that has no response yet."""
 
     user: str
-    """For whom; empty for an operator."""
+    """Empty for an operator's command."""
     kind: str
     """`take`, `claim`, `claim-address`, `attach`, `detach`, `expose`, `hide`, `give-back`, `add-name`, `remove-name`,
     `set-service`, `remove-service`, `label`, `remove`, `reset`, `shut-down` or `operate`."""
     asked_us: int
     address: str = ""
-    """Which address is claimed; empty when any will do."""
+    """The claimed address; empty if any address is acceptable."""
     label: str = ""
-    """Of the pod that is attached; empty if it is none."""
+    """The label of the pod that is being attached; empty for other containers."""
 
 
 @dataclass(frozen=True, slots=True)
 class Holder:
-    """Who uses an address."""
+    """A user of an address."""
 
     host: int
     user: str
     ring: str
-    """Name of the ring it was given from."""
+    """The id of the ring that the address was allocated from."""
 
 
 @dataclass(slots=True)
 class ExpectedState:
-    """Of all hosts."""
+    """The expected state of all hosts."""
 
     users: tuple[dict[str, User], ...]
-    """By name, of each host."""
+    """Per host, by name."""
     pending: tuple[dict[RequestId, Pending], ...]
     replies: tuple[deque[str], ...]
-    """What was answered on each host, latest last: `take c1: 10.32.0.1/24`, `no remove: h2 is connected …`."""
+    """Each host's responses, oldest first, such as `take c1: 10.32.0.1/24` or `no remove: h2 is connected …`."""
     answers: int = 0
-    """Requests answered well."""
+    """Number of successful requests."""
     refusals: dict[str, int] = field(default_factory=dict)
-    """Requests answered with no, by kind."""
+    """Number of refused requests, by kind."""
     done: dict[str, int] = field(default_factory=dict)
-    """Requests answered well, by kind."""
+    """Number of successful requests, by kind."""
     shared: dict[str, tuple[Holder, ...]] = field(default_factory=dict)
-    """Addresses that two were given because one of the givers could not know."""
+    """Addresses that are in use twice, because one of the allocating hosts could not know."""
     allowed_duplicates: dict[str, None] = field(default_factory=dict)
-    """Addresses that may be given twice, because a giver could not know better, see `sim.checks.allowed_duplicates`."""
+    """Addresses that may be allocated twice. See `sim.checks.allowed_duplicates`."""
     names: ExpectedNames = field(default_factory=lambda: ExpectedNames(0))
-    """Names that people have added and removed by hand."""
+    """DNS names that were added and removed manually."""
     services: ExpectedServices = field(default_factory=ExpectedServices)
-    """Services that operators have made."""
     pods: ExpectedPods = field(default_factory=ExpectedPods)
-    """Labels of pods."""
     _holders: dict[str, tuple[Holder, ...]] = field(default_factory=dict)
 
     @staticmethod
     def of(host_count: int) -> ExpectedState:
-        """Return the state of so many hosts, of which nothing is expected yet."""
+        """Return the initial state for `host_count` hosts."""
         hosts = range(host_count)
         replies = tuple(deque[str](maxlen=REPLIES_MAX) for _ in hosts)
         return ExpectedState(
@@ -98,19 +96,20 @@ class ExpectedState:
         )
 
     def is_busy(self, host: int, name: str) -> bool:
-        """Say whether a user waits for an answer."""
+        """Return whether a user has a pending request."""
         return any(pending.user == name for pending in self.pending[host].values())
 
     def ask(self, host: int, request: RequestId, pending: Pending) -> None:
-        """Enter a request."""
+        """Record a request."""
         self.pending[host][request] = pending
 
     def answered(
         self, host: int, host_name: str, answer: Answer, *, ring: str, is_unaware: bool
     ) -> tuple[Pending, tuple[str, ...]]:
-        """Enter an answer; return the request and the addresses newly given with it. Raises: Violation.
+        """Record a response, and return its request and the newly allocated addresses. Raises: Violation.
 
-        `ring` names the ring that the host gives from; who is unaware gives what may be another's.
+        `ring` is the id of the host's ring. `is_unaware` means that the host may unknowingly allocate another's
+        addresses.
         """
         pending = self.pending[host].pop(answer.request, None)
         if pending is None:
@@ -123,7 +122,7 @@ class ExpectedState:
         if not isinstance(answer.reply, Ok):
             self.refusals[pending.kind] = self.refusals.get(pending.kind, 0) + 1
             if pending.address:
-                # Whoever wanted that address, and no other, goes away.
+                # A user whose claim is refused gives up.
                 self.users[host].pop(pending.user, None)
             return pending, ()
         if pending.kind == "label":
@@ -135,21 +134,21 @@ class ExpectedState:
         user = self.users[host].get(pending.user)
         if pending.kind not in ("take", "attach", "attach-given", "expose", "claim-address") or user is None:
             return pending, ()
-        said = tuple(str(cidr_of(text)).split("/")[0] for text in answer.reply.text.split())
+        returned = tuple(str(cidr_of(text)).split("/")[0] for text in answer.reply.text.split())
         if pending.kind == "attach-given":
-            # Nobody manages these: others may have them, too.
-            user.addresses = said
+            # These addresses are outside IPAM, so other containers may have them too.
+            user.addresses = returned
             return pending, ()
-        addresses = (pending.address,) if pending.address else said
+        addresses = (pending.address,) if pending.address else returned
         if is_unaware:
             self.allowed_duplicates.update(dict.fromkeys(addresses))
         for address in addresses:
-            self._give(address, Holder(host, user.name, ring))
+            self._allocate(address, Holder(host, user.name, ring))
         user.addresses = tuple(dict.fromkeys((*user.addresses, *addresses)))
         return pending, addresses
 
     def release_all(self, host: int, name: str) -> None:
-        """From now on nobody relies on what a user had."""
+        """Remove a user, with its addresses, names and labels."""
         user = self.users[host].pop(name, None)
         self.names.release_all(host, name)
         self.pods.end(host, name)
@@ -159,21 +158,21 @@ class ExpectedState:
             self._release(address, host, name)
 
     def renumber(self, host: int, name: str, addresses: tuple[str, str], ring: str) -> None:
-        """From now on a user has the second address in place of the first. Raises: Violation."""
+        """Replace a user's first given address with the second. Raises: Violation."""
         (old, new), user = addresses, self.users[host].get(name)
         if user is not None and old in user.addresses:
             self.names.renumber(host, name, old, new)
             self._release(old, host, name)
-            self._give(new, Holder(host, name, ring))
+            self._allocate(new, Holder(host, name, ring))
             user.addresses = tuple(new if address == old else address for address in user.addresses)
 
     def ring_of(self, host: int, user: str, address: str) -> str:
-        """Return from which ring a user was given an address; empty when it was not."""
-        found = (one.ring for one in self._holders.get(address, ()) if (one.host, one.user) == (host, user))
-        return next(found, "")
+        """Return the ring from which a user's address was allocated; empty if there is none."""
+        rings = (one.ring for one in self._holders.get(address, ()) if (one.host, one.user) == (host, user))
+        return next(rings, "")
 
     def crashed(self, host: int) -> None:
-        """Forget the requests of an agent that went down: nobody knows what came of them, so nobody relies on it."""
+        """Drop the pending requests of a crashed agent. Their outcome is unknown, so nothing may rely on it."""
         self.names.crashed(host)
         for pending in tuple(self.pending[host].values()):
             if pending.kind in ("detach", "hide", "give-back"):
@@ -189,7 +188,7 @@ class ExpectedState:
         if len(left) < 2:
             self.shared.pop(address, None)
 
-    def _give(self, address: str, holder: Holder) -> None:
+    def _allocate(self, address: str, holder: Holder) -> None:
         others = tuple(
             other for other in self._holders.get(address, ()) if (other.host, other.user) != (holder.host, holder.user)
         )

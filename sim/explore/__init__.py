@@ -1,1 +1,1 @@
-"""Campaigns: many seeds, run in many processes or on many machines, and what came of them."""
+"""Campaigns: running many seeds in parallel, locally or on a cluster, and reporting their coverage."""

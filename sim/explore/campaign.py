@@ -1,10 +1,10 @@
-"""Runs many seeds, keeps the results, and says what was reached and what failed.
+"""Runs a campaign: many seeds, with their results, coverage and failures.
 
-    campaign = explore(range(300))           # in as many processes as there are processors
-    print(campaign)                          # what failed, and which marks were never passed
+    campaign = explore(range(300))           # one worker process per CPU
+    print(campaign)                          # failures, and coverage marks that were never reached
 
-An engine decides where seeds run: in this process (which a planted bug needs), in processes of this machine, or on a
-cluster. The results are the same, because each run is a function of its seed.
+An engine determines where seeds run: in this process (required for monkey-patched bugs), in local worker processes, or
+on a Dask cluster. The results are identical, because each run is a function of its seed.
 """
 
 from __future__ import annotations
@@ -25,34 +25,34 @@ from sim.run import run_seed as run_seed
 from sim.scenario_file import dump, load
 
 FAILURES_SHOWN_MAX = 20
-"""Whose scenarios are written and whose commands are printed; the file of the campaign has them all."""
+"""Number of failures whose scenarios are written and printed. The results file lists all of them."""
 
 
 Running = Generator[Finding | Lost, None, None]
-"""What comes of seeds, one by one; closing it ends what still runs."""
+"""A stream of results. Closing it cancels the seeds that are still running."""
 
 
 class Engine(Protocol):
-    """Where seeds run."""
+    """Runs seeds, locally or remotely."""
 
     def run(self, seeds: Iterable[int]) -> Running:
-        """Yield what comes of each, in any order."""
+        """Yield the result of each seed, in any order."""
 
 
 class Watcher(Protocol):
-    """Who wants to know how a campaign goes."""
+    """Receives the progress of a campaign."""
 
     def begin(self, tally: Tally) -> None:
-        """It begins, with what was there already."""
+        """The campaign starts. `tally` contains the resumed results."""
 
     def step(self, tally: Tally) -> None:
-        """A seed is done."""
+        """A seed has finished."""
 
     def say(self, text: str) -> None:
-        """Something to be told at once."""
+        """Show a message immediately."""
 
     def end(self, tally: Tally) -> None:
-        """It is over."""
+        """The campaign has finished."""
 
 
 class Here:
@@ -62,7 +62,7 @@ class Here:
         self._profile = profile
 
     def run(self, seeds: Iterable[int]) -> Running:
-        """Run seeds, one after the other."""
+        """Run seeds sequentially."""
         for seed in seeds:
             yield find(seed, self._profile)
 
@@ -73,33 +73,33 @@ class Failure:
 
     result: Result
     path: Path | None
-    """Where its scenario was written; None when nobody wanted it, or there were too many."""
+    """The scenario file; None if no directory was given, or too many seeds failed."""
 
 
 @dataclass
 class Campaign:
-    """What came of many seeds; `str` of it is the report for people."""
+    """The results of many seeds. `str` returns a readable report."""
 
     total: int
-    """Seeds that were asked for."""
+    """Number of requested seeds."""
     tally: Tally = field(default_factory=Tally)
     failures: list[Failure] = field(default_factory=list)
-    """Seeds that failed, in the order in which that was found."""
+    """In order of discovery."""
     lost: list[Lost] = field(default_factory=list)
     """Seeds whose workers died."""
     is_interrupted: bool = False
-    """Somebody has ended it before its end."""
+    """Whether Ctrl-C stopped the campaign."""
 
     @property
     def is_clean(self) -> bool:
-        """Say whether all seeds were run and none failed."""
+        """Return whether all seeds ran and none failed."""
         return self.tally.seeds == self.total and not self.failures
 
     def __str__(self) -> str:
         return "\n".join(self._lines())
 
     def _repr_html_(self) -> str:
-        """Return what notebooks show."""
+        """Return the HTML that notebooks display."""
         return f"<pre>{escape(str(self))}</pre>"
 
     def _lines(self) -> Iterator[str]:
@@ -128,10 +128,10 @@ def explore(
     folder: Path | None = None,
     watcher: Watcher | None = None,
 ) -> Campaign:
-    """Run seeds; those that the ledger has already are taken from there.
+    """Run seeds, skipping those whose results are already in `ledger`.
 
-    `jobs` is a number of processes, by default one per processor, and 0 means this one; `engine` is used instead, if
-    given. Scenarios of seeds that fail are written to `folder`, if given. Ctrl-C ends a campaign with what was done.
+    `jobs` is the number of worker processes: one per CPU by default, and 0 to run in this process. `engine` overrides
+    it. Scenarios of failing seeds are written to the directory `folder`, if given. Ctrl-C returns the results so far.
     Raises: EngineError, LedgerError.
     """
     if engine is None:
@@ -141,14 +141,14 @@ def explore(
     try:
         for seed in seeds:
             if seed in before:
-                _take(campaign, Finding(before[seed], ""), None, None)
+                _add_outcome(campaign, Finding(before[seed], ""), None, None)
         if watcher is not None:
             watcher.begin(campaign.tally)
         with closing(engine.run(seed for seed in seeds if seed not in before)) as running:
-            for found in running:
-                if isinstance(found, Finding) and ledger is not None:
-                    ledger.add(found.result)
-                _take(campaign, found, folder, watcher)
+            for outcome in running:
+                if isinstance(outcome, Finding) and ledger is not None:
+                    ledger.add(outcome.result)
+                _add_outcome(campaign, outcome, folder, watcher)
     except KeyboardInterrupt:
         campaign.is_interrupted = True
     if watcher is not None:
@@ -157,7 +157,7 @@ def explore(
 
 
 def failure_lines(failure: Failure) -> Iterator[str]:
-    """Say what failed, and what can be done with it."""
+    """Describe a failure, with the commands to investigate it."""
     result = failure.result
     yield f"FAILED: seed {result.seed}: {result.headline}"
     path = failure.path
@@ -171,34 +171,34 @@ def failure_lines(failure: Failure) -> Iterator[str]:
 
 
 def file_name(result: Result) -> str:
-    """Return what the scenario of a seed is called: `i2-8123.json`."""
+    """Return the name of a seed's scenario file, such as `i2-8123.json`."""
     profile = "" if result.profile == "all" else f"{result.profile}-"
     return f"{(result.invariant or 'seed').lower()}-{profile}{result.seed}.json"
 
 
-def _take(campaign: Campaign, found: Finding | Lost, folder: Path | None, watcher: Watcher | None) -> None:
-    """Count what came of a seed; keep and tell what failed. What a file had already is not told again."""
-    if isinstance(found, Lost):
-        campaign.lost.append(found)
+def _add_outcome(campaign: Campaign, outcome: Finding | Lost, folder: Path | None, watcher: Watcher | None) -> None:
+    """Add a seed's outcome to the campaign. Failures from a resumed file are not reported again."""
+    if isinstance(outcome, Lost):
+        campaign.lost.append(outcome)
         if watcher is not None:
-            watcher.say(f"seed {found.seed} has no result, because its worker died: {found.why}")
+            watcher.say(f"seed {outcome.seed} has no result, because its worker died: {outcome.why}")
         return
-    campaign.tally.add(found.result)
-    if found.result.violation:
-        _keep(campaign, found, folder, watcher)
+    campaign.tally.add(outcome.result)
+    if outcome.result.violation:
+        _add_failure(campaign, outcome, folder, watcher)
     if watcher is not None:
         watcher.step(campaign.tally)
 
 
-def _keep(campaign: Campaign, found: Finding, folder: Path | None, watcher: Watcher | None) -> None:
-    """Write and tell what failed."""
-    result = found.result
+def _add_failure(campaign: Campaign, outcome: Finding, folder: Path | None, watcher: Watcher | None) -> None:
+    """Write the scenario of a failed seed, and report it."""
+    result = outcome.result
     path = None
-    if folder is not None and found.scenario and len(campaign.failures) < FAILURES_SHOWN_MAX:
+    if folder is not None and outcome.scenario and len(campaign.failures) < FAILURES_SHOWN_MAX:
         path = folder / file_name(result)
         title = f"Seed {result.seed}: {result.headline}"
-        path.write_text(dump(replace(load(found.scenario), title=title)), "utf-8", errors="backslashreplace")
+        path.write_text(dump(replace(load(outcome.scenario), title=title)), "utf-8", errors="backslashreplace")
     failure = Failure(result, path)
     campaign.failures.append(failure)
-    if watcher is not None and found.scenario and len(campaign.failures) <= FAILURES_SHOWN_MAX:
+    if watcher is not None and outcome.scenario and len(campaign.failures) <= FAILURES_SHOWN_MAX:
         watcher.say("\n".join(failure_lines(failure)))

@@ -1,6 +1,6 @@
-"""What a campaign has reached: marks, actions and answers, each with the number of seeds that had it.
+"""Coverage of a campaign: how many seeds reached each coverage mark and applied each kind of action.
 
-What no seed has reached comes first: the simulator has not tested it.
+Anything that no seed reached is listed first, because the simulator has not tested it.
 """
 
 from __future__ import annotations
@@ -13,36 +13,35 @@ from sim.actions import ACTIONS
 from sim.explore.results import Result
 
 SCRIPTED = ("clone", "lie-about-sync", "relaunch", "set-password")
-"""Go beyond the promises by themselves, so that only stories have them, never seeds."""
+"""Actions outside the fault model. Only scripted scenarios use them."""
 FORBIDDEN_MARKS = ("gossip.corrupt-replaced", "gossip.equivocation", "gossip.gap", "ipam.note-denies")
-"""Marks that no honest cluster passes: a violation if one ever does, never missed if none does."""
+"""Marks that a correct cluster never reaches, so they do not count as missing coverage."""
 COLUMNS = 3
 COLUMN_WIDTH = 38
 RARE = 12
-"""Marks shown with their numbers: the rarest, the others are safe."""
+"""Number of marks that are listed with their counts, rarest first."""
 
 
 class Tally:
-    """Sums over results."""
+    """Totals over the results of a campaign."""
 
     def __init__(self) -> None:
         self.seeds = 0
         self.failed = 0
-        """Those that violate something."""
+        """Number of seeds with a violation."""
         self.virtual_ms = 0
-        """In all worlds together."""
         self.cpu_ms = 0
         self.events = 0
-        """Lines of all traces."""
+        """Number of trace lines."""
         self.marks: Counter[str] = Counter()
-        """Seeds that passed each mark."""
+        """Number of seeds that reached each mark."""
         self.actions: Counter[str] = Counter()
-        """Seeds in which each kind of action took place."""
+        """Number of seeds that applied each kind of action."""
         self.outcomes: Counter[str] = Counter()
-        """Answers of each kind."""
+        """Number of responses of each kind."""
 
     def add(self, result: Result) -> None:
-        """Count a result."""
+        """Add a result to the totals."""
         self.seeds += 1
         self.failed += bool(result.violation)
         self.virtual_ms += result.virtual_ms
@@ -54,16 +53,16 @@ class Tally:
 
     @property
     def unmarked(self) -> tuple[str, ...]:
-        """Return the marks that no seed passed and some should have."""
+        """Return the reachable marks that no seed reached."""
         return tuple(sorted(name for name in MARKS if not self.marks[name] and name not in FORBIDDEN_MARKS))
 
     @property
     def undone(self) -> tuple[str, ...]:
-        """Return the kinds of action that took place in no seed and should have."""
+        """Return the kinds of generated action that no seed applied."""
         return tuple(sorted(name for name in ACTIONS if not self.actions[name] and name not in SCRIPTED))
 
     def lines(self) -> Iterator[str]:
-        """Say it for people."""
+        """Yield the lines of the coverage report."""
         count = len(MARKS) - len(FORBIDDEN_MARKS)
         yield f"Marks: {count - len(self.unmarked)} of {count} reached"
         if self.unmarked:
@@ -79,7 +78,7 @@ class Tally:
 
     @property
     def speed(self) -> float:
-        """Return virtual seconds per second of processor time."""
+        """Return virtual seconds per second of CPU time."""
         return self.virtual_ms / self.cpu_ms if self.cpu_ms else 0.0
 
 

@@ -1,8 +1,8 @@
-"""An engine that runs seeds on a Dask cluster, in tasks of some seeds each.
+"""An engine that runs seeds on a Dask cluster, in shards of several seeds.
 
-The cluster decides which machine does what, and repeats tasks of machines that go away. This module makes sure that all
-workers run the same code as this process, finds the seed that kills its worker, and hands over only as many tasks as
-keep all workers busy.
+Dask assigns tasks to workers, and retries the tasks of workers that disappear. This module verifies that all workers
+run the same code as the client, isolates seeds that kill their worker, and submits only enough tasks to keep all
+workers busy.
 """
 
 from __future__ import annotations
@@ -17,25 +17,25 @@ from sim.explore.local_workers import EngineError
 from sim.explore.results import Finding, Lost, code_id, find, finding_of, text_of
 
 SHARD_SEEDS = 16
-"""Seeds in a task: some seconds, so that handing it over costs nothing, and little is lost with a machine."""
+"""Seeds per task: enough to amortize the scheduling overhead, and few enough that a lost worker costs little."""
 TASKS_PER_THREAD = 2
-"""One at work, one waiting."""
+"""One running and one queued."""
 CONNECT_S = 10
 WORKERS_S = 60
-"""How long a cluster may take to get its first worker."""
+"""How long to wait for the cluster's first worker."""
 
 Task = Callable[[tuple[int, ...], str, str], list[str]]
-"""Seeds, profile and code in; what was found out as text, in order, out."""
+"""Takes seeds, a profile and the client's code id, and returns the serialized findings in order."""
 _ONE_AT_A_TIME = threading.Lock()
-"""A worker may have several threads, which would only slow each other down."""
+"""A worker may have several threads, which would only contend for the GIL."""
 
 
 class OtherCode(Exception):
-    """This machine runs another version."""
+    """The worker's source code differs from the client's."""
 
 
 def run_shard(seeds: tuple[int, ...], profile: str, code: str) -> list[str]:
-    """Run seeds, on a machine of the cluster. Raises: OtherCode."""
+    """Run seeds on a Dask worker. Raises: OtherCode."""
     if code != code_id():
         raise OtherCode(f"its code ({code_id()}) differs from the client's ({code})")
     with _ONE_AT_A_TIME:
@@ -43,10 +43,10 @@ def run_shard(seeds: tuple[int, ...], profile: str, code: str) -> list[str]:
 
 
 class Cluster:
-    """An engine: `run` yields what comes of seeds, in the order in which it comes."""
+    """An engine that yields results from a Dask cluster in order of completion."""
 
     def __init__(self, address: str, profile: str, task: Task = run_shard) -> None:
-        """`address` is that of the scheduler, `tcp://host:8786`; only tests need another task."""
+        """`address` is the scheduler's, such as `tcp://host:8786`. Only tests pass another `task`."""
         self._address = address
         self._profile = profile
         self._task = task
@@ -57,17 +57,17 @@ class Cluster:
         try:
             yield from self._run(client, _shards(seeds))
         finally:
-            # Tasks that nobody waits for any more are cancelled with it.
+            # This also cancels the remaining tasks.
             client.close()
 
     def _connect(self) -> Any:
-        """Return a client whose cluster is ready. Any: the package is optional. Raises: EngineError."""
+        """Connect, and wait for a worker. Returns Any because the package is optional. Raises: EngineError."""
         try:
             from distributed import Client
         except ImportError as error:
             text = "--engine dask needs the package 'distributed': run pip install '.[dask]' in the source directory"
             raise EngineError(text) from error
-        # What it would say of connections that end is said here.
+        # Closed connections are reported by this module instead.
         logging.getLogger("distributed").setLevel(logging.CRITICAL)
         try:
             client = Client(self._address, timeout=CONNECT_S, set_as_default=False)
@@ -91,25 +91,25 @@ class Cluster:
         suspects: list[int] = []
         for future in done:
             shard = running.pop(future)
-            found = self._result(future)
-            if isinstance(found, str):
+            findings = self._result(future)
+            if isinstance(findings, str):
                 suspects.extend(shard)
             else:
-                yield from found
+                yield from findings
             for more in islice(shards, 1):
                 new = self._submit(client, more)
                 running[new] = more
                 done.add(new)
-        # With a worker dies all that it had to do. Each by itself, with nothing beside it, shows whose fault it was.
+        # A dead worker fails all its tasks. Running each suspect alone identifies the seed that killed it.
         for seed in suspects:
-            found = self._result(self._submit(client, (seed,)))
-            if isinstance(found, str):
-                yield Lost(seed, found)
+            findings = self._result(self._submit(client, (seed,)))
+            if isinstance(findings, str):
+                yield Lost(seed, findings)
             else:
-                yield from found
+                yield from findings
 
     def _result(self, future: Any) -> list[Finding] | str:
-        """Wait for a task; return how it ended if its workers died. Raises: EngineError."""
+        """Return the findings of a task, or the reason if its workers died. Raises: EngineError."""
         from distributed import KilledWorker
 
         try:
@@ -120,7 +120,7 @@ class Cluster:
             raise EngineError(_why(self._address, future.status, error)) from error
 
     def _submit(self, client: Any, shard: tuple[int, ...]) -> Any:
-        # The same seeds may be asked for twice in the life of a cluster, by other code.
+        # Do not cache results: the same seeds may be submitted again with different code.
         return client.submit(self._task, shard, self._profile, code_id(), pure=False)
 
 

@@ -1,8 +1,8 @@
-"""An engine that runs seeds in processes of this machine.
+"""An engine that runs seeds in local worker processes.
 
-Each worker has one seed at a time, so the seed is known when a worker dies; a new worker takes its place. Workers are
-new processes, not forks, so a campaign can start from a notebook or a script. They have sessions of their own, so
-Ctrl-C reaches only the campaign.
+Each worker runs one seed at a time, so the seed is known if the worker dies. A dead worker is replaced. Workers are
+spawned, not forked, so a campaign can start from a notebook or a script. Each has its own session, so Ctrl-C reaches
+only the parent.
 """
 
 from __future__ import annotations
@@ -23,35 +23,35 @@ from sim.explore.results import Finding, Lost, finding_of
 from sim.explore.worker_process import READY
 
 SEED_MAX_S = 900
-"""A seed takes a second; one that takes a quarter of an hour does not end."""
+"""A seed normally takes seconds. After this time it is assumed to hang."""
 WHY_SIZE_MAX = 300
-"""Bytes of a worker's last words that are told."""
+"""Number of bytes from the end of a dead worker's standard error that are reported."""
 READ_SIZE = 1 << 16
 
 
 class EngineError(Exception):
-    """Nothing can be run at all; says why and what to do."""
+    """No seeds can be run. The message gives the reason and the remedy."""
 
 
 @dataclass
 class _Worker:
-    """One process."""
+    """A worker process."""
 
     process: subprocess.Popen[bytes]
     errors: IO[bytes]
-    """What it says on standard error."""
+    """Its standard error."""
     received: bytes = b""
-    """The beginning of its next line."""
+    """An incomplete line of its output."""
     is_ready: bool = False
     seed: int | None = None
     begun_s: float = 0.0
 
 
 class Workers:
-    """An engine: `run` yields what comes of seeds, in the order in which it comes."""
+    """An engine that yields results from local processes in order of completion."""
 
     def __init__(self, jobs: int, profile: str, command: tuple[str, ...] = ()) -> None:
-        """`command` starts a worker; only tests need another one than ours."""
+        """`command` starts a worker. Only tests override it."""
         self.jobs = jobs
         self._command = command or (sys.executable, "-m", "sim.explore.worker_process", profile)
         self._workers: list[_Worker] = []
@@ -59,7 +59,7 @@ class Workers:
 
     @property
     def pids(self) -> tuple[int, ...]:
-        """Return the processes at work."""
+        """Return the process ids of the running workers."""
         return tuple(worker.process.pid for worker in self._workers)
 
     def run(self, seeds: Iterable[int]) -> Generator[Finding | Lost, None, None]:
@@ -73,10 +73,10 @@ class Workers:
                     worker: _Worker = key.data
                     data = os.read(key.fd, READ_SIZE)
                     if data:
-                        yield from self._hear(worker, data, todo)
+                        yield from self._read_results(worker, data, todo)
                     else:
-                        yield from self._bury(worker, todo)
-                self._end_the_endless()
+                        yield from self._replace_dead(worker, todo)
+                self._kill_timed_out()
         finally:
             for worker in tuple(self._workers):
                 self._end(worker)
@@ -85,10 +85,10 @@ class Workers:
         """Start a worker on the next seed, if there is one."""
         seed = next(todo, None)
         if seed is not None:
-            self._give(self._start(), seed)
+            self._assign(self._start(), seed)
 
     def _start(self) -> _Worker:
-        # Its code must be ours, wherever it is started.
+        # The worker must import this copy of the code, whatever its working directory is.
         paths = [str(Path(__file__).parents[2]), *filter(None, [os.environ.get("PYTHONPATH")])]
         errors = TemporaryFile()  # noqa: SIM115  # closed with the worker
         process = subprocess.Popen(
@@ -105,17 +105,17 @@ class Workers:
         self._selector.register(process.stdout, selectors.EVENT_READ, worker)
         return worker
 
-    def _give(self, worker: _Worker, seed: int) -> None:
+    def _assign(self, worker: _Worker, seed: int) -> None:
         worker.seed, worker.begun_s = seed, time.monotonic()
         assert worker.process.stdin is not None, "it is a pipe"
         try:
             worker.process.stdin.write(f"{seed}\n".encode())
             worker.process.stdin.flush()
         except BrokenPipeError:
-            # It has died; its end is read next.
+            # The worker has died. The next read returns end of file.
             return
 
-    def _hear(self, worker: _Worker, data: bytes, todo: Iterator[int]) -> Iterator[Finding]:
+    def _read_results(self, worker: _Worker, data: bytes, todo: Iterator[int]) -> Iterator[Finding]:
         *lines, worker.received = (worker.received + data).split(b"\n")
         for line in lines:
             if not worker.is_ready:
@@ -128,25 +128,25 @@ class Workers:
             if seed is None:
                 self._end(worker)
             else:
-                self._give(worker, seed)
+                self._assign(worker, seed)
             yield finding
 
-    def _bury(self, worker: _Worker, todo: Iterator[int]) -> Iterator[Lost]:
-        """Tell which seed a worker had that died, and put another in its place. Raises: EngineError."""
+    def _replace_dead(self, worker: _Worker, todo: Iterator[int]) -> Iterator[Lost]:
+        """Report the seed of a dead worker as lost, and start a replacement. Raises: EngineError."""
         status = worker.process.wait()
         worker.errors.seek(0)
-        words = worker.errors.read().decode(errors="replace").strip()[-WHY_SIZE_MAX:]
+        stderr_tail = worker.errors.read().decode(errors="replace").strip()[-WHY_SIZE_MAX:]
         if not worker.is_ready:
             text = f"cannot start workers: {' '.join(self._command)} ended with {_ending(status)}"
-            raise EngineError(f"{text}: {words}" if words else text)
-        seed, is_endless = worker.seed, time.monotonic() - worker.begun_s > SEED_MAX_S
+            raise EngineError(f"{text}: {stderr_tail}" if stderr_tail else text)
+        seed, has_timed_out = worker.seed, time.monotonic() - worker.begun_s > SEED_MAX_S
         self._end(worker)
         assert seed is not None, "idle workers are stopped at once"
         self._begin(todo)
-        ending = f"timed out after {SEED_MAX_S} s" if is_endless else _ending(status)
-        yield Lost(seed, f"{ending}: {words}" if words else ending)
+        ending = f"timed out after {SEED_MAX_S} s" if has_timed_out else _ending(status)
+        yield Lost(seed, f"{ending}: {stderr_tail}" if stderr_tail else ending)
 
-    def _end_the_endless(self) -> None:
+    def _kill_timed_out(self) -> None:
         for worker in self._workers:
             if time.monotonic() - worker.begun_s > SEED_MAX_S:
                 worker.process.kill()
@@ -163,7 +163,7 @@ class Workers:
             try:
                 file.close()
             except BrokenPipeError:
-                # What it was to be told is of no use to the dead.
+                # Unflushed input for a dead worker can be discarded.
                 continue
 
 

@@ -1,4 +1,4 @@
-"""Shows how far a campaign is: on a terminal one line that is updated, elsewhere a line now and then."""
+"""Progress output of a campaign: a progress bar on a terminal, and an occasional line elsewhere."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from sim.explore.coverage import Tally
 
 BAR_SIZE = 24
 TERMINAL_EVERY_S = 0.2
-"""Faster than that nobody reads."""
+"""Minimum interval between updates on a terminal."""
 PLAIN_EVERY_S = 30.0
-"""A log wants few lines."""
+"""Minimum interval between lines in a log."""
 
 
 class Progress:
-    """Tells a stream."""
+    """Writes progress to a stream."""
 
     def __init__(self, total: int, stream: TextIO, clock: Callable[[], float]) -> None:
-        """`clock` returns seconds; it only has to go on."""
+        """`clock` is any monotonic clock in seconds."""
         self._total = total
         self._stream = stream
         self._clock = clock
@@ -29,29 +29,29 @@ class Progress:
         self._at_begin = 0
 
     def begin(self, tally: Tally) -> None:
-        """Show where it starts: what is there already says nothing about speed."""
+        """Show the initial state. Resumed results do not count towards the rate."""
         self._at_begin = tally.seeds
         self._show(tally)
 
     def step(self, tally: Tally) -> None:
-        """Show what has come, unless that was done a moment ago."""
+        """Show the progress, at a limited rate."""
         every_s = TERMINAL_EVERY_S if self._is_terminal else PLAIN_EVERY_S
         if self._shown_s is None or self._clock() - self._shown_s >= every_s:
             self._show(tally)
 
     def end(self, tally: Tally) -> None:
-        """Show how it ended."""
+        """Show the final state."""
         self._show(tally)
         if self._is_terminal:
             self._stream.write("\n")
 
     def say(self, text: str) -> None:
-        """Tell something else, on a line of its own."""
+        """Print a message on its own line."""
         self._stream.write(f"\r\033[K{text}\n" if self._is_terminal else f"{text}\n")
         self._stream.flush()
 
     def line(self, tally: Tally) -> str:
-        """Return the line."""
+        """Return the progress line."""
         done, total = tally.seeds, self._total
         elapsed_s = self._clock() - self._begun_s
         rate = (done - self._at_begin) / elapsed_s if elapsed_s > 0 else 0.0
@@ -71,7 +71,7 @@ class Progress:
         if self._is_terminal:
             full = BAR_SIZE * tally.seeds // self._total if self._total else BAR_SIZE
             line = f"[{'#' * full}{'.' * (BAR_SIZE - full)}] {line}"
-            # A line that wraps cannot be written over.
+            # A line that wraps cannot be overwritten.
             self._stream.write("\r\033[K" + line[: shutil.get_terminal_size().columns - 1])
         else:
             self._stream.write(line + "\n")
@@ -79,7 +79,7 @@ class Progress:
 
 
 def _span(seconds: float) -> str:
-    """Write a time as people say it."""
+    """Format a duration in seconds, minutes or hours."""
     if seconds < 100:
         return f"{seconds:.0f} s"
     return f"{seconds / 60:.0f} min" if seconds < 100 * 60 else f"{seconds / 3600:.1f} h"

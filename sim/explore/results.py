@@ -1,10 +1,10 @@
-"""Results of seeds: as lines of a campaign's file, and as text between processes.
+"""The result of a seed, its serialization, and the results file of a campaign (one JSON line per seed).
 
-A line depends on the seed, the profile and the code alone, apart from `cpu_ms`. So campaigns can be interrupted,
-resumed and merged. A seed whose worker died has no line.
+Apart from `cpu_ms`, a line depends only on the seed, the profile and the code, so campaigns can be interrupted, resumed
+and merged. A seed whose worker died has no line.
 
-An interrupted campaign may leave half a line at the end of its file: resuming removes it and runs the seed again. Any
-other line that is no result is an error that names file and line; the file is not changed.
+An interrupted campaign may leave a partial line at the end of its file. Resuming removes it and runs that seed again.
+Any other invalid line is reported with its file name and line number, and the file is left unchanged.
 """
 
 from __future__ import annotations
@@ -23,75 +23,74 @@ from sim.run import MakeReplica, run_seed
 from sim.scenario_file import dump
 
 CRASH = "crash:"
-"""How the violation begins that is a traceback."""
+"""The prefix of a violation that is a traceback."""
 HEADLINE_SIZE_MAX = 200
-"""Characters of a violation on one line."""
+"""Maximum characters in the one-line summary of a violation."""
 
 
 class ResultError(Exception):
-    """A line that is no result; says what is wrong."""
+    """A line is not a valid result. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """One seed."""
+    """The result of one seed."""
 
     seed: int
     profile: str
-    """What its swarm looked at."""
     code: str
     hosts: int
     proof: str
     """Hash of the trace."""
     virtual_ms: int
-    """How long it took in its world."""
+    """Simulated duration of the run."""
     cpu_ms: int
-    """How long it took here."""
+    """CPU time that the run took."""
     events: int
-    """Lines of the trace."""
+    """Number of trace lines."""
     converged_ms: int
-    """Virtual time from the end of faults until all was well."""
+    """Virtual time from the end of faults until convergence."""
     violation: str
-    """What went wrong; empty if nothing did."""
+    """Empty if the run passed."""
     marks: dict[str, int]
-    """How often each marked place was passed."""
+    """How often each coverage mark was reached."""
     actions: dict[str, int]
-    """How often each kind of action took place."""
+    """How often each kind of action was applied."""
     outcomes: dict[str, int]
-    """Answers by kind of request, those with no as `no <kind>`."""
+    """Responses by kind of request. Refusals are counted as `no <kind>`."""
 
     @property
     def invariant(self) -> str:
-        """Return the name of what was violated: `I2`, `crash`; empty if nothing was."""
+        """Return the violated invariant, such as `I2` or `crash`; empty if the run passed."""
         return self.violation.partition(":")[0]
 
     @property
     def headline(self) -> str:
-        """Return the violation in one line; of a crash, which is a traceback, the exception."""
+        """Return the violation in one line. For a crash, that is the exception."""
         return headline(self.violation)
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A result, and of a seed that failed its scenario."""
+    """A result, with the scenario that reproduces it if the seed failed."""
 
     result: Result
     scenario: str
-    """All that happened, as a scenario's text; empty if nothing went wrong."""
+    """The contents of the scenario file; empty if the run passed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """A seed without a result."""
+    """A seed that has no result because its worker died."""
 
     seed: int
     why: str
-    """What happened to its worker."""
+    """How the worker died."""
 
 
 def find(seed: int, profile: str, make: MakeReplica = Replica) -> Finding:
-    """Run a seed here and now."""
-    # Of this thread: in a cluster's worker others run, too.
+    """Run a seed in this process."""
+    # Measure this thread only, because a Dask worker runs others too.
     begin_s = time.thread_time()
     report = run_seed(seed, make, profile=profile)
     result = Result(
@@ -113,19 +112,19 @@ def find(seed: int, profile: str, make: MakeReplica = Replica) -> Finding:
 
 
 def headline(violation: str) -> str:
-    """Return a violation in one line that people can read."""
+    """Summarize a violation in one line."""
     if violation.startswith(CRASH):
         violation = f"{CRASH} {violation.strip().splitlines()[-1]}"
     return " ".join(violation.split())[:HEADLINE_SIZE_MAX]
 
 
 def line_of(result: Result) -> str:
-    """Write a result as JSON on one line."""
+    """Serialize a result as one line of JSON."""
     return json.dumps(asdict(result), ensure_ascii=False, separators=(",", ":"))
 
 
 def result_of(line: str) -> Result:
-    """Read a line. Raises: ResultError naming the field."""
+    """Parse a line of a results file. Raises: ResultError, which names the invalid field."""
     try:
         record = json.loads(line)
     except (ValueError, RecursionError) as error:
@@ -156,47 +155,47 @@ _NAMES = {"int": "a number", "str": "a string", "dict[str, int]": "an object of 
 
 
 def text_of(finding: Finding) -> str:
-    """Write a finding on one line."""
+    """Serialize a finding as one line, for transfer between processes."""
     return json.dumps(asdict(finding))
 
 
 def finding_of(text: str) -> Finding:
-    """Read a finding that `text_of` wrote."""
+    """Parse the output of `text_of`."""
     record = json.loads(text)
     return Finding(Result(**record["result"]), record["scenario"])
 
 
-FLOORS = ("crdt", "core", "sim")
-"""All that a run depends on."""
+PACKAGES = ("crdt", "core", "sim")
+"""The packages whose code determines a run."""
 ID_SIZE = 6
-"""Bytes. That two versions are taken for one has a chance of one in 10^14."""
+"""In bytes. Two versions collide with a probability of about 1 in 10^14."""
 
 
 @cache
 def code_id() -> str:
     """Return the hash of all source files."""
     root = Path(__file__).parents[2]
-    found = blake2b(digest_size=ID_SIZE)
-    for floor in FLOORS:
-        for path in sorted((root / floor).rglob("*.py")):
-            found.update(f"{path.relative_to(root)}\0".encode())
-            found.update(path.read_bytes() + b"\0")
-    return found.hexdigest()
+    digest = blake2b(digest_size=ID_SIZE)
+    for package in PACKAGES:
+        for path in sorted((root / package).rglob("*.py")):
+            digest.update(f"{path.relative_to(root)}\0".encode())
+            digest.update(path.read_bytes() + b"\0")
+    return digest.hexdigest()
 
 
 class LedgerError(Exception):
-    """A file that cannot be used; says which, why, and what to do."""
+    """The results file cannot be used. The message gives the file, the reason and the remedy."""
 
 
 class Ledger:
-    """Results on disk, open for more; to be closed."""
+    """A results file that is open for appending. The caller must close it."""
 
     def __init__(self, path: Path, *, profile: str, is_resumed: bool) -> None:
-        """Open a file: a new one, or one to go on with. Raises: LedgerError."""
+        """Create a results file, or open an existing one if `is_resumed`. Raises: LedgerError."""
         self.path = path
         self.profile = profile
         self.done: dict[int, Result] = {}
-        """What was there already, by seed."""
+        """The results that the file already contained, by seed."""
         try:
             if is_resumed and path.exists():
                 self._read()
@@ -208,11 +207,11 @@ class Ledger:
             raise LedgerError(f"cannot write {path}: {error.strerror}") from error
 
     def close(self) -> None:
-        """End it."""
+        """Close the file."""
         self._file.close()
 
     def add(self, result: Result) -> None:
-        """Append a result; from then on it survives the end of this process. Raises: LedgerError."""
+        """Append a result without buffering, so that it survives a crash of this process. Raises: LedgerError."""
         try:
             self._file.write((line_of(result) + "\n").encode())
         except OSError as error:

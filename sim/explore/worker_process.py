@@ -1,8 +1,8 @@
-"""A worker process: reads seeds from standard input, one a line, runs them, and writes a result for each.
+"""A worker process: reads one seed per line from standard input, runs it, and writes its result.
 
     python -m sim.explore.worker_process PROFILE
 
-It writes `ready` first. It ends when its input ends, so it survives the process that started it by one seed at most.
+It first writes `ready`. It exits at the end of its input, so it outlives its parent by at most one seed.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ READY = "ready"
 
 
 def main(profile: str) -> None:
-    """Work until there is no more."""
-    # What the code under test might print must not mix with answers.
-    answers = os.fdopen(os.dup(1), "w", encoding="utf-8")
+    """Run seeds until the end of the input."""
+    # Output of the code under test must not mix with the results.
+    results = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)
-    print(READY, file=answers, flush=True)
+    print(READY, file=results, flush=True)
     for line in sys.stdin:
-        print(text_of(find(int(line), profile)), file=answers, flush=True)
+        print(text_of(find(int(line), profile)), file=results, flush=True)
 
 
 if __name__ == "__main__":

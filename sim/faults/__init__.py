@@ -1,1 +1,1 @@
-"""What happens to a simulated world: faults, and what users and operators do."""
+"""The actions that can be applied to a simulated world, both faults and workload, and their random generators."""

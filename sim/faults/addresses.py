@@ -1,4 +1,4 @@
-"""What users do with addresses: take them, claim them, give them back."""
+"""The IPAM workload: users allocate, claim and release addresses."""
 
 from __future__ import annotations
 
@@ -14,19 +14,18 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 
 BURST = 40
-"""Addresses taken and given back in one go, so that streams forget deletions."""
+"""Number of addresses that a burst allocates and releases, enough for streams to drop their tombstones."""
 BURST_MS = 2_000
-"""How long they are kept."""
-WANTS_TAKEN = 0.5
-"""Chance that somebody who wants a certain address wants one that is in use."""
+"""How long a burst holds its addresses."""
+CLAIM_USED_PROBABILITY = 0.5
+"""Probability that a claim is for an address that is already in use."""
 
 
 @dataclass(frozen=True, slots=True)
 class Take(HostAction):
-    """Somebody asks for addresses, one for each name."""
+    """Allocate one address for each identifier."""
 
     idents: tuple[str, ...]
-    """Who shall hold them."""
     tone = ActionCategory.USE
     phrases = ("an address is allocated", "{} addresses are allocated")
 
@@ -43,7 +42,7 @@ class Take(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class ClaimAgain(HostAction):
-    """A name claims the address that it has, as a restarted container does."""
+    """Claim the address that an identifier already has, as a restarted container does."""
 
     ident: str
     tone = ActionCategory.USE
@@ -63,11 +62,11 @@ class ClaimAgain(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class ClaimAddress(HostAction):
-    """A new name claims an address, whoever has it: of a container that was elsewhere, or just typed."""
+    """Claim a specific address for a new identifier, even if it is in use."""
 
     ident: str
     address: str
-    """Which, in the range of the host."""
+    """An address in the host's allocation range."""
     tone = ActionCategory.USE
     phrases = ("a specific address is claimed", "{} specific addresses are claimed")
 
@@ -89,7 +88,7 @@ class ClaimAddress(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class GiveBack(HostAction):
-    """Names give back what they hold."""
+    """Release the addresses of some identifiers."""
 
     idents: tuple[str, ...]
     tone = ActionCategory.USE
@@ -108,38 +107,38 @@ class GiveBack(HostAction):
 
 
 def taken(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Take an address for a new name."""
+    """Allocate an address for a new identifier."""
     if has_room(context, host):
         yield Take(HostIndex(host.index), (new_name(context),))
 
 
 def concurrent_allocations(context: GeneratorContext) -> Iterator[Action]:
-    """Let all hosts be asked at once, as when a cluster comes up: several propose how to divide the range."""
+    """Allocate on all hosts at once, as when a cluster starts, so that several hosts propose a ring."""
     for host in context.simulation.up():
         yield from taken(context, host)
 
 
 def given_back(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Give an address back."""
+    """Release an address."""
     name = context.user(host, is_attached=False)
     if name:
         yield GiveBack(HostIndex(host.index), (name,))
 
 
 def repeated_claims(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Claim an address for the name that has it."""
+    """Claim an address again for its current holder."""
     name = context.user(host, is_attached=False)
     if name:
         yield ClaimAgain(HostIndex(host.index), name)
 
 
 def claimed(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Want an address that somebody has, here or elsewhere, or any one."""
+    """Claim either an address that is in use on some host, or a random one."""
     entropy, universe = context.entropy, host.config.universe
     if universe is None or not has_room(context, host):
         return
     users = [user for users in context.simulation.expected.users for user in users.values() if user.addresses]
-    if users and entropy.random() < WANTS_TAKEN:
+    if users and entropy.random() < CLAIM_USED_PROBABILITY:
         address = entropy.choice(users).addresses[0]
     else:
         part = universe.parts[entropy.randrange(len(universe.parts)) if len(universe.parts) > 1 else 0]
@@ -148,7 +147,7 @@ def claimed(context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def bursts(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Take many addresses, and give them back after a while."""
+    """Allocate many addresses, and release them shortly afterwards."""
     index = HostIndex(host.index)
     names = tuple(new_name(context) for _ in range(BURST))
     until_ms = context.simulation.world.now_us // 1000 + BURST_MS
@@ -157,7 +156,7 @@ def bursts(context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def release_idle_addresses(simulation: Simulation) -> None:
-    """Let those who hold addresses for nothing give them back: others may still wait for them."""
+    """Release all addresses that are not attached, because pending requests may be waiting for them."""
     for host in simulation.world.hosts:
         free = [name for name, user in simulation.expected.users[host.index].items() if not user.is_attached]
         if free:

@@ -1,7 +1,7 @@
-"""A Kubernetes cluster: nodes that are deleted, pods that come and change, and an API server that is of little help.
+"""Kubernetes workload and faults: node deletions, pod and policy changes, and an unreliable API server.
 
-A node is deleted only when its machine is dead, as clouds do it. The machine may come back, and is then a new node of
-the same name.
+As in a cloud, a node is deleted only when its machine is down. If the machine comes back, it is a new node with the
+same name.
 """
 
 from __future__ import annotations
@@ -18,33 +18,33 @@ from sim.faults.policies import SPECS, document_of
 from sim.simulation import Simulation
 
 DEATHS_MS = (40_000, 160_000)
-"""Between two deaths of machines."""
+"""Interval between machine failures."""
 PODS_MS = (2_000, 20_000)
-"""Between two changes of pods."""
+"""Interval between pod changes."""
 API_FAULTS_MS = (5_000, 90_000)
-"""Between two troubles with the API server."""
+"""Interval between API server faults."""
 DELETION_MS = (0, 60_000)
-"""How long after a death its node is deleted."""
+"""Delay from a machine's failure to the deletion of its node."""
 RETURN_MS = (20_000, 400_000)
-"""How long the dead stay dead: long enough for others to take over what they had, or too short."""
+"""Downtime of a failed machine, which may or may not be long enough for a takeover."""
 TOGETHER = 0.3
-"""Chance that two machines die together."""
+"""Probability that two machines fail together."""
 APART_MS = (100_000, 250_000)
-"""How long a node is cut off that others do not find in the list: longer than it takes to remove a dead one."""
+"""How long a node that is missing from the others' node list is partitioned: longer than a takeover takes."""
 LATE_MS = (100, 30_000)
 BEHIND = (1, 2, 5, 1_000)
-"""How many changes an answer of yesterday lacks."""
+"""Number of changes that a stale response lacks."""
 LABELS = ("app=web", "app=api", "tier=front")
 SLOW_MAX_MS = 60_000
 POLICIES_MS = (10_000, 90_000)
-"""Between two changes of policies."""
+"""Interval between policy changes."""
 REMOVED = 0.4
-"""Share of these that are removals."""
+"""Probability that a policy change is a deletion."""
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteNode(HostAction):
-    """The cloud, or `kubectl delete node`, says that a machine is gone for good."""
+    """The cloud provider or `kubectl delete node` deletes the node of a powered-off machine."""
 
     tone = ActionCategory.USE
     phrases = ("a node is deleted", "{} nodes are deleted")
@@ -63,7 +63,7 @@ class DeleteNode(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class StopApiServer(Action):
-    """The API server is away."""
+    """The API server goes down."""
 
     phrases = ("the API server goes down", "the API server goes down {} times")
 
@@ -73,7 +73,7 @@ class StopApiServer(Action):
 
 @dataclass(frozen=True, slots=True)
 class StartApiServer(Action):
-    """The API server is back, and quick."""
+    """The API server is available again, without added latency."""
 
     tone = ActionCategory.REPAIR
     phrases = ("the API server recovers", "the API server recovers {} times")
@@ -84,10 +84,10 @@ class StartApiServer(Action):
 
 @dataclass(frozen=True, slots=True)
 class SlowApiServer(Action):
-    """Answers of the API server are late."""
+    """The API server's responses are delayed."""
 
     by_ms: int
-    """The longest delay."""
+    """The maximum delay."""
     phrases = ("the API server becomes slow", "the API server becomes slow {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -99,10 +99,10 @@ class SlowApiServer(Action):
 
 @dataclass(frozen=True, slots=True)
 class AnswerYesterday(HostAction):
-    """One host gets answers that lack the latest changes."""
+    """One host receives stale responses from the API server."""
 
     behind: int
-    """How many; 0 for answers as they should be."""
+    """Number of changes that they lack; 0 ends the fault."""
     phrases = ("a host gets stale API responses", "hosts get stale API responses {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -117,7 +117,7 @@ class AnswerYesterday(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class LabelPod(HostAction):
-    """A pod gets another label."""
+    """A pod's label changes."""
 
     container: str
     label: str
@@ -139,12 +139,12 @@ class LabelPod(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class KubectlApply(HostAction):
-    """`kubectl apply`: a policy is made or changed in the cluster of a host."""
+    """`kubectl apply` creates or updates a policy in the host's cluster."""
 
     policy: int
-    """Its name."""
+    """The number in the policy's name."""
     spec: int
-    """Number of an entry of `sim.faults.policies.SPECS`."""
+    """An index into `sim.faults.policies.SPECS`."""
     tone = ActionCategory.USE
     phrases = ("a cluster gets a policy", "clusters get {} policies")
 
@@ -155,7 +155,7 @@ class KubectlApply(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class KubectlDelete(HostAction):
-    """`kubectl delete`: a policy is removed from the cluster of a host."""
+    """`kubectl delete` removes a policy from the host's cluster."""
 
     policy: int
     tone = ActionCategory.USE
@@ -167,7 +167,7 @@ class KubectlDelete(HostAction):
 
 
 def deaths(context: GeneratorContext) -> Iterator[Action]:
-    """Let machines die and their nodes be deleted, while most of the others live."""
+    """Power off a minority of the machines, and delete their nodes later."""
     up = context.simulation.up()
     if len(up) <= 2:
         return
@@ -184,7 +184,7 @@ def _deletion(index: HostIndex) -> Choice:
 
 
 def api_server_faults(context: GeneratorContext) -> Iterator[Action]:
-    """Let the API server be away, slow or wrong for a while."""
+    """Make the API server unavailable, slow or stale for a while."""
     kind = context.entropy.randrange(4)
     if kind == 0:
         yield StopApiServer()
@@ -201,7 +201,7 @@ def api_server_faults(context: GeneratorContext) -> Iterator[Action]:
 
 
 def _hide_node(context: GeneratorContext) -> Iterator[Action]:
-    """Cut a node off while all others get answers in which it is not there yet."""
+    """Partition a node while all other hosts receive node lists from before it joined."""
     host, server = context.host(), context.simulation.api_server
     if host is None or server is None or len(context.simulation.world.hosts) < 3:
         return
@@ -215,7 +215,7 @@ def _hide_node(context: GeneratorContext) -> Iterator[Action]:
 
 
 def pods(context: GeneratorContext) -> Iterator[Action]:
-    """Start a pod, give one another label, or restart its sandbox: a new container of the same pod."""
+    """Start a pod, change its label, or end its sandbox container."""
     host = context.host()
     if host is None or not host.config.datapath:
         return
@@ -231,7 +231,7 @@ def pods(context: GeneratorContext) -> Iterator[Action]:
 
 
 def policies(context: GeneratorContext) -> Iterator[Action]:
-    """Make, change or remove a policy."""
+    """Create, update or delete a policy."""
     index, number = (
         HostIndex(context.entropy.randrange(len(context.simulation.world.hosts))),
         context.entropy.randint(1, 3),
@@ -243,7 +243,7 @@ def policies(context: GeneratorContext) -> Iterator[Action]:
 
 
 def end_faults(simulation: Simulation) -> None:
-    """Let the API server be there, quick and right."""
+    """End all faults of the API server."""
     if simulation.api_server is not None:
         _set_api_server(simulation, is_away=False)
         simulation.api_server.behind.clear()

@@ -1,4 +1,4 @@
-"""What users do with containers: attach and detach them, end them, move addresses to them, name them."""
+"""The container workload: attach, detach and exit, address moves, and DNS names."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ from sim.world.host import Host, is_managed
 from sim.world.names import TOGETHER, name_of, netns_of
 
 PORT, TEXT = "_http._tcp=80", "v=1"
-"""What names that are added say besides addresses."""
+"""The SRV and TXT data of added names."""
 
 CONTAINERS_MAX = 40
-"""Per host: more say nothing new."""
+"""Per host. More would not add coverage."""
 RESTARTED = 0.4
-"""Chance that a container comes back."""
+"""Probability that an exited container restarts."""
 RESTART_MS = (100, 40_000)
-"""How long it is gone: less or more than its addresses are kept for it."""
+"""Delay before the restart, which may be shorter or longer than the grace period of its addresses."""
 ADDED_MAX = 20
-"""Names that were added by hand, per host: more say nothing new."""
-ADORNED = 0.3
-"""Share of them with a port, and with a text."""
+"""Maximum number of manually added names per host. More would not add coverage."""
+EXTRA_RECORD_PROBABILITY = 0.3
+"""Probability that an added name has an SRV record, and likewise a TXT record."""
 MOBILE = ("10.2.1.1/24", "10.2.1.2/24", "fd00:2:1::1/64")
 
 
@@ -36,9 +36,9 @@ class Attach(HostAction):
 
     container: str
     address: str = ""
-    """CIDR outside the range that hosts share; empty for any in the default subnets."""
+    """A CIDR outside the allocation range; empty to allocate from the default subnets."""
     label: str = ""
-    """The container is a pod with this label."""
+    """If set, the container is a pod with this label."""
     tone = ActionCategory.USE
     phrases = ("a container is attached", "{} containers are attached")
 
@@ -56,8 +56,10 @@ class Attach(HostAction):
             simulation.expected.pods.ask(host.index, name)
         names = name_of(name), TOGETHER
         request = simulation.new_request(host, name, "attach-given" if addresses else "attach", label=self.label)
-        asked = AttachRequested(request, name, "ethwe", netns_of(name), addresses, True, names, workload=workload)
-        simulation.world.apply(host, asked)
+        request_event = AttachRequested(
+            request, name, "ethwe", netns_of(name), addresses, True, names, workload=workload
+        )
+        simulation.world.apply(host, request_event)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -66,7 +68,7 @@ class Attach(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Detach(HostAction):
-    """A container's interface is taken away."""
+    """A container is detached."""
 
     container: str
     tone = ActionCategory.USE
@@ -87,11 +89,11 @@ class Detach(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Move(HostAction):
-    """An address comes to a container that is on the network already; whoever has it lets go of it at that moment."""
+    """An address moves to an already attached container. Its current holder detaches it at the same time."""
 
     container: str
     address: str
-    """CIDR outside the range that hosts share."""
+    """A CIDR outside the allocation range."""
     tone = ActionCategory.USE
     phrases = ("an address moves", "addresses move {} times")
 
@@ -102,7 +104,7 @@ class Move(HostAction):
             return False
         holders = [(other, item) for other in simulation.world.hosts for item in other.kernel.using(ip)]
         for other, item in holders:
-            # Who cannot be asked to let go keeps it.
+            # Skip the move if the current holder cannot be detached.
             if not isinstance(item, EndpointAddress) or not simulation.is_idle(other, item.container, is_attached=True):
                 return False
             if (other, item.container) == (host, name):
@@ -122,7 +124,7 @@ class Move(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class EndContainer(HostAction):
-    """A container ends, and its namespace with it."""
+    """A container exits, and its network namespace is destroyed."""
 
     container: str
     tone = ActionCategory.USE
@@ -130,7 +132,8 @@ class EndContainer(HostAction):
 
     def apply(self, simulation: Simulation) -> bool:
         host, name = simulation.world.hosts[self.host], self.container
-        # It may end while no agent looks, and the next one finds its namespace gone; or before it is attached.
+        # A container may exit before it is attached, or while the agent is down. The next agent then finds that its
+        # namespace is gone.
         user = simulation.expected.users[host.index].get(name)
         is_coming = any(
             one.user == name and one.kind.startswith("attach")
@@ -153,15 +156,15 @@ class EndContainer(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class AddName(HostAction):
-    """`weave dns-add`: an attached container gets another name, maybe with a port and a text."""
+    """`weave dns-add` adds a name to an attached container, optionally with SRV and TXT records."""
 
     container: str
     name: str
-    """Which; a name is added once."""
+    """Each name is added only once."""
     has_port: bool = False
-    """A service is announced, too."""
+    """Whether to add an SRV record."""
     has_text: bool = False
-    """A text is, too."""
+    """Whether to add a TXT record."""
     tone = ActionCategory.USE
     phrases = ("a name is added", "{} names are added")
 
@@ -186,7 +189,7 @@ class AddName(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class RemoveName(HostAction):
-    """`weave dns-remove`: a name that was added is taken back."""
+    """`weave dns-remove` removes a name that was added."""
 
     name: str
     tone = ActionCategory.USE
@@ -217,7 +220,7 @@ def detached(context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def ended(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Let a container end, and sometimes one of the same name start soon, as orchestrators do."""
+    """End a container, and sometimes restart it under the same name, as orchestrators do."""
     name = context.user(host, is_attached=True)
     if name:
         index = HostIndex(host.index)
@@ -227,7 +230,7 @@ def ended(context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def moves(context: GeneratorContext) -> Iterator[Action]:
-    """Give an address to a container that has others, on any host; whoever had it loses it."""
+    """Move an address to an attached container on any host."""
     host = context.host()
     name = "" if host is None else context.user(host, is_attached=True)
     if host is not None and name:
@@ -235,32 +238,35 @@ def moves(context: GeneratorContext) -> Iterator[Action]:
 
 
 def added_names(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Give an attached container another name."""
+    """Add a DNS name to an attached container."""
     container = context.user(host, is_attached=True)
     if container and len(context.simulation.expected.names.there(host.index)) < ADDED_MAX:
         name = f"N{context.next('name')}"
-        has_port, has_text = context.entropy.random() < ADORNED, context.entropy.random() < ADORNED
+        has_port, has_text = (
+            context.entropy.random() < EXTRA_RECORD_PROBABILITY,
+            context.entropy.random() < EXTRA_RECORD_PROBABILITY,
+        )
         yield AddName(HostIndex(host.index), container, name, has_port, has_text)
 
 
 def removed_names(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Take back a name that was added."""
+    """Remove a DNS name that was added."""
     names = context.simulation.expected.names.there(host.index)
     if names:
         yield RemoveName(HostIndex(host.index), context.entropy.choice(names))
 
 
 def pod(container: str, label: str) -> SetWorkload:
-    """Return what runs in the container of a pod."""
+    """Return the command that publishes a pod's workload."""
     name = f"{container}-pod"
     return SetWorkload(container, "default", name, name, (label,))
 
 
 def has_room(context: GeneratorContext, host: Host) -> bool:
-    """Say whether a host has room for another user."""
+    """Return whether a host is below its limit of users."""
     return len(context.simulation.expected.users[host.index]) < CONTAINERS_MAX
 
 
 def new_name(context: GeneratorContext) -> str:
-    """Name a new container, or another user of an address."""
+    """Return an unused container name."""
     return f"c{context.next('container')}"

@@ -1,4 +1,4 @@
-"""Faults of disks: full, slow, read-only, lying about fsync; and disks that are wiped or set back to a copy."""
+"""Disk faults: full, slow and read-only disks, fsync that is not durable, wipes, and rollbacks to a backup."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ SLOW_MAX_MS = 10_000
 
 SLOW_MS = (50, 4_000)
 SLUGGISH_MS = (0, 0, 100, 300, 1_000)
-WANTED = 0.7
-"""Chance that a host without memory is asked for an address as soon as it starts."""
+EARLY_REQUEST_PROBABILITY = 0.7
+"""Probability that a host receives an allocation request right after it restarts without its state."""
 
 
 @dataclass(frozen=True, slots=True)
 class FillDisk(HostAction):
-    """The disk takes nothing more."""
+    """The disk is full, so writes fail."""
 
     phrases = ("a disk is full", "disks are full {} times")
 
@@ -51,10 +51,10 @@ class EmptyDisk(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class SlowDisk(HostAction):
-    """Every transaction takes longer from now on."""
+    """Every transaction is delayed from now on."""
 
     by_ms: int
-    """Up to how much, evenly drawn, in milliseconds; 0 ends it."""
+    """Upper bound of the uniformly distributed delay; 0 ends the fault."""
     phrases = ("a disk gets slow", "disks get slow {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -69,7 +69,7 @@ class SlowDisk(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class MountReadOnly(HostAction):
-    """The disk takes nothing more, and no agent starts on it."""
+    """The disk is remounted read-only. Writes fail, and no agent can start."""
 
     phrases = ("a disk becomes read-only", "disks become read-only {} times")
 
@@ -83,7 +83,7 @@ class MountReadOnly(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class MountWritable(HostAction):
-    """The disk can be written again."""
+    """The disk is remounted read-write."""
 
     tone = ActionCategory.REPAIR
     phrases = ("a disk is writable again", "disks are writable again {} times")
@@ -98,13 +98,13 @@ class MountWritable(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class LieAboutSync(HostAction):
-    """The disk says from now on that what is only in its cache is safe; a power cut shows the truth.
+    """The disk acknowledges fsync while the data is only in its cache, so a power failure loses synced writes.
 
-    Goes beyond the promises: takes place only if the scenario allows `lying-fsync`.
+    This is outside the fault model, and is skipped unless the scenario allows `lying-fsync`.
     """
 
     is_lying: bool
-    """Whether it begins to lie; else it writes all it has, and is honest again."""
+    """False flushes the cache and ends the fault."""
     phrases = ("a disk changes whether it honours fsync", "disks change whether they honour fsync {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -119,7 +119,7 @@ class LieAboutSync(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class BackUp(HostAction):
-    """Somebody copies a disk."""
+    """A backup of the disk is taken."""
 
     tone = ActionCategory.USE
     phrases = ("a disk is backed up", "disks are backed up {} times")
@@ -134,7 +134,7 @@ class BackUp(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class RollBack(HostAction):
-    """The agent is stopped and its disk replaced by the last copy."""
+    """The agent is stopped, and its disk is restored from the last backup."""
 
     phrases = ("a disk is rolled back", "disks are rolled back {} times")
 
@@ -152,7 +152,7 @@ class RollBack(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Wipe(HostAction):
-    """The agent is stopped and its disk replaced by an empty one."""
+    """The agent is stopped, and its disk is erased."""
 
     phrases = ("a disk is wiped", "disks are wiped {} times")
 
@@ -169,7 +169,7 @@ class Wipe(HostAction):
 
 
 def full_disks(context: GeneratorContext) -> Iterator[Action]:
-    """Let a disk be full for a while."""
+    """Fill a disk for a while."""
     host = context.host()
     if host is not None:
         index = HostIndex(host.index)
@@ -178,7 +178,7 @@ def full_disks(context: GeneratorContext) -> Iterator[Action]:
 
 
 def slow_disks(context: GeneratorContext) -> Iterator[Action]:
-    """Let a disk be slow for a while."""
+    """Slow down a disk for a while."""
     host = context.host()
     if host is not None:
         index = HostIndex(host.index)
@@ -187,13 +187,13 @@ def slow_disks(context: GeneratorContext) -> Iterator[Action]:
 
 
 def initially_slow_disks(context: GeneratorContext) -> Iterator[Action]:
-    """Let some disks be so slow that whatever takes several commits can be interrupted anywhere."""
+    """Slow down some disks from the start, so that multi-commit operations can be interrupted at any point."""
     for host in context.simulation.world.hosts:
         yield SlowDisk(HostIndex(host.index), context.entropy.choice(SLUGGISH_MS))
 
 
 def read_only_disks(context: GeneratorContext) -> Iterator[Action]:
-    """Let a disk be remounted read-only, as Linux does after an error; whoever repairs it starts the agent, too."""
+    """Remount a disk read-only, as Linux does after an error. The repair also starts the agent."""
     host = context.host()
     if host is not None:
         index = HostIndex(host.index)
@@ -202,7 +202,7 @@ def read_only_disks(context: GeneratorContext) -> Iterator[Action]:
 
 
 def lying_disks(context: GeneratorContext) -> Iterator[Action]:
-    """Let a disk say that it has written what it has not, until the power goes."""
+    """Make a disk ignore fsync until the next power failure."""
     host = context.host()
     if host is not None:
         index = HostIndex(host.index)
@@ -212,17 +212,17 @@ def lying_disks(context: GeneratorContext) -> Iterator[Action]:
 
 
 def wipes(context: GeneratorContext) -> Iterator[Action]:
-    """Let a host lose its disk."""
-    yield from _forget(context, Wipe)
+    """Wipe a host's disk."""
+    yield from _lose_state(context, Wipe)
 
 
 def rollbacks(context: GeneratorContext) -> Iterator[Action]:
-    """Let a host's disk be set back to its last copy."""
-    yield from _forget(context, RollBack)
+    """Roll a host's disk back to its last backup."""
+    yield from _lose_state(context, RollBack)
 
 
-def _forget(context: GeneratorContext, kind: Callable[[HostIndex], Action]) -> Iterator[Action]:
-    """Take what is on a disk, if others remember it or nobody needs it."""
+def _lose_state(context: GeneratorContext, kind: Callable[[HostIndex], Action]) -> Iterator[Action]:
+    """Wipe or roll back a disk, if other hosts hold its facts or nobody depends on them."""
     host = context.entropy.choice(context.simulation.world.hosts)
     if context.simulation.may_lose_state(host):
         yield kind(HostIndex(host.index))
@@ -230,12 +230,12 @@ def _forget(context: GeneratorContext, kind: Callable[[HostIndex], Action]) -> I
 
 
 def _start_and_take(context: GeneratorContext, host: Host) -> Choice:
-    """Return the decision to start a host and, mostly, to want an address of it before it can know anything."""
+    """Return a choice that starts a host, and usually requests an address before the host has caught up."""
 
     def start() -> Iterator[Action]:
         index = HostIndex(host.index)
         yield Start(index)
-        if context.entropy.random() < WANTED:
+        if context.entropy.random() < EARLY_REQUEST_PROBABILITY:
             yield Take(index, (f"early{host.index}-{host.life}",))
 
     return start
@@ -248,7 +248,7 @@ def _back_up(context: GeneratorContext) -> Iterator[Action]:
 
 
 def regular_backups(context: GeneratorContext) -> Iterator[Action]:
-    """Let disks be copied now and then, so that there is something to return to."""
+    """Take periodic backups, so that rollbacks have something to restore."""
     context.schedule.every(0, PAUSE_MS, context.entropy, lambda: _back_up(context))
     yield from ()
 

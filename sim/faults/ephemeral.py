@@ -1,4 +1,4 @@
-"""Ephemeral hosts that come and go: machines that shut down or vanish, and partitions longer than their timeout."""
+"""Faults for ephemeral hosts: machines that shut down or vanish, and partitions that outlast the removal timeout."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from sim.world.host import Host
 
 DEPARTURES_MS = (20_000, 150_000)
 DOWN_MS = ((5_000, 60_000), (300_000, 600_000))
-"""A reboot, and an absence that is longer than the timeout."""
+"""Downtime of a reboot, and of an outage that exceeds the timeout."""
 PARTITIONS_MS = (60_000, 240_000)
-"""From the end of one partition to the next."""
+"""Interval from the end of one partition to the start of the next."""
 PARTITION_MS = ((5_000, 100_000), (200_000, 500_000))
 GRACEFUL = 0.4
-"""Share of departures in which the machine shuts down; the others lose power."""
+"""Probability that a departing machine shuts down cleanly instead of losing power."""
 LIFE_MS = (10_000, 60_000)
-"""How long an instance runs."""
+"""Lifetime of an instance."""
 SURVIVAL_MS = (200_000, 600_000)
-"""The same for the few that run long enough to be removed while they are cut off."""
+"""Lifetime of the few instances that run long enough to be removed while they are partitioned."""
 SURVIVORS = 0.05
 FIRST_ADDRESS_MS = (100, 2_000)
 
@@ -53,7 +53,7 @@ class ShutDown(HostAction):
 
 
 def departures(context: GeneratorContext) -> Iterator[Action]:
-    """Let one or two machines go down together, and return before or after the timeout."""
+    """Take one or two machines down together, and restart them before or after the timeout."""
     up = context.simulation.up()
     for host in context.entropy.sample(up, min(len(up), context.entropy.choice((1, 1, 2)))):
         yield from _depart(context, host)
@@ -61,7 +61,7 @@ def departures(context: GeneratorContext) -> Iterator[Action]:
 
 
 def partitions(context: GeneratorContext) -> Iterator[Action]:
-    """Cut off some of the running hosts, and plan the end of that and the next partition."""
+    """Partition some of the running hosts, and schedule the heal and the next partition."""
     up, entropy = context.simulation.up(), context.entropy
     if len(up) > 1:
         side = entropy.sample(up, entropy.randint(1, len(up) // 2))
@@ -70,7 +70,7 @@ def partitions(context: GeneratorContext) -> Iterator[Action]:
 
 
 def instance(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Let a new machine start, get an address, and go away for good."""
+    """Start a new machine, allocate an address on it, and later take it down permanently."""
     yield Start(HostIndex(host.index))
     context.later(FIRST_ADDRESS_MS, partial(taken, context, host))
     context.later(SURVIVAL_MS if context.entropy.random() < SURVIVORS else LIFE_MS, partial(_depart, context, host))

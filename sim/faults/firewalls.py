@@ -1,4 +1,4 @@
-"""Faults of what stands between hosts: firewalls that block a transport of frames, and NATs that forget."""
+"""Middlebox faults: firewalls that block a transport, and NATs that lose their mappings."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from sim.simulation import Simulation
 from sim.world.tunnels import TRANSPORTS
 
 BLOCKED = ((FASTDP,), (FASTDP,), (SLEEVE,), (FASTDP, SLEEVE), (FASTDP, SLEEVE, STREAM))
-"""What firewalls block: most often VXLAN; all UDP, so that only TCP passes; or all that carries frames."""
+"""What a firewall blocks: usually VXLAN, sometimes the sleeve, all UDP, or every transport."""
 IDLE_MS = (3_000, 8_000, 12_000, 15_000, 60_000)
-"""How long NATs remember: less and more than the pause between heartbeats."""
+"""NAT idle timeouts, both shorter and longer than the heartbeat interval."""
 
 
 @dataclass(frozen=True, slots=True)
 class Block(LinkAction):
-    """A firewall swallows one transport of frames from one host to another from now on; connections pass."""
+    """A firewall drops one transport from one host to another. Control connections still pass."""
 
     transport: str
     """`fastdp`, `sleeve` or `stream`."""
@@ -38,7 +38,7 @@ class Block(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class Unblock(LinkAction):
-    """That transport passes again."""
+    """The firewall allows the transport again."""
 
     transport: str
     """`fastdp`, `sleeve` or `stream`."""
@@ -55,10 +55,10 @@ class Unblock(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class ForgetIdle(HostAction):
-    """The NAT before a host forgets connections that are idle for some time, from now on."""
+    """The NAT in front of a host starts to expire idle mappings."""
 
     after_ms: int
-    """After how many milliseconds; 0 for never."""
+    """The idle timeout; 0 for none."""
     phrases = ("a NAT's idle timeout changes", "NAT idle timeouts change {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -74,7 +74,7 @@ class ForgetIdle(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class RestartNat(HostAction):
-    """The NAT before a host forgets all connections there are."""
+    """The NAT in front of a host restarts, and loses all mappings."""
 
     phrases = ("a NAT restarts", "NATs restart {} times")
 
@@ -91,7 +91,7 @@ class RestartNat(HostAction):
 
 
 def blocked_transports(context: GeneratorContext) -> Iterator[Action]:
-    """Let a firewall swallow one transport, all UDP or all frames, one way or both ways."""
+    """Block one transport, all UDP or all transports, in one or both directions."""
     entropy = context.entropy
     for source, target in context.pair():
         for transport in entropy.choice(BLOCKED):
@@ -101,12 +101,12 @@ def blocked_transports(context: GeneratorContext) -> Iterator[Action]:
 
 
 def nat_faults(context: GeneratorContext) -> Iterator[Action]:
-    """Let a NAT be restarted, or forget what is idle sooner than before."""
+    """Restart a NAT, or shorten its idle timeout."""
     network = context.simulation.world.network
-    hidden = [host.index for host in context.simulation.world.hosts if network.nat(host.index) is not None]
-    if not hidden:
+    behind_nat = [host.index for host in context.simulation.world.hosts if network.nat(host.index) is not None]
+    if not behind_nat:
         return
-    host = HostIndex(context.entropy.choice(hidden))
+    host = HostIndex(context.entropy.choice(behind_nat))
     if context.entropy.random() < 0.3:
         yield RestartNat(host)
     else:

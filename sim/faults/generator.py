@@ -1,8 +1,8 @@
-"""What all generators of actions need: a schedule, one stream of randomness, and a look at the simulation.
+"""The infrastructure for action generators: a schedule, a random number generator, and access to the simulation.
 
-A generator is a function that yields actions when it is asked, in the light of how things stand at that moment.
-`injection` asks those of faults, `workload` those of users. What a generator wants to happen later goes into the
-schedule, which `sim.run` works through.
+A generator is a function that yields actions based on the current state of the simulation. `injection` schedules the
+fault generators, and `workload` those for user requests. Generators put follow-up actions, such as repairs, into the
+schedule, which `sim.run` processes.
 """
 
 from __future__ import annotations
@@ -16,30 +16,30 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 
 PAUSE_MS = (500, 6_000)
-"""Between two faults of one kind."""
+"""Interval between two faults of the same kind."""
 REPAIR_MS = ((1_000, 20_000), (30_000, 120_000))
-"""How long a fault that ends by itself lasts: a hiccup, or more than any time-out."""
+"""Duration of a transient fault: either brief, or longer than any timeout."""
 DOWN_MS = (50, 15_000)
-"""How long a host stays down."""
+"""Downtime of a crashed host."""
 
 Choice = Callable[[], Iterator[Action]]
-"""Decides, from how things stand at that moment, what is to be done."""
+"""A deferred decision, which yields actions based on the state at the time when it is called."""
 
 
 class Schedule:
-    """Choices in the order of their times; of one time, in the order of planning."""
+    """A queue of choices, ordered by time and then by insertion."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, Choice]] = []
         self._planned = 0
 
     def plan(self, at_ms: int, choice: Choice) -> None:
-        """Let something be decided at a time."""
+        """Schedule a choice."""
         self._planned += 1
         heapq.heappush(self._heap, (at_ms, self._planned, choice))
 
     def every(self, first_ms: int, span_ms: tuple[int, int], entropy: random.Random, choice: Choice) -> None:
-        """Let something be decided again and again, with a drawn pause between."""
+        """Schedule a choice repeatedly, at random intervals."""
         at_ms = first_ms + entropy.randint(*span_ms)
 
         def decide() -> Iterator[Action]:
@@ -49,17 +49,17 @@ class Schedule:
         self.plan(at_ms, decide)
 
     def next_ms(self) -> int | None:
-        """Return when something is to be decided next."""
+        """Return the time of the next choice."""
         return self._heap[0][0] if self._heap else None
 
     def take(self) -> Iterator[Action]:
-        """Decide what is next, one action after the other, each in the light of those before it."""
+        """Run the next choice. Its actions are yielded lazily, so each sees the effects of the previous ones."""
         _, _, choice = heapq.heappop(self._heap)
         yield from choice()
 
 
 class GeneratorContext:
-    """What a generator sees, and what it draws from."""
+    """The simulation, schedule and random number generator that generators use."""
 
     def __init__(self, simulation: Simulation, schedule: Schedule, entropy: random.Random) -> None:
         self.simulation = simulation
@@ -68,40 +68,40 @@ class GeneratorContext:
         self._numbers: dict[str, int] = {}
 
     def host(self) -> Host | None:
-        """Draw a host whose agent runs; None when there is none."""
+        """Draw a host whose agent is running, or return None if there is none."""
         up = self.simulation.up()
         return self.entropy.choice(up) if up else None
 
     def pair(self) -> Iterator[tuple[HostIndex, HostIndex]]:
-        """Draw two hosts; none when there are not so many."""
+        """Yield one random pair of hosts, or nothing if there are fewer than two."""
         count = len(self.simulation.world.hosts)
         if count > 1:
             source, target = self.entropy.sample(range(count), 2)
             yield HostIndex(source), HostIndex(target)
 
     def user(self, host: Host, *, is_attached: bool) -> str:
-        """Draw a user of a host that waits for nothing: a container, or a name with an address; empty if none is."""
+        """Draw the name of a user on a host that has no pending request; empty if there is none."""
         users = self.simulation.idle_users(host, is_attached=is_attached)
         return self.entropy.choice(users).name if users else ""
 
     def later(self, span_ms: tuple[int, int], choice: Choice) -> None:
-        """Let something be decided after a while."""
+        """Schedule a choice after a random delay."""
         now_ms = self.simulation.world.now_us // 1000
         self.schedule.plan(now_ms + self.entropy.randint(*span_ms), choice)
 
     def end_later(self, action: Action) -> None:
-        """Let a fault end by itself: with this action, after a while."""
+        """Schedule the action that ends a transient fault."""
         self.later(self.entropy.choice(REPAIR_MS), lambda: iter((action,)))
 
     def count(self, kind: str) -> int:
-        """Return how many things of a kind were made."""
+        """Return how many numbers `next` has issued for a kind."""
         return self._numbers.get(kind, 0)
 
     def next(self, kind: str) -> int:
-        """Number a new thing of a kind, from 1 on."""
+        """Return the next serial number for a kind, starting at 1."""
         self._numbers[kind] = self.count(kind) + 1
         return self._numbers[kind]
 
 
 Generator = Callable[[GeneratorContext], Iterator[Action]]
-"""Yields what is to be done, whenever it is asked."""
+"""Yields the actions for the current moment."""

@@ -1,10 +1,11 @@
-"""Fault injection: which faults a run has, when they happen, and how all of them end.
+"""Fault injection: selects the kinds of fault for a run, schedules them, and ends them all for the liveness phase.
 
-A seed draws a few kinds of fault and how often each strikes; some runs have none. Faults that always come together hide
-what each alone would show. They stay within what the system promises to survive: a disk loses its tail but not what was
-synced; a host is wiped only when others hold all it has said.
+Each seed enables only a few kinds of fault, and some enable none, because faults that always occur together mask each
+other. Faults stay within the fault model: a disk loses unsynced writes but not synced ones, and a host is wiped only
+while others hold all its facts.
 
-`sim.run` makes a `FaultInjector` for runs that a seed decides, and calls `end_faults` when everything must come right.
+`sim.run` creates a `FaultInjector` for each run that is generated from a seed, and calls `end_faults` at the end of the
+safety phase.
 
 Source: swarm testing (Groce et al., 2012); TigerBeetle's VOPR.
 """
@@ -32,7 +33,7 @@ from sim.faults.generator import PAUSE_MS, Generator, GeneratorContext, Schedule
 from sim.generate import start_span
 from sim.simulation import Simulation
 
-# The order is part of what a seed stands for.
+# Changing the order changes the run of every seed.
 GENERATORS: dict[str, Generator] = {
     "cuts": links.cuts,
     "resets": links.resets,
@@ -67,61 +68,61 @@ GENERATORS: dict[str, Generator] = {
     "operators": operators.operator_commands,
     "leavers": operators.resets,
 }
-"""Every kind of fault, asked again and again."""
+"""The generator of each kind of fault, which is called repeatedly."""
 INITIAL_GENERATORS: dict[str, Generator] = {
     "distances": links.initial_latencies,
     "drift": machines.initial_drifts,
     "rollbacks": disks.regular_backups,
     "kernel": kernels.initial_failures,
 }
-"""What some kinds do once, at the beginning."""
+"""Generators that some kinds of fault run once, at the start."""
 LOSSY = 0.3
-"""Share of runs whose paths lose messages all the time."""
+"""Probability that a run has packet loss on all paths throughout."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mix:
-    """How many faults the runs of a profile have."""
+    """The number and frequency of faults in a profile."""
 
     counts: tuple[int, ...] = (0, 1, 2, 3, 3, 4, 5, 6)
-    """How many kinds, one of these."""
+    """The number of kinds of fault is drawn from these."""
     pause_ms: tuple[int, int] = PAUSE_MS
-    """Between two faults of one kind."""
+    """Interval between two faults of the same kind."""
     forgetful: float = 0.2
-    """Share of runs in which hosts lose their memory."""
+    """Probability that hosts lose their state in a run."""
 
 
 MIXES: dict[str, Mix] = {
-    # Most of the time removals shall succeed.
+    # Few faults, so that most removals succeed.
     "takeover": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
     "cluster": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
     "ephemeral": Mix((0, 0, 1, 1, 2, 3), (5_000, 60_000), 0.0),
     "reinstall": Mix((0, 0, 1, 1, 2), (5_000, 60_000), 0.0),
     "autoscaling": Mix((0,), forgetful=0.0),
-    # Some fault in every second: it is all that an agreement takes.
+    # Consensus takes less than a second, so faults must be frequent to hit it.
     "agreement": Mix((1, 2, 2, 3), (20, 1_500), 0.4),
 }
-"""Of the profiles that are not like others."""
+"""The profiles that differ from the default mix."""
 LATE_MS = (0, 4_000)
-"""When those start who are not there from the beginning."""
+"""When the hosts that start late do so."""
 
-FORGETTING = ("wipes", "rollbacks", "leavers")
+STATE_LOSS = ("wipes", "rollbacks", "leavers")
 ISOLATING = (
     *("cuts", "distances", "noise", "slow-lines", "clogs", "garbage", "black-holes", "nat"),
     *("kills", "power", "gaps", "upgrades", "pauses", "disk", "slow-disk", "read-only", "operators", "leftovers"),
 )
-"""Never together with those: a host without memory must find others who remember for it."""
+"""Faults that are never combined with `STATE_LOSS`, because a host without state must reach peers that have it."""
 
 
 class FaultInjector:
-    """Draws the kinds of fault of a run, and plans them."""
+    """Draws the kinds of fault for a run, and schedules them."""
 
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str) -> None:
         entropy = random.Random(f"{seed}/faults")
         context = GeneratorContext(simulation, schedule, entropy)
         mix = MIXES.get(profile, Mix())
-        forgets = mix.forgetful > 0 and entropy.random() < mix.forgetful
-        pool = [name for name in GENERATORS if name not in (ISOLATING if forgets else FORGETTING)]
+        loses_state = mix.forgetful > 0 and entropy.random() < mix.forgetful
+        pool = [name for name in GENERATORS if name not in (ISOLATING if loses_state else STATE_LOSS)]
         drawn = entropy.sample(pool, min(len(pool), entropy.choice(mix.counts)))
         late = [host for host in simulation.world.hosts if not simulation.scenario.hosts[host.index].starts]
         for number, host in enumerate(late):
@@ -148,8 +149,8 @@ class FaultInjector:
         if profile == "rings":
             schedule.every(0, operators.RELAUNCHES_MS, entropy, partial(operators.relaunches, context))
         self.kinds = tuple(sorted(drawn))
-        """What goes wrong in this run."""
-        if entropy.random() < LOSSY and not forgets:
+        """The kinds of fault in this run."""
+        if entropy.random() < LOSSY and not loses_state:
             schedule.plan(0, partial(links.packet_loss, context))
         for name in self.kinds:
             if name in INITIAL_GENERATORS:
@@ -161,10 +162,10 @@ class FaultInjector:
 
 
 def end_faults(simulation: Simulation) -> None:
-    """End all faults for those who must come right; the other machines lose power and stay away.
+    """End all faults for the hosts that must converge, and power off the others permanently.
 
-    Paths come first, then machines, then what operators had asked for. Containers whose programs do not answer stay
-    as they are: that is a state in which all else has to come right.
+    Paths are repaired first, then machines, then the operators' settings. Unresponsive service endpoints stay that way,
+    because the cluster must converge in that state too.
     """
     simulation.is_over = True
     for topic in (links, kernels, machines, operators, clusters):
@@ -173,5 +174,5 @@ def end_faults(simulation: Simulation) -> None:
 
 
 def free_idle_addresses(simulation: Simulation) -> None:
-    """Let those who hold addresses for nothing give them back: others may still wait for them."""
+    """Release all addresses that are not attached, because pending requests may be waiting for them."""
     addresses.release_idle_addresses(simulation)

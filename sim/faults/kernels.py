@@ -1,4 +1,4 @@
-"""Faults of kernels: failing operations, lost notifications, objects that somebody deletes, takes or leaves behind."""
+"""Kernel faults: failing operations, lost notifications, and objects that are deleted, replaced or left behind."""
 
 from __future__ import annotations
 
@@ -29,25 +29,25 @@ from sim.world.netlink import FAULTS
 
 PERCENT_MAX = 95
 NOWHERE = "192.168.255.255"
-"""A neighbour of long ago."""
+"""The underlay address of a peer that no longer exists."""
 LEFT_ADDRESS = "192.168.77.7/24"
-"""Of an agent with another range."""
+"""An address from an earlier agent with a different range."""
 
 KERNEL_FAULT_MAX_PERCENT = 30
 STRANGERS_MAX = 6
-"""Addresses of one machine, and one more."""
+"""Exclusive upper bound on the number of addresses of a foreign machine."""
 KINDS_MAX = 3
-"""Kinds of failure in one kernel."""
+"""Maximum kinds of failure in one kernel."""
 
 
 @dataclass(frozen=True, slots=True)
 class KernelTrouble(HostAction):
-    """Some kernel operations go wrong from now on."""
+    """Some kernel operations fail from now on."""
 
     percent: int
-    """Chance; 0 ends it."""
+    """Probability of a failure; 0 ends the fault."""
     kind: str = "busy"
-    """How: `busy`, `answer`, `half`, `refused` or `slow`."""
+    """The failure mode: `busy`, `answer`, `half`, `refused` or `slow`."""
     phrases = ("kernel operations fail intermittently", "kernel operations fail intermittently")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -62,7 +62,7 @@ class KernelTrouble(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class MuteKernel(HostAction):
-    """The kernel's news does not reach the agent any more."""
+    """The kernel's netlink notifications no longer reach the agent."""
 
     phrases = ("kernel notifications are lost", "kernel notifications are lost {} times")
 
@@ -76,7 +76,7 @@ class MuteKernel(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class UnmuteKernel(HostAction):
-    """News arrives again; what was missed stays missed."""
+    """Notifications arrive again. Those that were lost are not repeated."""
 
     tone = ActionCategory.REPAIR
     phrases = ("notifications resume", "notifications resume {} times")
@@ -92,10 +92,10 @@ class UnmuteKernel(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class LoseObject(HostAction):
-    """Somebody deletes a kernel object of ours behind the agent's back, or brings an endpoint down: `up c1 ethwe`."""
+    """Another process deletes a managed kernel object, or sets an interface down (key `up c1 ethwe`)."""
 
     key: str
-    """Its key, words joined by spaces: `hop 17`."""
+    """The object's key, joined with spaces, such as `hop 17`."""
     phrases = ("a kernel object is deleted", "{} kernel objects are deleted")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -113,10 +113,10 @@ class LoseObject(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Unplug(HostAction):
-    """Somebody takes a container's interface out of the bridge."""
+    """Another process removes a container's veth from the bridge."""
 
     key: str
-    """Of the veth pair: `endpoint c1 ethwe`."""
+    """The key of the veth pair, such as `endpoint c1 ethwe`."""
     phrases = ("an interface is removed from the bridge", "{} interfaces are removed from the bridge")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -134,10 +134,10 @@ class Unplug(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Squat(HostAction):
-    """Somebody deletes a device of ours and makes one of the same name."""
+    """Another process deletes a managed device, and creates its own with the same name."""
 
     key: str
-    """Of ours: `bridge weave`, `vxlan vxlan-6784`, `endpoint c1 ethwe`."""
+    """The key of the managed device, such as `bridge weave`, `vxlan vxlan-6784` or `endpoint c1 ethwe`."""
     phrases = ("a foreign device replaces a managed one", "foreign devices replace managed ones {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -155,7 +155,7 @@ class Squat(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class ClearAway(HostAction):
-    """What was made in the place of ours goes."""
+    """The foreign device is deleted."""
 
     tone = ActionCategory.REPAIR
     phrases = ("the foreign device is deleted", "foreign devices are deleted {} times")
@@ -169,15 +169,17 @@ class ClearAway(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class LeaveBehind(HostAction):
-    """While no agent runs, the kernel turns out to hold what one of long ago made: a bridge in another form, a
-    container's interface, a route and a tree."""
+    """While the agent is down, stale objects of a much earlier agent appear in the kernel.
+
+    They are a misconfigured bridge, a container's interface, a route and a broadcast tree.
+    """
 
     container: str
-    """Its identity then; nobody knows it any more."""
+    """The id of a container that no host has a record of."""
     number: int
-    """Short id that route and tree are for; that of a host of today, perhaps."""
+    """The short id in the route and the tree, which may belong to a current host."""
     is_apart: bool
-    """The interface is out of the bridge."""
+    """Whether the interface is detached from the bridge."""
     phrases = ("an earlier agent leaves stale objects", "earlier agents leave stale objects {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -209,10 +211,9 @@ class LeaveBehind(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Intrude(HostAction):
-    """Somebody plugs a machine into the bridge of a host, with an address that nobody gave it."""
+    """An unknown machine is connected to a host's bridge, and uses an address that was not allocated to it."""
 
     address: str
-    """IP address of its own choice."""
     phrases = ("a foreign machine uses an address", "foreign machines use {} addresses")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -232,7 +233,7 @@ class Intrude(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Expel(HostAction):
-    """All such machines of a host are taken away."""
+    """All foreign machines are disconnected from a host."""
 
     tone = ActionCategory.REPAIR
     phrases = ("the foreign machine leaves", "foreign machines leave {} times")
@@ -249,7 +250,7 @@ class Expel(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class EndSleeve(HostAction):
-    """The process of the sleeve ends, and forgets all its tunnels; the agent hears of it and begins anew."""
+    """The sleeve process exits and loses its tunnels. The agent is notified and recreates them."""
 
     phrases = ("a sleeve process exits", "sleeve processes exit {} times")
 
@@ -264,7 +265,7 @@ class EndSleeve(HostAction):
 
 
 def initial_failures(context: GeneratorContext) -> Iterator[Action]:
-    """Let operations fail, in each kernel in its own ways."""
+    """Give each kernel its own mix of failing operations."""
     for host in context.simulation.world.hosts:
         for kind in context.entropy.sample(FAULTS, context.entropy.randint(1, KINDS_MAX)):
             percent = context.entropy.randint(0, KERNEL_FAULT_MAX_PERCENT)
@@ -272,7 +273,7 @@ def initial_failures(context: GeneratorContext) -> Iterator[Action]:
 
 
 def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
-    """Let somebody delete something of ours behind the agent's back, or take it apart."""
+    """Delete a managed kernel object, or remove a veth from the bridge."""
     host = context.host()
     objects = () if host is None else _deletable(host)
     if host is None or not objects:
@@ -285,14 +286,14 @@ def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
 
 
 def sleeve_exits(context: GeneratorContext) -> Iterator[Action]:
-    """Let the process of a sleeve end."""
+    """End a sleeve process."""
     host = context.host()
     if host is not None:
         yield EndSleeve(HostIndex(host.index))
 
 
 def lost_kernel_events(context: GeneratorContext) -> Iterator[Action]:
-    """Let a kernel's news get lost for a while, and something happen of which there is none."""
+    """Drop a kernel's notifications for a while, and delete an object in the meantime."""
     host = context.host()
     if host is None:
         return
@@ -305,12 +306,12 @@ def lost_kernel_events(context: GeneratorContext) -> Iterator[Action]:
 
 
 def _deletable(host: Host) -> tuple[KernelObject, ...]:
-    """Return what somebody might delete: tunnels are in a process' memory, and who deletes the guard wants it so."""
+    """Return the objects that may be deleted. Tunnels exist only in a process, and firewall removal is deliberate."""
     return tuple(item for item in host.kernel.observe() if not isinstance(item, Tunnel | OverlayFirewall))
 
 
 def foreign_devices(context: GeneratorContext) -> Iterator[Action]:
-    """Let somebody else's device have one of our names for a while."""
+    """Replace a managed device with a foreign one for a while."""
     host = context.host()
     objects = () if host is None else host.kernel.observe()
     named = [item for item in objects if isinstance(item, Bridge | VxlanPort | Endpoint)]
@@ -321,7 +322,7 @@ def foreign_devices(context: GeneratorContext) -> Iterator[Action]:
 
 
 def leftovers(context: GeneratorContext) -> Iterator[Action]:
-    """Let an agent find what one before it has left."""
+    """Restart an agent on a kernel with stale objects."""
     host = context.host()
     if host is None:
         return
@@ -334,7 +335,7 @@ def leftovers(context: GeneratorContext) -> Iterator[Action]:
 
 
 def strangers(context: GeneratorContext) -> Iterator[Action]:
-    """Let a machine that nobody knows have the addresses that a host gives next."""
+    """Connect a foreign machine that uses the addresses which a host will allocate next."""
     host, entropy = context.host(), context.entropy
     universe = None if host is None else host.config.universe
     if host is None or universe is None or not host.config.datapath:
@@ -349,7 +350,7 @@ def strangers(context: GeneratorContext) -> Iterator[Action]:
 
 
 def end_faults(simulation: Simulation) -> None:
-    """End all faults of kernels; what was lost and what was left behind is for the agents to see to."""
+    """End all kernel faults. The agents must repair deleted and stale objects themselves."""
     for host in simulation.world.hosts:
         host.netlink.end_faults()
         _clear(simulation, host)
@@ -361,7 +362,7 @@ def _find(host: Host, key: str) -> KernelObject | None:
 
 
 def _clear(simulation: Simulation, host: Host) -> bool:
-    """Let what is in the way of ours go; say whether there was anything."""
+    """Delete a host's foreign devices, and return whether there were any."""
     gone, host.kernel.foreign = host.kernel.foreign, ()
     simulation.world.tell(host, *gone)
     return bool(gone)

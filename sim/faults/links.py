@@ -1,4 +1,4 @@
-"""Faults of the links between hosts: cuts, delays, losses, garbage, and connections that break."""
+"""Network faults: partitions, latency, packet loss, throttling, corruption, and broken connections."""
 
 from __future__ import annotations
 
@@ -12,44 +12,44 @@ from sim.world.links import TAIL_MAX_US
 
 PERCENT_MAX = 95
 CLOG_MAX_MS = 25_000
-"""TCP gives up after 30 seconds; what stands still for longer is a cut."""
+"""TCP times out after 30 seconds, so a longer stall would be a partition."""
 
 LOSS_MAX_PERCENT = 20
 SHUFFLE_MAX_PERCENT = 50
 CORRUPT_MAX_PERCENT = 20
 LAN_US, WAN_US, FAR_US = (50, 1_000), (5_000, 150_000), (1_000, 50_000)
-"""Least time on the way in a rack, between continents, and on a path with a heavy tail."""
+"""Base latency within a rack, between continents, and on a path with a heavy tail."""
 TAIL_PERCENT = (30, 60)
 LINE_BYTES_PER_S = (4_000, 64_000)
-"""From what a bad mobile connection carries on."""
+"""The lower bound is that of a poor mobile connection."""
 QUEUE_SIZE = (4_096, 65_536)
 CLOG_MS = (500, 24_000)
 SWIZZLE_MS = (0, 3_000)
-"""Between the moments at which two hosts are clogged."""
+"""Offset between the times at which two hosts are clogged."""
 HOLE_SIZE = (600, 3_000)
 
 
 @dataclass(frozen=True, slots=True)
 class LinkAction(Action):
-    """Something that is done to one direction between two hosts."""
+    """An action on one direction of the path between two hosts."""
 
     source: HostIndex
     target: HostIndex
 
     def has_path(self, simulation: Simulation) -> bool:
-        """Say whether there ever is a path in that direction."""
+        """Return whether the topology has a path in this direction."""
         return self.source != self.target and not simulation.world.network.is_permanently_blocked(
             self.source, self.target
         )
 
     def direction(self, names: tuple[str, ...]) -> str:
-        """Write the direction: `h1 → h2`."""
+        """Format the direction, such as `h1 → h2`."""
         return f"{names[self.source]} → {names[self.target]}"
 
 
 @dataclass(frozen=True, slots=True)
 class Cut(LinkAction):
-    """Nothing gets from one host to another any more; what is sent waits."""
+    """A one-way partition: nothing passes from one host to another, and sent data is queued."""
 
     phrases = ("a path fails in one direction", "paths fail in one direction {} times")
 
@@ -65,7 +65,7 @@ class Cut(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class Split(Action):
-    """Nothing passes between some hosts and the others, in either direction."""
+    """A two-way partition between some hosts and all others."""
 
     side: tuple[HostIndex, ...]
     phrases = ("the network is partitioned", "the network is partitioned {} times")
@@ -88,7 +88,7 @@ class Split(Action):
 
 @dataclass(frozen=True, slots=True)
 class Heal(Action):
-    """All cuts end."""
+    """All partitions heal."""
 
     tone = ActionCategory.REPAIR
     phrases = ("the network heals", "the network heals {} times")
@@ -103,7 +103,7 @@ class Heal(Action):
 
 @dataclass(frozen=True, slots=True)
 class Reset(Action):
-    """All connections between two hosts break; what was under way is lost."""
+    """All connections between two hosts are reset, and data in flight is lost."""
 
     one: HostIndex
     other: HostIndex
@@ -111,10 +111,10 @@ class Reset(Action):
 
     def apply(self, simulation: Simulation) -> bool:
         network = simulation.world.network
-        found = network.between(self.one, self.other)
-        for connection in found:
+        connections = network.between(self.one, self.other)
+        for connection in connections:
             network.reset(connection)
-        return bool(found)
+        return bool(connections)
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"reset {names[self.one]} – {names[self.other]}"
@@ -122,23 +122,23 @@ class Reset(Action):
 
 @dataclass(frozen=True, slots=True)
 class Sever(HostAction):
-    """The connections of a host to another end for itself only: the other does not know until it speaks."""
+    """A host's connections to a peer become half-open: the peer notices only when it next sends."""
 
     other: HostIndex
-    """Whose ends stay, half-open."""
+    """The host whose ends stay open."""
     phrases = ("connections are left half-open", "connections are left half-open {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         network = simulation.world.network
-        found = [
+        connections = [
             (connection, end)
             for connection in network.between(self.host, self.other)
             for end in connection.ends
             if end.host == self.host and end.is_open
         ]
-        for connection, end in found:
+        for connection, end in connections:
             network.sever(connection, end)
-        return bool(found) and self.host != self.other
+        return bool(connections) and self.host != self.other
 
     def caption(self, names: tuple[str, ...]) -> str:
         return f"half-open to {names[self.other]}"
@@ -146,10 +146,10 @@ class Sever(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Lose(Action):
-    """Every path loses messages from now on: each costs a retransmission."""
+    """All paths lose packets from now on. Each loss costs a retransmission."""
 
     percent: int
-    """Chance of a loss; 0 ends it."""
+    """Probability of a loss; 0 ends the fault."""
     phrases = ("packets are lost", "packet loss changes {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -162,14 +162,14 @@ class Lose(Action):
 
 @dataclass(frozen=True, slots=True)
 class Delay(LinkAction):
-    """One direction between two hosts takes another time from now on."""
+    """The latency from one host to another changes."""
 
     least_us: int
-    """Least time on the way, in microseconds."""
+    """The base latency."""
     jitter_us: int
-    """Up to this much more, evenly drawn, in microseconds."""
+    """Upper bound of the uniformly distributed jitter."""
     tail_percent: int
-    """Chance that the time doubles, and doubles again; half or more makes a tail that is felt."""
+    """Probability that the latency doubles, applied repeatedly. Values from 50 produce a heavy tail."""
     phrases = ("a path's latency changes", "path latencies change {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -190,17 +190,16 @@ class Delay(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class Disturb(LinkAction):
-    """One direction between two hosts loses, doubles and delays single packets from now on; three zeros end it.
+    """One direction of a path loses, duplicates and reorders packets. Three zeros end the fault.
 
-    Inside a connection a doubled packet costs nothing, and a late one only the time that those behind it wait.
+    Within a TCP connection, a duplicate has no effect, and a late packet only causes head-of-line blocking.
     """
 
     loss_percent: int
-    """Chance of a loss."""
     repeat_percent: int
-    """Chance that a packet comes twice."""
+    """Probability that a packet is duplicated."""
     shuffle_percent: int
-    """Chance that others overtake a packet."""
+    """Probability that a packet is reordered."""
     phrases = ("a path becomes unreliable", "paths become unreliable {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -221,12 +220,12 @@ class Disturb(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class Throttle(LinkAction):
-    """The line from one host to another becomes slow: what is sent waits for what was sent before."""
+    """The bandwidth from one host to another is limited, so packets queue."""
 
     bytes_per_s: int
-    """What it carries, in bytes per second; 0 ends it."""
+    """The bandwidth; 0 ends the fault."""
     queue_size: int
-    """Bytes that wait before the line; what finds more is dropped, and costs a retransmission."""
+    """Capacity of the queue in bytes. Overflow is dropped, and costs a retransmission."""
     phrases = ("a link is throttled", "links are throttled {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -242,10 +241,10 @@ class Throttle(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class Clog(LinkAction):
-    """Nothing arrives from one host at another for a while, and then everything at once."""
+    """All traffic from one host to another is held for a while, and then delivered at once."""
 
     for_ms: int
-    """How long, in milliseconds; less than it takes TCP to give up."""
+    """The duration, which is shorter than TCP's timeout."""
     phrases = ("a path is clogged", "paths are clogged {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -262,10 +261,10 @@ class Clog(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class Corrupt(LinkAction):
-    """Some messages from one host arrive as garbage at another from now on."""
+    """Some messages from one host to another are corrupted from now on."""
 
     percent: int
-    """Chance of that; 0 ends it."""
+    """Probability of corruption; 0 ends the fault."""
     phrases = ("a path corrupts messages", "paths corrupt messages {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -280,10 +279,10 @@ class Corrupt(LinkAction):
 
 @dataclass(frozen=True, slots=True)
 class BlackHole(LinkAction):
-    """Large messages from one host never reach another from now on, while small ones do."""
+    """An MTU black hole: large messages from one host to another are dropped, while small ones pass."""
 
     size_max: int
-    """Bytes of the largest message that gets through; 0 ends it."""
+    """Size in bytes of the largest message that passes; 0 ends the fault."""
     phrases = ("a path drops large messages", "paths drop large messages {} times")
 
     def apply(self, simulation: Simulation) -> bool:
@@ -297,7 +296,7 @@ class BlackHole(LinkAction):
 
 
 def cuts(context: GeneratorContext) -> Iterator[Action]:
-    """Split the hosts in two, or stop one direction between two of them; some time later all cuts heal."""
+    """Create a two-way or one-way partition, and heal all partitions later."""
     count = len(context.simulation.world.hosts)
     if count < 2:
         return
@@ -311,7 +310,7 @@ def cuts(context: GeneratorContext) -> Iterator[Action]:
 
 
 def resets(context: GeneratorContext) -> Iterator[Action]:
-    """Break all connections between two hosts."""
+    """Reset all connections between two hosts."""
     count = len(context.simulation.world.hosts)
     if count > 1:
         one, other = context.entropy.sample(range(count), 2)
@@ -319,12 +318,12 @@ def resets(context: GeneratorContext) -> Iterator[Action]:
 
 
 def packet_loss(context: GeneratorContext) -> Iterator[Action]:
-    """Let every path lose messages."""
+    """Add packet loss to all paths."""
     yield Lose(context.entropy.randint(1, LOSS_MAX_PERCENT))
 
 
 def initial_latencies(context: GeneratorContext) -> Iterator[Action]:
-    """Let every direction of every path have a length of its own."""
+    """Give each direction of each path its own latency."""
     count = len(context.simulation.world.hosts)
     for source in range(count):
         for target in range(count):
@@ -333,7 +332,7 @@ def initial_latencies(context: GeneratorContext) -> Iterator[Action]:
 
 
 def latencies(context: GeneratorContext) -> Iterator[Action]:
-    """Let one direction take another route."""
+    """Change the latency of one direction, as a route change would."""
     for source, target in context.pair():
         yield _latency(context, source, target)
 
@@ -350,7 +349,7 @@ def _latency(context: GeneratorContext, source: HostIndex, target: HostIndex) ->
 
 
 def noise(context: GeneratorContext) -> Iterator[Action]:
-    """Let one direction lose, double and reorder packets for a while."""
+    """Make one direction lose, duplicate and reorder packets for a while."""
     draw = context.entropy.randint
     for source, target in context.pair():
         yield Disturb(
@@ -360,7 +359,7 @@ def noise(context: GeneratorContext) -> Iterator[Action]:
 
 
 def slow_links(context: GeneratorContext) -> Iterator[Action]:
-    """Let one direction carry little for a while."""
+    """Throttle one direction for a while."""
     draw = context.entropy.randint
     for source, target in context.pair():
         yield Throttle(source, target, draw(*LINE_BYTES_PER_S), draw(*QUEUE_SIZE))
@@ -368,7 +367,7 @@ def slow_links(context: GeneratorContext) -> Iterator[Action]:
 
 
 def clogs(context: GeneratorContext) -> Iterator[Action]:
-    """Clog some hosts, one after the other; they come free again in any order.
+    """Clog some hosts one after another, and unclog them in random order.
 
     Source: FoundationDB's swizzle-clogging.
     """
@@ -390,21 +389,21 @@ def _clogging(context: GeneratorContext, host: HostIndex, for_ms: int) -> Callab
 
 
 def garbage(context: GeneratorContext) -> Iterator[Action]:
-    """Let some messages of one direction arrive as garbage for a while."""
+    """Corrupt some messages in one direction for a while."""
     for source, target in context.pair():
         yield Corrupt(source, target, context.entropy.randint(1, CORRUPT_MAX_PERCENT))
         context.end_later(Corrupt(source, target, 0))
 
 
 def black_holes(context: GeneratorContext) -> Iterator[Action]:
-    """Let large messages vanish."""
+    """Drop large messages in one direction for a while."""
     for source, target in context.pair():
         yield BlackHole(source, target, context.entropy.randint(*HOLE_SIZE))
         context.end_later(BlackHole(source, target, 0))
 
 
 def half_open_connections(context: GeneratorContext) -> Iterator[Action]:
-    """End the connections of one host to another for itself only."""
+    """Leave the connections from one host to another half-open."""
     for host, other in context.pair():
         yield Sever(host, other)
 
@@ -416,5 +415,5 @@ def end_faults(simulation: Simulation) -> None:
 
 
 def _percent(value: int) -> int:
-    """Return a chance that leaves a way through."""
+    """Clamp a percentage so that some traffic always passes."""
     return max(0, min(value, PERCENT_MAX))

@@ -1,4 +1,4 @@
-"""What operators type: expose and hide, connect and forget, reset, and launches with other settings."""
+"""Operator commands: `expose`, `hide`, `connect`, `forget`, `reset`, and launches with different IPAM options."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ from sim.world.host import Host
 from sim.world.names import address_of
 
 RELAUNCHES_MS = (3_000, 60_000)
-"""Between two launches with other settings where nothing else is looked at."""
-ASTRAY = 0.6
-"""Share of them with settings that are not those of the scenario."""
+"""Interval between relaunches, in the profile that focuses on them."""
+MISMATCH_PROBABILITY = 0.6
+"""Probability that a relaunch uses options that differ from the scenario's."""
 GIVEN, MASQUERADED = 0.4, 0.7
-"""Shares of exposures by a given address, and with masquerade."""
+"""Probabilities that `expose` is given an explicit address, and that it masquerades."""
 
 
 @dataclass(frozen=True, slots=True)
 class Expose(HostAction):
-    """`weave expose`: a host gets an address in the network, or another one; and its rules."""
+    """`weave expose` gives a host an address on the overlay, or an additional one, and installs its NAT rules."""
 
     address: str = ""
-    """CIDR; empty for any in the default subnets."""
+    """A CIDR; empty to allocate from the default subnets."""
     masquerade: bool = True
-    """What passes its edge gets its address as sender."""
+    """Whether traffic that the host routes to or from the overlay is masqueraded."""
     tone = ActionCategory.USE
     phrases = ("a host is exposed", "hosts are exposed {} times")
 
@@ -44,8 +44,8 @@ class Expose(HostAction):
             return False
         wanted = (self.address,) if self.address else ()
         request = simulation.new_request(host, name, "expose")
-        asked = AttachRequested(request, *EXPOSED, HOST_NETNS, wanted, False, masquerade=self.masquerade)
-        simulation.world.apply(host, asked)
+        request_event = AttachRequested(request, *EXPOSED, HOST_NETNS, wanted, False, masquerade=self.masquerade)
+        simulation.world.apply(host, request_event)
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
@@ -54,7 +54,7 @@ class Expose(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Hide(HostAction):
-    """`weave hide`: the addresses of a host are taken away again."""
+    """`weave hide` removes the exposed addresses of a host."""
 
     tone = ActionCategory.USE
     phrases = ("a host is hidden", "hosts are hidden {} times")
@@ -94,7 +94,7 @@ class ForgetTarget(HostAction):
     """`weave forget`."""
 
     target: HostIndex
-    """Whom not to dial any more."""
+    """The host that is no longer dialled."""
     tone = ActionCategory.USE
     phrases = ("an operator forgets a peer", "operators forget peers {} times")
 
@@ -107,18 +107,18 @@ class ForgetTarget(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class ResetHost(HostAction):
-    """`weave reset`: hand over all addresses, stop, forget everything. `Start` makes a new host of the same name."""
+    """`weave reset` hands over all addresses, stops, and erases the state. `Start` then reuses the peer name."""
 
     tone = ActionCategory.USE
     phrases = ("a host is reset", "hosts are reset {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
-        # Who calls nobody would believe to be the first of a new network.
-        is_sane = simulation.is_known(host) and simulation.has_agreed(host)
-        if host.replica is None or not (is_sane or "amnesia" in simulation.scenario.allow):
+        # A host that dials no peer would take itself for the founder of a new network.
+        is_safe = simulation.is_known(host) and simulation.has_agreed(host)
+        if host.replica is None or not (is_safe or "amnesia" in simulation.scenario.allow):
             return False
-        # Containers live on without the network, and without names.
+        # Containers keep running, without their interfaces and DNS names.
         simulation.expected.names.forget(host.index)
         simulation.expected.services.forget(host.index)
         for name in tuple(simulation.expected.users[host.index]):
@@ -132,14 +132,14 @@ class ResetHost(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Relaunch(HostAction):
-    """`weave stop`, then `weave launch` with other settings of the range; what is empty is as the scenario says."""
+    """`weave stop`, then `weave launch` with different IPAM options. Empty fields default to the scenario's."""
 
     universe: str = ""
     """`--ipalloc-range`; `none` for a host that allocates nothing."""
     ring: str = ""
     """`--ipalloc-init`: `consensus`, `seed` or `observer`."""
     among: tuple[HostIndex, ...] = ()
-    """Whom `seed` names, or how many `consensus` expects; empty for all hosts."""
+    """The hosts that `seed` names, or whose number `consensus` expects; empty for all hosts."""
     tone = ActionCategory.USE
     phrases = ("a host is relaunched with different options", "hosts are relaunched with different options {} times")
 
@@ -167,16 +167,16 @@ class Relaunch(HostAction):
 
 
 def relaunches(context: GeneratorContext) -> Iterator[Action]:
-    """Launch a host with other settings of the range, or with those that it had at first."""
+    """Relaunch a host with different IPAM options, or with its original ones."""
     host = context.host()
     if host is not None:
-        told = settings(context.entropy, len(context.simulation.world.hosts))
-        told = told if context.entropy.random() < ASTRAY else Settings()
-        yield Relaunch(HostIndex(host.index), told.universe, told.ring, told.among)
+        options = settings(context.entropy, len(context.simulation.world.hosts))
+        options = options if context.entropy.random() < MISMATCH_PROBABILITY else Settings()
+        yield Relaunch(HostIndex(host.index), options.universe, options.ring, options.among)
 
 
 def operator_commands(context: GeneratorContext) -> Iterator[Action]:
-    """Let people do what they do when something has gone wrong, or right."""
+    """Run a random `connect`, `rmpeer` or `forget`."""
     count = len(context.simulation.world.hosts)
     if count < 2:
         return
@@ -192,7 +192,7 @@ def operator_commands(context: GeneratorContext) -> Iterator[Action]:
 
 
 def resets(context: GeneratorContext) -> Iterator[Action]:
-    """Let a host be reset, and come back as a new one of the same name."""
+    """Reset a host, and later start it as a new host with the same name."""
     host = context.host()
     if host is not None:
         yield ResetHost(HostIndex(host.index))
@@ -200,7 +200,7 @@ def resets(context: GeneratorContext) -> Iterator[Action]:
 
 
 def exposed(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Expose a host by any address, or by one of a subnet of its own."""
+    """Expose a host with an allocated address, or with one from its own subnet."""
     index, address = HostIndex(host.index), ""
     if context.entropy.random() < GIVEN:
         address = f"192.168.{host.index}.{context.entropy.randint(1, 4)}/24"
@@ -213,10 +213,10 @@ def hidden(_context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def end_faults(simulation: Simulation) -> None:
-    """Let everybody find everybody. Nodes of a cluster do by themselves."""
+    """Restore every host's dial targets. Kubernetes nodes discover each other without them."""
     if simulation.scenario.cluster:
         return
     for host in simulation.world.hosts:
-        # What somebody told it to forget would keep it away for ever.
+        # A forgotten target could keep the host disconnected forever.
         for target in simulation.scenario.hosts[host.index].targets:
             simulation.operate(host, Connect((address_of(target),), False))

@@ -11,12 +11,12 @@ from sim.simulation import Simulation
 
 @dataclass(frozen=True, slots=True)
 class SetPassword(HostAction):
-    """`weave set-password`: an agent with other passwords takes the place of the one that runs."""
+    """`weave set-password` replaces the running agent with one that has different passwords."""
 
     password: str
-    """Any word, or `none`. In a scenario with a password all hosts begin with `first`."""
+    """Any word, or `none`. In a scenario with a password, all hosts start with `first`."""
     old_password: str = ""
-    """One that is accepted, too; empty if there is no second one."""
+    """A second password that is also accepted; empty if there is none."""
     tone = ActionCategory.USE
     phrases = ("a host's password changes", "passwords change {} times")
 
@@ -25,8 +25,10 @@ class SetPassword(HostAction):
         if host.replica is None or self.password in ("", self.old_password):
             return False
         simulation.world.crash(host, power=False)
-        words = filter(None, (self.password, self.old_password))
-        host.given_keys = tuple(None if word == "none" else word.encode(errors="replace") for word in words)
+        passwords = filter(None, (self.password, self.old_password))
+        host.given_keys = tuple(
+            None if password == "none" else password.encode(errors="replace") for password in passwords
+        )
         host.config = with_passwords(host.config, host.keys)
         simulation.world.start(host)
         return True

@@ -1,4 +1,4 @@
-"""What operators do with network policies (`weave policy`), and labels that containers get."""
+"""The network policy workload: `weave policy` commands and container label changes."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 
 POLICIES_MAX = 6
-"""So few that most changes concern a policy that exists."""
+"""Small, so that most changes affect an existing policy."""
 LABELS = ("app=a", "app=b", "tier=x")
 _A, _B = ({"podSelector": {"matchLabels": {"app": value}}} for value in "ab")
 _PODS = {"pods": {"namespaceSelector": {}, **_A}}
-# Any: documents as people write them.
+# Any: these are JSON documents.
 SPECS: tuple[dict[str, Any], ...] = (
     {"podSelector": {}},
     {**_A, "ingress": [{"from": [_B], "ports": [{"port": 80}]}]},
@@ -41,11 +41,11 @@ SPECS: tuple[dict[str, Any], ...] = (
         "egress": [{"action": "Deny", "to": [{"networks": ["0.0.0.0/0"]}]}],
     },
 )
-"""What policies say; an action names one by its number."""
+"""The available policy specs. Actions refer to them by index."""
 
 
 def document_of(policy: int, spec: int) -> tuple[str, str]:
-    """Return the name of a policy, and its JSON."""
+    """Return the name and the JSON document of a policy."""
     content, name = SPECS[spec % len(SPECS)], f"p{policy}"
     kind = CLUSTER_POLICY if "tier" in content else NETWORK_POLICY
     return name, json.dumps(
@@ -55,12 +55,12 @@ def document_of(policy: int, spec: int) -> tuple[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class ApplyPolicy(HostAction):
-    """`weave policy apply`: a policy is made or changed."""
+    """`weave policy apply` creates or updates a policy."""
 
     policy: int
-    """Its name."""
+    """The number in the policy's name."""
     spec: int
-    """Number of an entry of `SPECS`."""
+    """An index into `SPECS`."""
     tone = ActionCategory.USE
     phrases = ("a policy is applied", "{} policies are applied")
 
@@ -83,7 +83,7 @@ class RemovePolicy(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class LabelContainer(HostAction):
-    """A container gets another label, as pods do."""
+    """A container's label changes, like that of a pod."""
 
     container: str
     label: str
@@ -102,18 +102,18 @@ class LabelContainer(HostAction):
 
 
 def applied(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Make or change a policy."""
+    """Create or update a policy."""
     entropy = context.entropy
     yield ApplyPolicy(HostIndex(host.index), entropy.randint(1, POLICIES_MAX), entropy.randrange(len(SPECS)))
 
 
 def removed(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Remove a policy, if it is there."""
+    """Remove a policy, if it exists."""
     yield RemovePolicy(HostIndex(host.index), context.entropy.randint(1, POLICIES_MAX))
 
 
 def labelled(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Give a container another label."""
+    """Change a container's label."""
     name = context.user(host, is_attached=True)
     if name:
         yield LabelContainer(HostIndex(host.index), name, context.entropy.choice(LABELS))

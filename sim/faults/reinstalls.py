@@ -1,4 +1,4 @@
-"""The first host is reinstalled and launched without peers again, and containers start before others connect to it."""
+"""Reinstalls the first host and launches it without peers, so containers start before other hosts connect to it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from sim.world.names import SECOND_NAMES, peer_name
 
 REINSTALLS_MS = (20_000, 60_000)
 ALONE_MS = (1_000, 20_000)
-"""Until other hosts can connect to it."""
+"""Time until other hosts can connect to it."""
 CONTAINER_MS = (100, 1_000)
 CONTAINERS_MAX = 6
 FIRST = HostIndex(0)
@@ -26,11 +26,11 @@ FIRST = HostIndex(0)
 class Reinstall(HostAction):
     """The machine loses its containers and its disk, and is launched again with the same options.
 
-    It takes place only if the scenario allows `two-rings`, and the other hosts hold all facts of this one.
+    This is skipped unless the scenario allows `two-rings` and the other hosts hold all facts of this one.
     """
 
     renamed: bool = False
-    """It gets another peer name, as it does with a new machine id. A host is renamed once at most."""
+    """Whether it gets a new peer name, as with a new machine id. A host is renamed at most once."""
     phrases = ("a host is reinstalled", "hosts are reinstalled {} times")
 
     def apply(self, simulation: Simulation) -> bool:

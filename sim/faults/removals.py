@@ -1,8 +1,8 @@
-"""The removal of dead peers (`weave rmpeer`), and what goes wrong around it, at the moments at which it matters most.
+"""Removal of dead peers (`weave rmpeer`), with faults that are timed to hit its critical windows.
 
-A gift of space is on its way for some tens of milliseconds, and a removal takes a tenth of a second where all are well.
-Left to chance, hardly anything would ever happen meanwhile. So hosts die just when they have given space away, and
-paths are cut, agents stopped and the dead started again when some have answered a remover and others have not.
+A donation of address space is in flight for tens of milliseconds, and a removal in a healthy cluster takes about 100
+ms, so uniformly random faults would almost never hit either. Instead, hosts die right after a donation, and partitions,
+crashes and restarts of the dead hosts are injected while only some hosts have responded to the remover.
 """
 
 from __future__ import annotations
@@ -24,42 +24,42 @@ from sim.simulation import Simulation
 from sim.world.host import Host
 
 REMOVALS_MS = (15_000, 70_000)
-"""Between two removals when nothing else is looked at."""
+"""Interval between removals, in the profile that focuses on them."""
 REMOVAL_MS = (30_000, 65_000)
-"""How long after a death it is removed: until its links have been silent for half a minute that is refused."""
+"""Delay from a failure to the removal. Removal is refused until the host's links have been silent for 30 seconds."""
 RETURN_MS = (50_000, 130_000)
-"""How long the dead stay dead."""
+"""Downtime of a failed host."""
 FORCED = 0.15
 AGAIN = (0.4, 0.2)
-"""Chances that a second and a third operator remove the same dead."""
-LOOKS_FIRST = 0.85
-"""Chance that an operator asks for the status first, and removes all that are dead and out of reach."""
-GIVERS = 0.4
-"""Share of removals that wait for a host which has just given something away."""
-GIVERS_AWAITED = 100
-"""Looks, before any host is taken."""
+"""Probabilities that a second and a third operator remove the same hosts."""
+CHECKS_STATUS_FIRST = 0.85
+"""Probability that an operator checks the status first, and removes exactly the dead and unreachable hosts."""
+DONOR_PROBABILITY = 0.4
+"""Probability that a removal waits for a host that has just made a donation."""
+DONOR_POLLS = 100
+"""Number of polls for a donor before a random host is chosen."""
 LOOK_MS = (20, 60)
 INTERRUPTED = 0.5
-"""Share of removals in the middle of which something happens."""
+"""Probability that a fault is injected during a removal."""
 SOON_MS = (5, 400)
-"""After the beginning of a removal."""
+"""Delay from the start of a removal to that fault."""
 HEAL_MS = (5_000, 90_000)
-AWAKE = 0.6
-"""Chance that the dead wake up on the far side of a split."""
+RESTART_PROBABILITY = 0.6
+"""Probability that the dead hosts restart on the far side of a partition."""
 APART = 0.6
-"""Chance that who got the last gift of the dead is cut off with it."""
+"""Probability that the recipient of the dead host's last donation is partitioned."""
 
 Interruption = Callable[[GeneratorContext, Host, list[Host], list[Host]], Iterator[Action]]
-"""Decides what happens, given the remover, all others that are up, and the dead."""
+"""Generates a fault, given the remover, the other running hosts, and the dead hosts."""
 
 
 @dataclass(frozen=True, slots=True)
 class RemovePeers(HostAction):
-    """`weave rmpeer`: the operator says that these hosts are dead."""
+    """`weave rmpeer`: an operator declares these hosts dead."""
 
     peers: tuple[HostIndex, ...]
     force: bool
-    """Go on without those that do not answer."""
+    """Whether to proceed without the hosts that do not respond."""
     tone = ActionCategory.USE
     phrases = ("an operator removes a peer", "an operator removes peers {} times")
 
@@ -72,11 +72,11 @@ class RemovePeers(HostAction):
             return False
         for victim in victims:
             if victim.is_powered_off:
-                # The operator's word: nothing that was there is used any more.
+                # The operator asserts that none of the host's addresses is in use any more.
                 for name in tuple(simulation.expected.users[victim.index]):
                     simulation.expected.release_all(victim.index, name)
         simulation.called_dead.update(dict.fromkeys(victim.config.peer for victim in victims))
-        names = tuple(_typed(host, victim) for victim in victims)
+        names = tuple(_name_on(host, victim) for victim in victims)
         simulation.command(host, "", "remove", RemoveCommand(names, self.force))
         return True
 
@@ -85,29 +85,29 @@ class RemovePeers(HostAction):
 
 
 def removals(context: GeneratorContext) -> Iterator[Action]:
-    """Bury one host or several at once, while two are left."""
-    yield from _remove_giver(context, GIVERS_AWAITED if context.entropy.random() < GIVERS else 0)
+    """Kill and remove one or more hosts, leaving at least two running."""
+    yield from _remove_donor(context, DONOR_POLLS if context.entropy.random() < DONOR_PROBABILITY else 0)
 
 
-def _remove_giver(context: GeneratorContext, looks: int) -> Iterator[Action]:
-    """Bury whoever has just given space away and is remembered by few; after so many looks, anybody."""
+def _remove_donor(context: GeneratorContext, polls: int) -> Iterator[Action]:
+    """Kill and remove a host that has just made a donation, or random hosts after `polls` attempts."""
     up = context.simulation.up()
     if len(up) <= 2:
         return
-    found = find_donor(context) if looks else None
-    if found is not None:
-        giver, witness = found
-        yield from _part(context, witness)
-        yield from remove_dead(context, (HostIndex(giver.index),))
-    elif looks:
-        context.later(LOOK_MS, lambda: _remove_giver(context, looks - 1))
+    donation = find_donor(context) if polls else None
+    if donation is not None:
+        donor, recipient = donation
+        yield from _isolate(context, recipient)
+        yield from remove_dead(context, (HostIndex(donor.index),))
+    elif polls:
+        context.later(LOOK_MS, lambda: _remove_donor(context, polls - 1))
     else:
         count = min(context.entropy.choice((1, 1, 2, 3)), len(up) - 2)
         yield from remove_dead(context, tuple(HostIndex(host.index) for host in context.entropy.sample(up, count)))
 
 
 def remove_dead(context: GeneratorContext, dead: tuple[HostIndex, ...]) -> Iterator[Action]:
-    """Let machines die, have them removed by others, and find that they live again."""
+    """Power off some machines, remove them from other hosts, and later restart them."""
     entropy = context.entropy
     for index in dead:
         if context.simulation.world.hosts[index].replica is not None:
@@ -121,14 +121,14 @@ def remove_dead(context: GeneratorContext, dead: tuple[HostIndex, ...]) -> Itera
 
 
 def _removing(context: GeneratorContext, dead: tuple[HostIndex, ...], *, force: bool) -> Choice:
-    """Return the decision of somebody who is up then to remove the dead."""
+    """Return a choice in which a host that is running at that time removes the dead hosts."""
 
     def remove() -> Iterator[Action]:
         host = context.host()
         if host is None:
             return
         named = dead
-        if context.entropy.random() < LOOKS_FIRST:
+        if context.entropy.random() < CHECKS_STATUS_FIRST:
             others = context.simulation.world.hosts
             named = tuple(HostIndex(other.index) for other in others if other.is_powered_off and _has_lost(host, other))
         if named:
@@ -144,7 +144,7 @@ def _has_lost(host: Host, other: Host) -> bool:
 
 
 def find_donor(context: GeneratorContext) -> tuple[Host, Host] | None:
-    """Return a host that has just given space to another, which has not said so yet, and that other."""
+    """Return the donor and the recipient of a donation that the recipient has not acknowledged yet."""
     by_name: dict[str, Host] = {host.config.peer: host for host in context.simulation.up()}
     for host in by_name.values():
         ring = host.replica.allocator.ring if isinstance(host.replica, Replica) else None
@@ -159,15 +159,15 @@ def find_donor(context: GeneratorContext) -> tuple[Host, Host] | None:
     return None
 
 
-def _part(context: GeneratorContext, witness: Host) -> Iterator[Action]:
-    """Cut off who alone may know something, mostly."""
+def _isolate(context: GeneratorContext, witness: Host) -> Iterator[Action]:
+    """Usually partition the only host that may know of a donation."""
     if context.entropy.random() < APART:
         yield Split((HostIndex(witness.index),))
         context.later(HEAL_MS, lambda: iter((Heal(),)))
 
 
 def interrupt(context: GeneratorContext) -> Iterator[Action]:
-    """Let something happen in the middle of a removal, if one is under way."""
+    """Inject a fault into a removal, if one is in progress."""
     removers = {host.index: targets for host in context.simulation.up() if (targets := _targets(host))}
     if not removers:
         return
@@ -181,17 +181,17 @@ def interrupt(context: GeneratorContext) -> Iterator[Action]:
 
 
 def _split(context: GeneratorContext, _remover: Host, others: list[Host], dead: list[Host]) -> Iterator[Action]:
-    """Cut off some of those who are asked, and sometimes let the dead live among them."""
+    """Partition some of the voters, and sometimes restart the dead hosts on their side."""
     apart = context.entropy.sample(others, context.entropy.randint(1, len(others)))
     yield Split(tuple(sorted(HostIndex(host.index) for host in (*apart, *dead))))
     context.later(HEAL_MS, lambda: iter((Heal(),)))
-    if context.entropy.random() < AWAKE:
+    if context.entropy.random() < RESTART_PROBABILITY:
         for host in dead:
             yield Start(HostIndex(host.index))
 
 
 def _stop(context: GeneratorContext, remover: Host, others: list[Host], _dead: list[Host]) -> Iterator[Action]:
-    """Stop the remover or somebody who is asked."""
+    """Crash the remover or a voter."""
     host = context.entropy.choice((remover, context.entropy.choice(others)))
     kind = context.entropy.choice((Kill, CutPower))
     yield kind(HostIndex(host.index))
@@ -199,21 +199,21 @@ def _stop(context: GeneratorContext, remover: Host, others: list[Host], _dead: l
 
 
 def _compete(context: GeneratorContext, _remover: Host, others: list[Host], dead: list[Host]) -> Iterator[Action]:
-    """Let a second operator remove the same dead."""
+    """Have a second operator remove the same hosts."""
     host = context.entropy.choice(others)
     yield RemovePeers(HostIndex(host.index), tuple(HostIndex(one.index) for one in dead), False)
 
 
 def _targets(host: Host) -> tuple[str, ...]:
-    """Return whom a host is removing."""
+    """Return the peers that a host is removing."""
     if not isinstance(host.replica, Replica):
         return ()
     record = host.replica.facts.get(host.config.peer, takeover_key(), TakeoverRecord)
     return () if record is None else record.targets
 
 
-def _typed(host: Host, other: Host) -> str:
-    """Return what somebody on a host calls another one: its nickname, if that is known there."""
+def _name_on(host: Host, other: Host) -> str:
+    """Return the name that an operator on `host` uses for `other`: its nickname, if that is known there."""
     assert host.replica is not None, "the agent is running"
     is_known = host.replica.facts.get(other.config.peer, peer_key(), PeerRecord) is not None
     return other.name if is_known else other.config.peer

@@ -1,4 +1,4 @@
-"""What operators do with services (`weave service`), and containers whose programs stop answering."""
+"""The service workload (`weave service`), and endpoints that stop responding."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from sim.world.names import TOGETHER
 
 SERVICES_MAX = 30
 TO_ONE, EVERYWHERE = 0.5, 0.6
-"""Shares of services that lead to one container, and that all hosts have."""
+"""Probabilities that a service has a single container as its endpoint, and that it listens on all hosts."""
 SICK_MS = (100, 20_000)
-"""For how long a container's program does not answer."""
+"""How long an endpoint stays unresponsive."""
 
 
 @dataclass(frozen=True, slots=True)
 class Export(HostAction):
-    """`weave service export`: a port of hosts leads to a container, or to all of them. Each name has its own port."""
+    """`weave service export` forwards a host port to one container, or to all. Each service has its own port."""
 
     service: int
-    """Number of the service, which is its name and its port."""
+    """The number of the service, which determines its name and its port."""
     container: str = ""
-    """To whom; empty for everybody."""
+    """The endpoint; empty for all containers."""
     is_everywhere: bool = False
-    """All hosts have the port, and not only this one."""
+    """Whether all hosts listen on the port, instead of only this one."""
     tone = ActionCategory.USE
     phrases = ("a service is created", "{} services are created or updated")
 
@@ -50,7 +50,7 @@ class Export(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class BindService(HostAction):
-    """`weave service bind`: a service leads elsewhere."""
+    """`weave service bind` changes the endpoints of a service."""
 
     service: int
     container: str = ""
@@ -95,7 +95,7 @@ class RemoveService(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Sicken(HostAction):
-    """The program in a container stops answering, or answers again; the container runs."""
+    """The program in a running container stops responding, or recovers."""
 
     container: str
     is_sick: bool = True
@@ -116,7 +116,7 @@ class Sicken(HostAction):
 
 
 def exported(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Make a service, at this host's port or everywhere, that leads to one container or to all."""
+    """Create a service on this host or on all hosts, for one container or for all."""
     if context.count("service") < SERVICES_MAX:
         number = context.next("service")
         container = context.user(host, is_attached=True) if context.entropy.random() < TO_ONE else ""
@@ -124,7 +124,7 @@ def exported(context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def bound(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Let a service lead elsewhere."""
+    """Change the endpoints of a service."""
     if context.count("service"):
         container = context.user(host, is_attached=True)
         yield BindService(HostIndex(host.index), context.entropy.randint(1, context.count("service")), container)
@@ -137,7 +137,7 @@ def removed(context: GeneratorContext, host: Host) -> Iterator[Action]:
 
 
 def silenced(context: GeneratorContext, host: Host) -> Iterator[Action]:
-    """Let the program of a container fall silent, and mostly answer again."""
+    """Make a container's program unresponsive for a while."""
     name, index = context.user(host, is_attached=True), HostIndex(host.index)
     if name:
         yield Sicken(index, name)

@@ -1,7 +1,7 @@
-"""The workload: what the users of all hosts do, at random times, on random hosts, and in which mix.
+"""The workload generator: chooses a random mix of user requests, at random times and on random hosts.
 
-All requests are legal, as those of sane users are: a container is detached only when attached, and nobody frees what
-another holds. `sim.run` makes a `Workload` for runs that a seed decides.
+All requests are valid: a container is detached only while it is attached, and nobody releases another's address.
+`sim.run` creates a `Workload` for each run that is generated from a seed.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from sim.world.host import Host
 PAUSE_MS = (20, 5_000)
 TAKEOVER_PAUSE_MS = (200, 15_000)
 SLOW_PROFILES = ("takeover", "ephemeral", "autoscaling")
-"""Their runs are long, so users do less."""
+"""These profiles have long runs, so their request rate is lower."""
 RUSH_MS = (100, 6_000)
 MOVE_MS = (500, 20_000)
-"""Between two moves of an address to a container that is on the network already."""
+"""Interval between moves of an address to an already attached container."""
 
 UserGenerator = Callable[[GeneratorContext, Host], Iterator[Action]]
-"""Yields what a user of a host does."""
+"""Yields the actions of a user on a host."""
 
 
 class Workload:
-    """Chooses what the users of all hosts do."""
+    """Schedules the requests of all users."""
 
     def __init__(self, simulation: Simulation, schedule: Schedule, seed: str, profile: str = "all") -> None:
         entropy = random.Random(f"{seed}/workload")
@@ -58,7 +58,7 @@ class Workload:
             schedule.every(0, RUSH_MS, entropy, partial(addresses.concurrent_allocations, context))
         schedule.every(0, TAKEOVER_PAUSE_MS if profile in SLOW_PROFILES else PAUSE_MS, entropy, self._choose)
         if has_kernels:
-            # With randomness of its own: all else that a seed chooses stays as it is.
+            # A separate random number generator keeps the seed's other choices unchanged.
             moves = GeneratorContext(simulation, schedule, random.Random(f"{seed}/moves"))
             schedule.every(0, MOVE_MS, moves.entropy, partial(containers.moves, moves))
 

@@ -1,1 +1,1 @@
-"""What happened in a run, for people: as text, as a picture, as a page."""
+"""Reports of a run, as text, SVG and HTML."""

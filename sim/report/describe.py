@@ -1,7 +1,7 @@
-"""Says what happens in a run: facts, messages, requests and kernel operations as people would say them.
+"""Describes the facts, messages, requests and kernel operations of a run in readable text.
 
-Hosts are called by their nicknames everywhere; peer names and underlay addresses never show. What is not known here
-(a kind of fact of a newer version) is shown by its key and fields, so that nothing is ever missing.
+Hosts appear by nickname, never by peer name or underlay address. A kind of fact that has no description here, such as
+one from a newer version, is shown by its key and fields, so nothing is omitted.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ SIGNS = {Verb.CREATE: "+", Verb.CHANGE: "~", Verb.REMOVE: "−"}
 
 
 class Describer:
-    """Knows what the hosts of a scenario are called."""
+    """Describes events with the nicknames of a scenario's hosts."""
 
     def __init__(self, scenario: Scenario) -> None:
         self.names = tuple(host.nickname for host in scenario.hosts)
@@ -69,30 +69,30 @@ class Describer:
         self._by_address = {address_of(index): name for index, name in enumerate(self.names)}
 
     def plain(self, text: str) -> str:
-        """Return a text with nicknames in place of peer names."""
-        return PEER_NAME.sub(lambda found: self.peer(found[0]), text)
+        """Replace the peer names in a text with nicknames."""
+        return PEER_NAME.sub(lambda match: self.peer(match[0]), text)
 
     def peer(self, name: str) -> str:
-        """Return what a peer is called."""
+        """Return the nickname of a peer."""
         return self._by_peer.get(name, name)
 
     def target(self, text: str) -> str:
-        """Return who is meant by an underlay address, with or without a port."""
+        """Return the nickname of the host at an underlay address, which may include a port."""
         return self._by_address.get(text.partition(":")[0], text)
 
     def fact(self, origin: Origin, fact: Fact) -> str:
-        """Say what a fact says: `h1 gives c3 10.32.0.9`."""
-        who = self.peer(origin.peer)
+        """Describe a fact, such as `h1 allocates 10.32.0.9 to c3`."""
+        writer = self.peer(origin.peer)
         if fact.body is None:
-            return self._deletion(who, fact.key)
+            return self._deletion(writer, fact.key)
         body = parse(fact.kind, fact.body)
         if body is None:
-            return f"{who} writes {self.plain(fact.key)} ({fact.kind}, which this version cannot read)"
-        say = _FACTS.get(type(body))
-        return say(self, who, fact.key, body) if say is not None else self._record(who, fact.key, body)
+            return f"{writer} writes {self.plain(fact.key)} ({fact.kind}, which this version cannot read)"
+        describe = _FACTS.get(type(body))
+        return describe(self, writer, fact.key, body) if describe is not None else self._record(writer, fact.key, body)
 
     def facts_of(self, message: Message) -> tuple[str, ...]:
-        """Say what a message tells, fact by fact; requests for space count as one."""
+        """Describe each fact in a message. A request for address space counts as one fact."""
         if isinstance(message, Deltas):
             return tuple(self.fact(delta.origin, fact) for delta in message.deltas for fact in delta.facts)
         if isinstance(message, Routed):
@@ -105,7 +105,7 @@ class Describer:
         return ()
 
     def question(self, question: events.CommandReceived | events.AttachRequested | events.DetachRequested) -> str:
-        """Say what was asked."""
+        """Describe a request."""
         if isinstance(question, events.AttachRequested):
             return f"attach {question.container}"
         if isinstance(question, events.DetachRequested):
@@ -142,60 +142,60 @@ class Describer:
             case _:
                 return type(question.command).__name__.lower()
 
-    def answer(self, asked: Asked) -> str:
-        """Say what was asked and what came of it."""
-        what = self.question(asked.question)
-        if asked.reply is None:
+    def answer(self, request: Asked) -> str:
+        """Describe a request and its response."""
+        what = self.question(request.question)
+        if request.reply is None:
             return f"{what}: no response"
-        if isinstance(asked.reply, Ok):
-            text = self.plain(asked.reply.text).strip().replace("\n", "; ")
+        if isinstance(request.reply, Ok):
+            text = self.plain(request.reply.text).strip().replace("\n", "; ")
             return f"{what}: {text or 'done'}"
-        return f"{what}: refused, {self.plain(asked.reply.why)}"
+        return f"{what}: refused, {self.plain(request.reply.why)}"
 
     def op(self, op: Op) -> str:
-        """Say what a kernel operation does: `+ endpoint c3 ethwe`."""
+        """Describe a kernel operation, such as `+ endpoint c3 ethwe`."""
         return f"{SIGNS[op.verb]} {' '.join(op.object.key)}"
 
     def op_result(self, result: OpResult) -> str:
-        """Say what came of a kernel operation; nothing if it worked."""
+        """Describe the result of a kernel operation; empty if it succeeded."""
         if isinstance(result, Done | Unchanged):
             return ""
         return f"{'not now' if isinstance(result, RetryLater) else 'refused'}: {self.plain(result.why)}"
 
-    def _deletion(self, who: str, key: str) -> str:
+    def _deletion(self, writer: str, key: str) -> str:
         prefix, _, rest = key.partition("/")
         first, _, second = rest.partition("/")
         match prefix:
             case "link":
-                return f"{who} is disconnected from {self.peer(rest)}"
+                return f"{writer} is disconnected from {self.peer(rest)}"
             case "ip" if HEX.fullmatch(second):
-                return f"{who} releases {address_text(Address(int(second, 16)))} from {first}"
+                return f"{writer} releases {address_text(Address(int(second, 16)))} from {first}"
             case "att":
-                return f"{who} detaches {first}"
+                return f"{writer} detaches {first}"
             case "dns" | "srv" | "txt" if second:
-                return f"{who} removes the name {first} from {second.partition('/')[0]}"
+                return f"{writer} removes the name {first} from {second.partition('/')[0]}"
             case "target":
-                return f"{who} forgets {self.target(rest)}"
+                return f"{writer} forgets {self.target(rest)}"
             case "seed":
-                return f"{who} ends its {first}"
+                return f"{writer} ends its {first}"
             case "takeover":
-                return f"{who} ends its takeover"
+                return f"{writer} ends its takeover"
             case "home":
-                return f"{who} no longer shares a range"
+                return f"{writer} no longer shares a range"
             case "fence":
-                return f"{who} lifts its fence around {self.peer(rest)}"
+                return f"{writer} lifts its fence around {self.peer(rest)}"
             case "retired":
-                return f"{who} no longer lists {self.peer(rest)} as removed"
+                return f"{writer} no longer lists {self.peer(rest)} as removed"
             case _:
-                return f"{who} deletes {self.plain(key)}"
+                return f"{writer} deletes {self.plain(key)}"
 
-    def _record(self, who: str, key: str, body: Body) -> str:
+    def _record(self, writer: str, key: str, body: Body) -> str:
         values = (f"{field.name} {_value(getattr(body, field.name))}" for field in fields(body))
-        return self.plain(f"{who} writes {key}: {', '.join(values)}")
+        return self.plain(f"{writer} writes {key}: {', '.join(values)}")
 
 
 def range_text(lo: Address, hi: Address) -> str:
-    """Write a range as people do, with its last address: `10.32.0.64-10.32.0.127`."""
+    """Format a range with its last address included, such as `10.32.0.64-10.32.0.127`."""
     return f"{address_text(lo)}-{address_text(Address(hi - 1))}" if hi - lo > 1 else address_text(lo)
 
 
@@ -203,107 +203,108 @@ def _value(value: object) -> str:
     return " ".join(map(str, value)) if isinstance(value, tuple) else str(value)
 
 
-def _peer(_describer: Describer, who: str, _key: str, body: PeerRecord) -> str:
+def _peer(_describer: Describer, writer: str, _key: str, body: PeerRecord) -> str:
     adopted = f" and adopts its incarnation {body.adopts}" if body.adopts else ""
-    return f"{who} runs version {body.version}{adopted}"
+    return f"{writer} runs version {body.version}{adopted}"
 
 
-def _link(words: Describer, who: str, key: str, body: LinkRecord) -> str:
+def _link(describer: Describer, writer: str, key: str, body: LinkRecord) -> str:
     state = "is connected to" if body.established else "is connecting to"
-    return f"{who} {state} {words.peer(read_link_key(key))}"
+    return f"{writer} {state} {describer.peer(read_link_key(key))}"
 
 
-def _short_id(_describer: Describer, who: str, _key: str, body: ShortIdRecord) -> str:
-    return f"{who} has short id {body.short_id}"
+def _short_id(_describer: Describer, writer: str, _key: str, body: ShortIdRecord) -> str:
+    return f"{writer} has short id {body.short_id}"
 
 
-def _ring(words: Describer, who: str, _key: str, body: RingClaim) -> str:
+def _ring(describer: Describer, writer: str, _key: str, body: RingClaim) -> str:
     span = range_text(Address(body.lo), Address(body.hi))
-    owner = words.peer(body.owner)
-    if owner == who:
-        return f"{who} owns {span} ({words.plain(body.why)})"
-    return f"{who} donates {span} to {owner}"
+    owner = describer.peer(body.owner)
+    if owner == writer:
+        return f"{writer} owns {span} ({describer.plain(body.why)})"
+    return f"{writer} donates {span} to {owner}"
 
 
-def _home(_describer: Describer, who: str, _key: str, body: HomeRecord) -> str:
+def _home(_describer: Describer, writer: str, _key: str, body: HomeRecord) -> str:
     if not body.universe:
-        return f"{who} shares no range"
-    return f"{who} shares {body.universe}{f' in ring {body.ring}' if body.ring else ', which is not divided yet'}"
+        return f"{writer} shares no range"
+    return f"{writer} shares {body.universe}{f' in ring {body.ring}' if body.ring else ', which is not divided yet'}"
 
 
-def _promise(words: Describer, who: str, _key: str, body: SeedPromise) -> str:
-    return f"{who} promises ballot {body.round} to {words.peer(body.proposer)}"
+def _promise(describer: Describer, writer: str, _key: str, body: SeedPromise) -> str:
+    return f"{writer} promises ballot {body.round} to {describer.peer(body.proposer)}"
 
 
-def _accepted(words: Describer, who: str, key: str, body: SeedAccepted) -> str:
-    sharers = ", ".join(words.peer(name) for name in body.value)
+def _accepted(describer: Describer, writer: str, key: str, body: SeedAccepted) -> str:
+    sharers = ", ".join(describer.peer(name) for name in body.value)
     if is_decided_key(key):
-        return f"{who} learns the decision: {sharers} share the range"
-    return f"{who} accepts ballot {body.round} of {words.peer(body.proposer)}: {sharers} share the range"
+        return f"{writer} learns the decision: {sharers} share the range"
+    return f"{writer} accepts ballot {body.round} of {describer.peer(body.proposer)}: {sharers} share the range"
 
 
-def _proposal(words: Describer, who: str, _key: str, body: SeedProposal) -> str:
+def _proposal(describer: Describer, writer: str, _key: str, body: SeedProposal) -> str:
     if not body.round:
-        return f"{who} needs the range to be divided"
+        return f"{writer} needs the range to be divided"
     if not body.value:
-        return f"{who} asks for promises for ballot {body.round}"
-    return f"{who} proposes in ballot {body.round} that {', '.join(map(words.peer, body.value))} share the range"
+        return f"{writer} asks for promises for ballot {body.round}"
+    return f"{writer} proposes in ballot {body.round} that {', '.join(map(describer.peer, body.value))} share the range"
 
 
-def _address(_describer: Describer, who: str, key: str, body: AddressRecord) -> str:
-    return f"{who} allocates {address_text(Address(body.address))} to {read_address_key(key)[0]}"
+def _address(_describer: Describer, writer: str, key: str, body: AddressRecord) -> str:
+    return f"{writer} allocates {address_text(Address(body.address))} to {read_address_key(key)[0]}"
 
 
-def _attachment(_describer: Describer, who: str, key: str, body: AttachmentRecord) -> str:
+def _attachment(_describer: Describer, writer: str, key: str, body: AttachmentRecord) -> str:
     addresses = f" with {' '.join(body.addresses)}" if body.addresses else ""
-    return f"{who} attaches {read_attachment_key(key)[0]}{addresses}"
+    return f"{writer} attaches {read_attachment_key(key)[0]}{addresses}"
 
 
-def _unmasked(_describer: Describer, who: str, _key: str, body: UnmaskedRecord) -> str:
-    return f"{who} exposes {body.subnet} without masquerade"
+def _unmasked(_describer: Describer, writer: str, _key: str, body: UnmaskedRecord) -> str:
+    return f"{writer} exposes {body.subnet} without masquerade"
 
 
-def _name(_describer: Describer, who: str, _key: str, body: NameRecord) -> str:
-    return f"{who} registers {body.name} for {body.container} at {address_text(Address(body.address))}"
+def _name(_describer: Describer, writer: str, _key: str, body: NameRecord) -> str:
+    return f"{writer} registers {body.name} for {body.container} at {address_text(Address(body.address))}"
 
 
-def _port(_describer: Describer, who: str, _key: str, body: PortRecord) -> str:
-    return f"{who} registers {body.service} for {body.container} at {body.name}, port {body.port}"
+def _port(_describer: Describer, writer: str, _key: str, body: PortRecord) -> str:
+    return f"{writer} registers {body.service} for {body.container} at {body.name}, port {body.port}"
 
 
-def _text(words: Describer, who: str, _key: str, body: TextRecord) -> str:
-    return words.plain(f"{who} registers TXT records for {body.name}: {'; '.join(body.texts)}")
+def _text(describer: Describer, writer: str, _key: str, body: TextRecord) -> str:
+    return describer.plain(f"{writer} registers TXT records for {body.name}: {'; '.join(body.texts)}")
 
 
-def _target(words: Describer, who: str, _key: str, body: TargetRecord) -> str:
-    return f"{who} will dial {words.target(body.name)}"
+def _target(describer: Describer, writer: str, _key: str, body: TargetRecord) -> str:
+    return f"{writer} will dial {describer.target(body.name)}"
 
 
-def _targets(_words: Describer, who: str, _key: str, body: TargetList) -> str:
-    return f"{who} will dial {len(targets_in((body,)))} more targets"
+def _targets(_describer: Describer, writer: str, _key: str, body: TargetList) -> str:
+    return f"{writer} will dial {len(targets_in((body,)))} more targets"
 
 
-def _forgotten(words: Describer, who: str, key: str, _body: ForgottenRecord) -> str:
-    return f"{who} will no longer dial {words.peer(read_forgotten_key(key))}"
+def _forgotten(describer: Describer, writer: str, key: str, _body: ForgottenRecord) -> str:
+    return f"{writer} will no longer dial {describer.peer(read_forgotten_key(key))}"
 
 
-def _retired(words: Describer, who: str, key: str, body: RetiredRecord) -> str:
-    missing = f" without a response from {', '.join(map(words.peer, body.missing))}" if body.missing else ""
-    return f"{who} has removed {words.peer(read_retired_key(key))}{missing}"
+def _retired(describer: Describer, writer: str, key: str, body: RetiredRecord) -> str:
+    missing = f" without a response from {', '.join(map(describer.peer, body.missing))}" if body.missing else ""
+    return f"{writer} has removed {describer.peer(read_retired_key(key))}{missing}"
 
 
-def _takeover(words: Describer, who: str, _key: str, body: TakeoverRecord) -> str:
-    dead = ", ".join(words.peer(name) for name in body.targets)
+def _takeover(describer: Describer, writer: str, _key: str, body: TakeoverRecord) -> str:
+    dead = ", ".join(describer.peer(name) for name in body.targets)
     forced = " (forced)" if body.force else ""
-    return f"{who} starts a takeover of {dead} and requests fences{forced}"
+    return f"{writer} starts a takeover of {dead} and requests fences{forced}"
 
 
-def _fence(words: Describer, who: str, key: str, body: FenceRecord) -> str:
+def _fence(describer: Describer, writer: str, key: str, body: FenceRecord) -> str:
     held = ", ".join(f"{seq} of incarnation {life}" for life, seq in zip(body.incarnations, body.seqs, strict=False))
-    return f"{who} fences {words.peer(read_fence_key(key))} for {words.peer(body.taker)}, and holds {held or 'nothing'}"
+    fenced, taker = describer.peer(read_fence_key(key)), describer.peer(body.taker)
+    return f"{writer} fences {fenced} for {taker}, and holds {held or 'nothing'}"
 
 
-# Any: each takes the body that its key names; the table is the proof.
+# Any: each function takes the record type that is its key.
 _FACTS: dict[type[Body], Callable[[Describer, str, str, Any], str]] = {
     PeerRecord: _peer,
     LinkRecord: _link,

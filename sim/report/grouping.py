@@ -1,8 +1,8 @@
-"""Groups what repeats, so that a reader can follow: bursts of messages become one flight, operations one batch.
+"""Groups repetitive log entries for display: bursts of messages, and batches of kernel operations.
 
-A flight is one message, or more than `FEW` of one kind between the same two hosts in one burst. Messages without facts
-or requests are left out, unless they ran into a cut or are the last thing that happened: an invariant may break because
-something was said too early.
+A `MessageGroup` is one message, or a burst of more than `FEW` between the same two hosts with the same delivery status.
+Messages without facts or requests are omitted, unless they hit a partition or are the last event of the run: a message
+that was sent too early can violate an invariant.
 """
 
 from __future__ import annotations
@@ -15,70 +15,70 @@ from core.protocol.messages import Deltas, Message, Routed
 from sim.report.run_log import DeliveryStatus, Operated, Sent
 
 FEW = 5
-"""So many messages between two hosts are shown one by one."""
+"""Up to this many messages between two hosts are shown individually."""
 BURST_US = 60_000
-"""Messages between two hosts at most this far apart belong to one burst."""
+"""The maximum gap between two messages of one burst."""
 WAITING_US = 2_000_000
-"""Messages that run into a cut are told together over a longer time: one after the other waits there."""
+"""The same for messages that hit a partition, where they accumulate over a longer time."""
 BATCH_US = 10_000
-"""Operations on one kernel at most this far apart belong to one batch: a plan takes a few milliseconds."""
+"""The maximum gap between two operations of one batch. A reconciliation plan takes a few milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class MessageGroup:
-    """Messages from one host to another that are shown as one: a single one, or a burst."""
+    """A single message or a burst from one host to another, shown as one item."""
 
     source: int
     target: int
     messages: tuple[Sent, ...]
-    """In the order in which they were sent; they share their fate, and whether they waited at a cut."""
+    """In sending order. All have the same delivery status and the same `was_cut`."""
 
     @property
     def first(self) -> Sent:
-        """Return the message sent first."""
+        """Return the first message."""
         return self.messages[0]
 
     @property
     def last(self) -> Sent:
-        """Return the message sent last."""
+        """Return the last message."""
         return self.messages[-1]
 
     @property
     def is_lost(self) -> bool:
-        """Say whether they never arrived."""
+        """Return whether the messages were lost."""
         return self.first.fate is DeliveryStatus.LOST
 
     @property
     def has_waited(self) -> bool:
-        """Say whether they ran into a cut, arrived or not."""
+        """Return whether the messages hit a partition, regardless of whether they arrived."""
         return self.first.was_cut
 
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """Kernel operations of one host, one soon after the other."""
+    """Kernel operations on one host in quick succession."""
 
     host: int
     operations: tuple[Operated, ...]
 
     @property
     def begin_us(self) -> int:
-        """Return when the first was carried out."""
+        """Return the time of the first operation."""
         return self.operations[0].at_us
 
     @property
     def end_us(self) -> int:
-        """Return when the last was carried out."""
+        """Return the time of the last operation."""
         return self.operations[-1].at_us
 
     @property
     def failed(self) -> tuple[Operated, ...]:
-        """Return those that did not work."""
+        """Return the operations that failed."""
         return tuple(item for item in self.operations if not isinstance(item.result, Done | Unchanged))
 
     @property
     def tally(self) -> str:
-        """Return how much was created, changed and removed: `+4 ~1`."""
+        """Return the numbers of created, changed and removed objects, such as `+4 ~1`."""
         worked = [item.op.verb for item in self.operations if isinstance(item.result, Done | Unchanged)]
         counts = ((sign, worked.count(verb)) for verb, sign in TALLY.items())
         return " ".join(f"{sign}{count}" for sign, count in counts if count)
@@ -88,23 +88,23 @@ TALLY = {Verb.CREATE: "+", Verb.CHANGE: "~", Verb.REMOVE: "−"}
 
 
 def has_news(message: Message) -> bool:
-    """Say whether a message tells facts or asks for something that changes them."""
+    """Return whether a message carries facts, or a request that changes facts."""
     return isinstance(message, Routed) or (isinstance(message, Deltas) and any(delta.facts for delta in message.deltas))
 
 
 def flights(sent: Iterable[Sent], *, burst_us: int = BURST_US, chatter: bool = False) -> list[MessageGroup]:
-    """Fold messages; what says nothing new and found its path is left out unless `chatter` is wanted."""
+    """Group messages. Those without new facts are omitted unless they hit a partition or `chatter` is set."""
     groups: dict[tuple[int, int, DeliveryStatus, bool], list[Sent]] = {}
     for item in sent:
         is_last = item.fate is DeliveryStatus.UNDER_WAY and item.at_us == item.done_us
         if chatter or is_last or has_news(item.message) or item.was_cut:
             groups.setdefault((item.source, item.target, item.fate, item.was_cut), []).append(item)
-    found = [flight for group in groups.values() for burst in _bursts(group, burst_us) for flight in _fold(burst)]
-    return sorted(found, key=lambda flight: (flight.first.at_us, flight.source, flight.target))
+    result = [flight for group in groups.values() for burst in _bursts(group, burst_us) for flight in _fold(burst)]
+    return sorted(result, key=lambda flight: (flight.first.at_us, flight.source, flight.target))
 
 
 def batches(operated: Iterable[Operated]) -> list[Batch]:
-    """Fold kernel operations, in order of time and host."""
+    """Group kernel operations into batches, ordered by time and host."""
     by_host: dict[int, list[list[Operated]]] = {}
     for item in operated:
         groups = by_host.setdefault(item.host, [])
@@ -112,8 +112,8 @@ def batches(operated: Iterable[Operated]) -> list[Batch]:
             groups[-1].append(item)
         else:
             groups.append([item])
-    found = [Batch(host, tuple(group)) for host, groups in by_host.items() for group in groups]
-    return sorted(found, key=lambda batch: (batch.begin_us, batch.host))
+    result = [Batch(host, tuple(group)) for host, groups in by_host.items() for group in groups]
+    return sorted(result, key=lambda batch: (batch.begin_us, batch.host))
 
 
 def _bursts(group: list[Sent], burst_us: int) -> Iterator[list[Sent]]:

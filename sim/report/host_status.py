@@ -1,4 +1,4 @@
-"""How every host of a world stands at a moment, in a few lines each: `weave status` for a whole cluster."""
+"""Summarizes the current state of every simulated host in a few lines, like `weave status` for a whole cluster."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from sim.world.host import Host
 from sim.world.world import World
 
 SHOWN_MAX = 8
-"""Items of a kind that are named; the rest is counted."""
+"""Number of items that a list shows. The rest are only counted."""
 DIGEST_SIZE = 8
-"""Characters of a fingerprint that tell whether two hosts agree."""
+"""Number of characters of a digest that are shown, enough to see whether two hosts agree."""
 
 
 def summary(world: World) -> Iterator[str]:
-    """Yield lines."""
+    """Yield the status lines of all hosts."""
     for host in world.hosts:
         yield f"{host.name}  {host.config.peer}  {_life(host)}"
         replica = host.replica
@@ -42,9 +42,9 @@ def _status(status: Status) -> Iterator[str]:
     yield f"    facts: {status.facts} of {status.origins} incarnations, digest {digest}, {sync}; {own}"
     links = [f"{line.nickname or line.address} {line.state}" for line in status.mesh.connections]
     yield f"    links: {_list(links)}"
-    away = [peer.nickname or peer.peer for peer in status.mesh.peers if not peer.is_reachable]
-    if away:
-        yield f"    unreachable: {_list(away)}"
+    unreachable = [peer.nickname or peer.peer for peer in status.mesh.peers if not peer.is_reachable]
+    if unreachable:
+        yield f"    unreachable: {_list(unreachable)}"
     ipam = status.ipam
     if ipam is not None:
         owners = [f"{owner.nickname or owner.peer} {amount(owner.addresses)}" for owner in ipam.owners]

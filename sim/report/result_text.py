@@ -1,4 +1,4 @@
-"""What a run is about, and how it ended, in sentences: every promise kept, or which one was broken, and how."""
+"""One-sentence summaries of a scenario and of its result, including the violated invariant if there is one."""
 
 from __future__ import annotations
 
@@ -12,30 +12,30 @@ from sim.report.run_log import RunLog
 from sim.scenario import Scenario, Step
 
 PHRASES_MAX = 6
-"""Kinds of action that a sentence tells of; the rest are counted."""
+"""Number of kinds of action that a summary names. The rest are only counted."""
 NUMBERS = ("no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve")
 SENTENCE_SIZE_MAX = 400
-"""Characters of what went wrong; evidence can be long."""
+"""Maximum characters of a violation, whose details can be long."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResultText:
-    """The end of a run."""
+    """The result of a run, as text."""
 
     is_kept: bool
-    """Nothing went wrong."""
+    """Whether all invariants held."""
     short: str
-    """A few words: `I2 broken`, `all is well`."""
+    """A label, such as `I2 violated` or `passed`."""
     headline: str
-    """What came of it, and when."""
+    """The result and its time."""
     sentence: str
-    """What went wrong; empty if nothing did."""
+    """The details of the violation; empty if the run passed."""
     promise: str
-    """The promise that was broken, in the words of `sim.checks.invariants`; empty if none was."""
+    """The definition of the violated invariant, from `sim.checks.invariants`; empty if there is none."""
 
 
 def result_text_of(log: RunLog) -> ResultText:
-    """Return how a run ended."""
+    """Describe the result of a run."""
     violation = log.report.violation
     at = f"at {log.end_us / 1_000_000:.3f} s"
     if not violation:
@@ -57,13 +57,13 @@ def result_text_of(log: RunLog) -> ResultText:
 
 
 def invariant_description(number: str) -> str:
-    """Return what an invariant promises, as `sim.checks.invariants` words it; empty if it is not listed."""
-    found = re.search(rf"^{number}  (.*(?:\n {{4}}.*)*)", checks.__doc__ or "", re.MULTILINE)
-    return " ".join(found[1].split()).removesuffix(".") if found else ""
+    """Return the definition of an invariant from the docstring of `sim.checks.invariants`; empty if it is unknown."""
+    entry = re.search(rf"^{number}  (.*(?:\n {{4}}.*)*)", checks.__doc__ or "", re.MULTILINE)
+    return " ".join(entry[1].split()).removesuffix(".") if entry else ""
 
 
 def summary(scenario: Scenario, span_ms: int) -> str:
-    """Say in a sentence what a scenario is about: who is there, and what happens."""
+    """Summarize the hosts and the steps of a scenario in one sentence."""
     count = len(scenario.hosts)
     walled = ", not fully connected" if scenario.walls else ""
     hosts = f"{number_word(count).capitalize()} host{'' if count == 1 else 's'}{walled}"
@@ -72,16 +72,16 @@ def summary(scenario: Scenario, span_ms: int) -> str:
     tallies: dict[type[Action], list[Action]] = {}
     for step in scenario.steps:
         tallies.setdefault(type(step.action), []).append(step.action)
-    phrases = [_phrase(kind, _weight(found)) for kind, found in list(tallies.items())[:PHRASES_MAX]]
-    rest = sum(len(found) for found in list(tallies.values())[PHRASES_MAX:])
+    phrases = [_phrase(kind, _weight(actions)) for kind, actions in list(tallies.items())[:PHRASES_MAX]]
+    rest = sum(len(actions) for actions in list(tallies.values())[PHRASES_MAX:])
     if rest:
         phrases.append(f"{number_word(rest)} other action{'s follow' if rest > 1 else ' follows'}")
-    said = ", ".join(phrases[:-1]) + (" and " if len(phrases) > 1 else "") + phrases[-1]
-    return f"{hosts}; {_span(scenario.steps)}{said}."
+    listing = ", ".join(phrases[:-1]) + (" and " if len(phrases) > 1 else "") + phrases[-1]
+    return f"{hosts}; {_span(scenario.steps)}{listing}."
 
 
 def number_word(number: int) -> str:
-    """Write small numbers as words."""
+    """Spell out small numbers."""
     return NUMBERS[number] if number < len(NUMBERS) else f"{number:,}"
 
 
@@ -101,9 +101,9 @@ def _span(steps: tuple[Step, ...]) -> str:
     return f"within {span_ms} ms " if span_ms < 1000 else f"within {span_ms / 1000:.3g} s "
 
 
-def _weight(found: list[Action]) -> int:
-    """Count what actions of one kind do: taking three addresses is three things."""
-    return sum(len(getattr(action, "idents", ("",))) for action in found)
+def _weight(actions: list[Action]) -> int:
+    """Count actions of one kind. An action that allocates three addresses counts as three."""
+    return sum(len(getattr(action, "idents", ("",))) for action in actions)
 
 
 def _phrase(kind: type[Action], count: int) -> str:

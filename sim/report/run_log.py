@@ -1,7 +1,7 @@
-"""What happened in a run, as data: the entries that texts and pictures are made of.
+"""The log of a run: the entries from which transcripts and timelines are rendered.
 
-`recorder` writes a log when somebody asks for one. `describe` has the words for its entries; `transcript` and `picture`
-choose and arrange them.
+`recorder` writes the log on request. `describe` turns its entries into text, and `transcript` and `picture` select and
+arrange them. All times are virtual microseconds since the start of the run.
 """
 
 from __future__ import annotations
@@ -21,24 +21,23 @@ from sim.run import Report
 
 
 class DeliveryStatus(Enum):
-    """What became of something that was on its way."""
+    """The outcome of a message or a write."""
 
     ARRIVED = "arrived"
-    """A message reached its host, a write the disk."""
+    """The message was delivered, or the write became durable."""
     FAILED = "failed"
-    """The disk did not take it."""
+    """The disk rejected the write."""
     LOST = "lost"
-    """The connection or the host it belonged to ended first."""
+    """Its connection closed, or its host crashed, first."""
     UNDER_WAY = "under way"
-    """The run ends before."""
+    """It was still in flight at the end of the run."""
 
 
 @dataclass(frozen=True, slots=True)
 class Performed:
-    """Somebody did something, or something went wrong: a step of the scenario."""
+    """A step of the scenario was applied."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     action: Action
 
 
@@ -47,33 +46,30 @@ class Began:
     """An agent started."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     host: int
 
 
 @dataclass(frozen=True, slots=True)
 class Ended:
-    """An agent ended."""
+    """An agent stopped."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     host: int
     power: bool
-    """The machine went down with it."""
+    """Whether the machine also lost power."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wrote:
-    """A host handed facts of its own to its disk."""
+    """A host submitted its own facts to its disk."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     host: int
     origin: Origin
-    """Whose they are: the host in its present incarnation."""
+    """The host's current incarnation."""
     facts: tuple[Fact, ...]
     done_us: int
-    """When they were on disk, or when that became impossible, or when the run ended."""
+    """When the write completed or failed, or when the run ended."""
     fate: DeliveryStatus
 
 
@@ -82,74 +78,67 @@ class Sent:
     """A message between two hosts."""
 
     at_us: int
-    """When it was sent, in virtual microseconds from the beginning."""
+    """When it was sent."""
     source: int
     target: int
     message: Message
     done_us: int
-    """When it arrived, or when that became impossible, or when the run ended."""
+    """When it was delivered or lost, or when the run ended."""
     fate: DeliveryStatus
     was_cut: bool
-    """There was no path when it was sent."""
+    """Whether the path was down when it was sent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """Somebody asked an agent for something."""
+    """A request to an agent."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     host: int
     question: CommandReceived | AttachRequested | DetachRequested
     done_us: int
-    """When it was answered, or when that became impossible, or when the run ended."""
+    """When the agent responded or crashed, or when the run ended."""
     reply: Ok | Refusal | None
-    """The answer; None when there was none."""
+    """None if there was no response."""
 
 
 @dataclass(frozen=True, slots=True)
 class ContainerEnded:
-    """An agent was told that a container has gone."""
+    """An agent was notified that a container has exited."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     host: int
     event: ContainerGone
 
 
 @dataclass(frozen=True, slots=True)
 class Operated:
-    """A kernel operation was carried out, or was not."""
+    """A kernel operation, successful or not."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     host: int
     op: Op
-    """What was to be done."""
     result: OpResult
 
 
 @dataclass(frozen=True, slots=True)
 class Noted:
-    """An agent wrote to its log."""
+    """An agent logged a message."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     host: int
     level: LogLevel
     """`DEBU`, `INFO`, `WARN` or `ERRO`."""
     text: str
-    """One line."""
 
 
 @dataclass(frozen=True, slots=True)
 class PathsCut:
-    """From now on these paths are cut, and no others."""
+    """The set of paths that are down has changed."""
 
     at_us: int
-    """Virtual microseconds from the beginning."""
     pairs: tuple[tuple[int, int], ...]
-    """From whom to whom nothing gets; paths that never were are not among them."""
+    """The source and target of every path that is now down, excluding those that the topology never had."""
 
 
 Kind = TypeVar("Kind")
@@ -158,21 +147,21 @@ LogEntry = Performed | Began | Ended | Wrote | Sent | Asked | ContainerEnded | O
 
 @dataclass(frozen=True, slots=True)
 class RunLog:
-    """A run."""
+    """The log of one run."""
 
     report: Report
-    """What came of it; its scenario names the hosts and holds all steps."""
+    """The result. Its scenario names the hosts and contains all steps."""
     entries: tuple[LogEntry, ...]
     left_out: int
-    """Happenings too many to be remembered: the oldest messages, writes and operations."""
+    """Number of old messages, writes and operations that were dropped because of the limit."""
     faults_end_us: int
-    """When faults ended and all had to come right; the end of the run if it did not get so far."""
+    """The end of the safety phase, or the end of the run if that came first."""
     end_us: int
-    """When the run ends, in virtual microseconds: all is well, or a promise was broken."""
+    """The time of convergence, or of the violation."""
 
     @property
     def names(self) -> tuple[str, ...]:
-        """Return what the hosts are called."""
+        """Return the nicknames of the hosts."""
         return tuple(host.nickname for host in self.report.scenario.hosts)
 
     def all(self, kind: type[Kind]) -> tuple[Kind, ...]:

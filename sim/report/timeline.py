@@ -1,10 +1,10 @@
-"""What happened in a run, as text or as a picture: on the command line, in a page, in a notebook.
+"""The timeline of a run, as text, HTML or SVG, for the command line and for notebooks.
 
-    show(scenario)                              # in a notebook: the picture
-    print(show(scenario, from_s=10))            # the text, from ten seconds on
-    show(17).save(Path("run.html"))             # the run of a seed, in one file that needs nothing else
+    show(scenario)                              # display it in a notebook
+    print(show(scenario, from_s=10))            # print it as text, starting at ten seconds
+    show(17).save(Path("run.html"))             # save the run of a seed as a self-contained page
 
-The same scenario gives the same text and picture, byte for byte.
+The output is deterministic, byte for byte.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ from sim.run import MakeReplica, Report
 from sim.scenario import Scenario
 
 FRAME_HEIGHT = 700
-"""Pixels of a notebook's page; the rest is scrolled to."""
+"""Height of the frame in a notebook, in pixels."""
 
 
 class Picture:
-    """One run, ready to be looked at."""
+    """The timeline of one run."""
 
     def __init__(self, log: RunLog, *, from_us: int = 0, until_us: int | None = None) -> None:
         self.story = log
@@ -35,21 +35,21 @@ class Picture:
 
     @property
     def text(self) -> str:
-        """Return a line per event, a column per host."""
+        """Return the timeline as text, with one line per event and one column per host."""
         return transcript(self.story, from_us=self._from_us, until_us=self._until_us)
 
     @property
     def html(self) -> str:
-        """Return a page that needs no other file. Raises: TooManyHostsError."""
+        """Return a self-contained web page. Raises: TooManyHostsError."""
         return html_page(self.story, from_us=self._from_us, until_us=self._until_us)
 
     @property
     def svg(self) -> str:
-        """Return the drawing alone. Raises: TooManyHostsError."""
+        """Return an SVG image. Raises: TooManyHostsError."""
         return svg_file(self.story, from_us=self._from_us, until_us=self._until_us)
 
     def save(self, path: Path) -> None:
-        """Write text, page or drawing, as the end of the name says. Raises: OSError, TooManyHostsError, ValueError."""
+        """Save the timeline in the format of the file's extension. Raises: OSError, TooManyHostsError, ValueError."""
         kinds = {".html": "html", ".svg": "svg", ".txt": "text"}
         if path.suffix not in kinds:
             raise ValueError(f"{path}: the file name of a timeline must end in one of {', '.join(kinds)}")
@@ -59,7 +59,7 @@ class Picture:
         return self.text
 
     def _repr_html_(self) -> str:
-        """Return what notebooks show. A frame keeps the page's style and that of the notebook apart."""
+        """Return the HTML that notebooks display. The iframe isolates the page's styles from the notebook's."""
         page = escape(self.html, quote=True)
         return f'<iframe srcdoc="{page}" width="100%" height="{FRAME_HEIGHT}" frameborder="0"></iframe>'
 
@@ -72,9 +72,9 @@ def show(
     until_s: float | None = None,
     make: MakeReplica = Replica,
 ) -> Picture:
-    """Play a scenario, what a report tells of, or the run of a seed, and return its picture between two times.
+    """Run a scenario, a report's scenario or a seed, and return its timeline between two times.
 
-    It is played anew, so a planted bug must still be there.
+    The scenario runs again, so an injected bug must still be in place.
     """
     if isinstance(source, int):
         log = tell(draw(source, profile), make, profile=profile)

@@ -1,6 +1,6 @@
-"""A run as text: a line per interesting event, a column per host, in the manner of TigerBeetle's VOPR log.
+"""Renders a run as text, with one line per notable event and one column per host, like the log of TigerBeetle's VOPR.
 
-The same run gives the same text, byte for byte.
+The output is deterministic, byte for byte.
 """
 
 from __future__ import annotations
@@ -33,50 +33,50 @@ from sim.report.run_log import (
 )
 
 LINES_MAX = 4_000
-"""More is nothing that anybody reads; the newest are shown."""
+"""Beyond this limit, only the newest lines are shown."""
 TEXT_SIZE = 110
-"""Characters of facts on a line; of more, the first and how many there are besides."""
+"""Maximum characters of facts on a line. Further facts are only counted."""
 ALARMS = (LogLevel.WARNING, LogLevel.ERROR)
 COLUMN_MIN = 10
-"""Characters of a host's column: the longest word in it, and air."""
+"""Minimum width of a host's column: the longest label, plus padding."""
 TIME_WIDTH = 10
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One line."""
+    """A line of the transcript."""
 
     at_us: int
-    """When, in virtual microseconds from the beginning."""
+    """Virtual time since the start of the run."""
     columns: str
-    """What stands in the hosts' columns."""
+    """The contents of the hosts' columns."""
     text: str
-    """What happened, in words."""
+    """The description of the event."""
     rank: int = 2
-    """Among lines of one moment: actions come before arrivals, arrivals before what follows from them."""
+    """Orders lines with the same time: actions, then arrivals, then their consequences."""
 
 
 def transcript(log: RunLog, *, from_us: int = 0, until_us: int | None = None, lines_max: int = LINES_MAX) -> str:
-    """Return a run as text, or what happens in it between two times; of too many lines the newest."""
+    """Render a run, or an interval of it, as text. At most the newest `lines_max` lines are included."""
     until_us = log.end_us if until_us is None else until_us
-    teller = _TranscriptWriter(log)
-    lines = [line for line in teller.lines() if from_us <= line.at_us <= until_us]
+    writer = _TranscriptWriter(log)
+    lines = [line for line in writer.lines() if from_us <= line.at_us <= until_us]
     left_out = max(0, len(lines) - lines_max)
     notes = [f"{left_out:,} earlier lines are omitted"] if left_out else []
     notes += [f"{log.left_out:,} messages, writes and operations exceeded the log's limit"] * bool(log.left_out)
     rows = [
-        f"{time_text(line.at_us):>{TIME_WIDTH}}  {line.columns:<{teller.size}}  {line.text}"
+        f"{time_text(line.at_us):>{TIME_WIDTH}}  {line.columns:<{writer.size}}  {line.text}"
         for line in lines[left_out:]
     ]
-    head = f"{'time':>{TIME_WIDTH}}  {teller.head:<{teller.size}}  event"
-    blank = f"{'':>{TIME_WIDTH}}  "
+    head = f"{'time':>{TIME_WIDTH}}  {writer.head:<{writer.size}}  event"
+    margin = f"{'':>{TIME_WIDTH}}  "
     return "\n".join(
-        row.rstrip() for row in (*heading(log), "", head, *(f"{blank}({note})" for note in notes), *rows, "")
+        row.rstrip() for row in (*heading(log), "", head, *(f"{margin}({note})" for note in notes), *rows, "")
     )
 
 
 def heading(log: RunLog) -> tuple[str, ...]:
-    """Return what a run is about and how it ends, in a few lines."""
+    """Return the lines that summarize a run and its result."""
     report, verdict = log.report, result_text_of(log)
     scenario = report.scenario
     lines = [scenario.title] if scenario.title else []
@@ -87,12 +87,12 @@ def heading(log: RunLog) -> tuple[str, ...]:
 
 
 def time_text(at_us: int) -> str:
-    """Write a moment: `4.123 s`."""
+    """Format a time, such as `4.123 s`."""
     return f"{at_us // 1_000_000}.{at_us // 1_000 % 1_000:03} s"
 
 
 class _TranscriptWriter:
-    """Makes the lines of one run."""
+    """Produces the lines of one run."""
 
     def __init__(self, log: RunLog) -> None:
         self._log = log
@@ -172,7 +172,7 @@ class _TranscriptWriter:
 
     def _answer(self, item: Asked) -> Iterator[Line]:
         if item.at_us >= self._log.faults_end_us and isinstance(item.reply, Ok):
-            # What the simulator itself asks at the end of faults, to bring everybody together.
+            # Omit the requests with which the simulator reconnects the hosts after faults end.
             return
         if item.reply is None:
             token = "no answer"
@@ -181,7 +181,7 @@ class _TranscriptWriter:
         else:
             token = "refuses"
         took = f" after {(item.done_us - item.at_us) / 1000:.0f} ms" if item.done_us > item.at_us else ""
-        # Operators' commands that are answered at once say nothing beyond the action itself.
+        # An operator's command that succeeds immediately adds nothing to the line of its action.
         if token != "answers" or took or isinstance(item.question, AttachRequested):
             line = self._at(item.done_us, item.host, token, self._describer.answer(item) + took)
             yield line if item.reply is not None else replace(line, rank=4)
@@ -203,9 +203,9 @@ class _TranscriptWriter:
         return Line(first.done_us, self._arrow(flight), f"{what} ({took})", 1)
 
     def _batch(self, batch: Batch) -> Line:
-        say = self._describer
-        failed = tuple(f"{say.op(item.op)} {say.op_result(item.result)}" for item in batch.failed)
-        worked = tuple(say.op(item.op) for item in batch.operations if item not in batch.failed)
+        describer = self._describer
+        failed = tuple(f"{describer.op(item.op)} {describer.op_result(item.result)}" for item in batch.failed)
+        worked = tuple(describer.op(item.op) for item in batch.operations if item not in batch.failed)
         return self._at(batch.begin_us, batch.host, "kernel", self._some((*failed, *worked)))
 
     def _at(self, at_us: int, host: int, token: str, text: str) -> Line:
@@ -215,7 +215,7 @@ class _TranscriptWriter:
         return f" {text} ".center(max(self.size - 2, len(text) + 6), "─")
 
     def _arrow(self, flight: MessageGroup) -> str:
-        """Draw a line from one column to another: a dot at the sender, a head at the receiver, a cross if lost."""
+        """Draw an arrow from the sender's column to the receiver's. It ends in a cross if the messages were lost."""
         begin, end = sorted((flight.source, flight.target))
         head, back = ("×", "×") if flight.is_lost else (">", "<")
         inner = "─" * (self._width * (end - begin) - 1)
@@ -223,13 +223,13 @@ class _TranscriptWriter:
         return " " * (self._width * begin + 1) + body
 
     def _cut(self, item: PathsCut) -> Line:
-        """Draw a rule for the action that changed paths, and say which are cut from here on."""
+        """Draw a rule for an action that changed connectivity, and list the paths that are now down."""
         pairs = dict.fromkeys(item.pairs)
         both = [(one, other) for one, other in pairs if one < other and (other, one) in pairs]
         one_way = [pair for pair in pairs if tuple(sorted(pair)) not in both]
-        said = [f"{self._names[one]} and {self._names[other]}" for one, other in both]
-        said += [f"{self._names[one]} to {self._names[other]}" for one, other in one_way]
-        text = f"no path between {', '.join(said)}" if said else "all paths are up"
+        descriptions = [f"{self._names[one]} and {self._names[other]}" for one, other in both]
+        descriptions += [f"{self._names[one]} to {self._names[other]}" for one, other in one_way]
+        text = f"no path between {', '.join(descriptions)}" if descriptions else "all paths are up"
         return Line(item.at_us, self._rule(self._cut_at.get(item.at_us, "paths change")), text, 0)
 
     def _some(self, texts: tuple[str, ...]) -> str:

@@ -1,1 +1,1 @@
-"""The simulated world: hosts with clocks, disks and kernels, and the networks between them, under virtual time."""
+"""The simulated world: hosts with clocks, disks and kernels, and the network between them."""

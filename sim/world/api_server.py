@@ -1,8 +1,8 @@
-"""The API servers of simulated Kubernetes clusters: what they have, and what they tell the agents on their nodes.
+"""A model of Kubernetes API servers: their nodes and policies, and the responses that agents receive.
 
-Machines register themselves as nodes when they run, as kubelet does. Agents ask for the list of nodes every few
-seconds, and hear of changed policies. The first agents that can say how to divide the range of addresses have that
-kept. All servers are in one object, so they are away, slow, or answer with what was true some time ago together.
+A running machine registers itself as a node, as kubelet does. Agents list the nodes every few seconds, and are notified
+of policy changes. The first proposal for the initial division of the address range is stored. One object models the
+servers of all clusters, so they are unavailable, slow or stale together.
 """
 
 from __future__ import annotations
@@ -16,47 +16,47 @@ from sim.world.names import address_of
 from sim.world.world import World
 
 STEP_US = 1_000_000
-"""Between two looks at who has to register or to ask."""
+"""Interval at which due registrations and requests are processed."""
 REGISTER_US = (0, 5_000_000)
-"""From a machine's start until its node is there."""
+"""Delay from a machine's start until its node is registered."""
 ASK_US = (3_000_000, 15_000_000)
-"""Between two questions of an agent; the real one follows changes, and asks rarely."""
+"""Interval between an agent's node listings. The real agent watches for changes, and rarely lists."""
 ANSWER_US = (2_000, 50_000)
 CLUSTER = "cluster"
 NO_CLUSTER = "none"
 
 
 class ApiServer:
-    """The nodes of a world's machines, and the policies for them."""
+    """The nodes and policies of all clusters in a world."""
 
     def __init__(self, world: World, clusters: tuple[str, ...]) -> None:
-        """`clusters` has the cluster of each host: empty for the usual one, `NO_CLUSTER` for none."""
+        """`clusters` names each host's cluster: empty for the default one, or `NO_CLUSTER`."""
         self._world = world
         self.clusters = tuple(cluster or CLUSTER for cluster in clusters)
-        """By host."""
+        """Indexed by host."""
         self.policies: dict[str, dict[str, str]] = {}
-        """JSON of policies by name, for each cluster that has ever had any."""
+        """Policy documents by name, for each cluster that has ever had a policy."""
         self._revisions: dict[str, int] = {}
-        """How often the policies of a cluster have changed."""
-        self._told: dict[int, tuple[int, int]] = {}
-        """By host: which life of its agent has heard of the policies, and of which revision."""
+        """The number of policy changes in each cluster."""
+        self._policies_sent: dict[int, tuple[int, int]] = {}
+        """Per host, the life of the agent that last received the policies, and their revision."""
         self._divisions: dict[str, tuple[str, ...]] = {}
-        """By cluster: among whom the range is divided. Only the first that was said is kept."""
+        """Per cluster, the peers among which the range is divided. The first proposal wins."""
         self._entropy = random.Random(f"{world.seed}/api-server")
         self._history: list[tuple[ClusterNode, ...]] = [()]
-        """All lists there were; the index is the version."""
+        """All versions of the node list, indexed by resource version."""
         self._due_us: dict[tuple[str, int], int] = {}
-        """When a machine registers, and when its agent asks."""
+        """When each machine next registers, and when its agent next lists the nodes."""
         self.is_away = False
         self.slow_us = 0
-        """The longest time by which an answer is late."""
+        """The maximum added latency of a response."""
         self.behind: dict[int, int] = {}
-        """By host: how many changes the answers to it lack."""
+        """Per host, the number of changes that its responses lack."""
         world.schedule(0, self._step)
 
     @property
     def nodes(self) -> tuple[ClusterNode, ...]:
-        """Return the nodes as they are, oldest first."""
+        """Return the current nodes, oldest first."""
         return self._history[-1]
 
     def node(self, host: int) -> ClusterNode | None:
@@ -64,27 +64,27 @@ class ApiServer:
         return next((node for node in self.nodes if node.name == name_of(host)), None)
 
     def was_deleted(self, uid: str) -> bool:
-        """Say whether a node has been there and is no more."""
+        """Return whether a node existed and has been deleted."""
         return all(node.uid != uid for node in self.nodes) and any(
             node.uid == uid for nodes in self._history for node in nodes
         )
 
     def changes_since(self, host: int) -> int:
-        """Return how many changes an answer lacks in which the node of a machine is not there yet."""
-        found = self.node(host)
-        return sum(found in nodes for nodes in self._history) if found is not None else 0
+        """Return how many changes a response must lack to predate a machine's node."""
+        current = self.node(host)
+        return sum(current in nodes for nodes in self._history) if current is not None else 0
 
     def delete(self, host: int) -> bool:
-        """Delete the node of a machine; say whether there was one."""
-        found = self.node(host)
-        if found is None or self.is_away:
+        """Delete the node of a machine, and return whether that succeeded."""
+        current = self.node(host)
+        if current is None or self.is_away:
             return False
-        self._history.append(tuple(node for node in self.nodes if node is not found))
+        self._history.append(tuple(node for node in self.nodes if node is not current))
         self._due_us.pop(("register", host), None)
         return True
 
     def set_policy(self, host: int, name: str, document: str) -> bool:
-        """Make, change or remove a policy in the cluster of a host, as `kubectl` does; say whether that worked."""
+        """Create or update a policy in a host's cluster, or delete it if `document` is empty. Return success."""
         cluster = self.clusters[host]
         if self.is_away or cluster == NO_CLUSTER or (not document and name not in self.policies.get(cluster, {})):
             return False
@@ -107,45 +107,45 @@ class ApiServer:
                 version, index = len(self._history), host.index
                 node = ClusterNode(name_of(index), f"{name_of(index)}-{version}", (address_of(index),))
                 self._history.append((*self.nodes, node))
-                # An agent follows changes, so it hears of its own node at once.
+                # An agent watches the nodes, so it sees its own node at once.
                 self._due_us["ask", index] = self._world.now_us
             if self._is_due("ask", host, ASK_US):
-                self._answer(host)
-            self._tell_policies(host)
-            self._hear_division(host)
+                self._list_nodes(host)
+            self._send_policies(host)
+            self._receive_division(host)
         self._world.schedule(STEP_US, self._step)
 
     def _is_due(self, what: str, host: Host, span_us: tuple[int, int]) -> bool:
-        """Say whether it is time for something, and plan when it will be again."""
+        """Return whether a periodic activity is due, and if so schedule its next occurrence."""
         now_us, place = self._world.now_us, (what, host.index)
         due_us = self._due_us.get(place)
         if due_us is None or due_us <= now_us:
-            # An agent asks at once when it starts; a machine takes its time.
+            # An agent lists the nodes as soon as it starts, whereas registration takes some time.
             self._due_us[place] = now_us + self._entropy.randint(*span_us)
         return due_us <= now_us if due_us is not None else what == "ask"
 
-    def _answer(self, host: Host) -> None:
+    def _list_nodes(self, host: Host) -> None:
         version = max(0, len(self._history) - 1 - self.behind.get(host.index, 0))
         cluster = self.clusters[host.index]
-        # The node's name has the number of its machine.
+        # A node's name ends with the index of its machine.
         nodes = tuple(node for node in self._history[version] if self.clusters[int(node.name[5:])] == cluster)
         division = self._divisions.get(cluster, ())
         event = NodesListed(cluster, name_of(host.index), version, nodes, is_fresh=True, divided_among=division)
         delay_us = self._entropy.randint(*ANSWER_US) + (self._entropy.randint(0, self.slow_us) if self.slow_us else 0)
         self._world.later(host, delay_us, event)
 
-    def _tell_policies(self, host: Host) -> None:
-        """Tell an agent of all policies, if it does not know them."""
+    def _send_policies(self, host: Host) -> None:
+        """Send all policies to an agent that does not have the current revision."""
         cluster = self.clusters[host.index]
-        known, said = (host.life, self._revisions.get(cluster, 0)), self._told.get(host.index)
-        if cluster in self.policies and known != said:
-            self._told[host.index] = known
+        current, sent = (host.life, self._revisions.get(cluster, 0)), self._policies_sent.get(host.index)
+        if cluster in self.policies and current != sent:
+            self._policies_sent[host.index] = current
             documents = tuple(self.policies[cluster].values())
-            # Every change comes later than the one before it, as in a watch.
+            # Changes arrive in order, as in a watch.
             self._world.later(host, self._entropy.randint(*ANSWER_US), PoliciesListed(documents, is_whole=True))
 
-    def _hear_division(self, host: Host) -> None:
-        """Keep what an agent says of the division of the range, unless another one was faster."""
+    def _receive_division(self, host: Host) -> None:
+        """Store an agent's proposal for the division of the range, unless another arrived first."""
         cluster, replica = self.clusters[host.index], host.replica
         names = replica.cluster_nodes.division() if isinstance(replica, Replica) else ()
         if not names or cluster in self._divisions:
@@ -154,11 +154,11 @@ class ApiServer:
         def arrive() -> None:
             if not self.is_away:
                 self._divisions.setdefault(cluster, names)
-                self._answer(host)
+                self._list_nodes(host)
 
         self._world.schedule(self._entropy.randint(*ANSWER_US) + self.slow_us, arrive)
 
 
 def name_of(host: int) -> str:
-    """Return the name of a machine's node, which stays when it is added again."""
+    """Return the name of a machine's node, which stays the same when the node is recreated."""
     return f"node-{host}"

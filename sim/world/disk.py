@@ -1,11 +1,11 @@
-"""A host's journal on a simulated disk. It loses what a real one may lose, and nothing else, unless it is told to lie.
+"""A model of a host's journal on disk. It loses exactly what a real disk may lose, unless it is set to ignore fsync.
 
-Commits wait while a transaction is being written, and share the next one. A transaction under way at a crash is there
-whole or not at all. A power cut may take what was not synced, from some commit on. The first lost commit may be there
-in part; the next start recognises and drops it, as SQLite does with a frame whose checksum is wrong. The next agent
-gets exactly what is left. The state is a `Store`, built by the same `join` that peers use.
+Commits that arrive during a transaction are grouped into the next one. A transaction that is in progress at a crash is
+atomic. A power failure may lose a suffix of the unsynced commits. The first lost commit may be torn; recovery detects
+and drops it, as SQLite does with a WAL frame whose checksum is wrong. The contents are a `Store`, built with the same
+`join` that peers use.
 
-A disk that lies reports commits as synced that are only in its cache. No host can survive that alone.
+A disk that ignores fsync acknowledges commits that are only in its cache. No host can recover from that on its own.
 """
 
 from __future__ import annotations
@@ -19,37 +19,37 @@ from crdt.fact import Origin, StreamHead
 from crdt.store import Joined, Stale, Store
 
 TAIL_MAX = 4096
-"""Unsynced commits kept apart; a real WAL checkpoints, too."""
+"""Number of unsynced commits that triggers a checkpoint, as in a real WAL."""
 SECOND_LIFE = 2
-"""Least name of a life that begins on an empty disk; the very first life is the first."""
+"""The lowest incarnation after a wipe. The very first incarnation is 1."""
 FULL, READ_ONLY = "no space left on device", "attempt to write a readonly database"
 
 
 class BrokenJournal(Exception):
-    """The replica wrote what cannot be replayed."""
+    """The replica wrote a journal that cannot be replayed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One commit, as it is on disk."""
+    """One commit on disk."""
 
     persist: Persist
     is_torn: bool = False
-    """Only a part of it is there."""
+    """Whether it was only partially written."""
 
 
 class Disk:
-    """Holds the commits of one host."""
+    """The journal of one host."""
 
     def __init__(self, peer: str) -> None:
         self.is_full = False
         self.is_read_only = False
         self.slow_us = 0
-        """A transaction takes up to this much longer."""
+        """The maximum added latency of a transaction."""
         self.has_forgotten = False
-        """Something is missing that was there once; the next life has not begun yet."""
+        """Whether durable state was lost, and the agent has not restarted since."""
         self.torn_count = 0
-        """Records that were found in part and dropped."""
+        """Number of torn records that recovery dropped."""
         self._peer = peer
         self._incarnation = 1
         self._synced = Store()
@@ -57,8 +57,8 @@ class Disk:
         self._tail: list[Record] = []
         self._reached: dict[Origin, int] = {}
         self._waiting: list[Persist] = []
-        self._under_way: list[Persist] = []
-        # While the disk lies: what is in truth on it, and what it has said to be.
+        self._in_progress: list[Persist] = []
+        # While fsync is ignored: the data that is really durable, and the commits that were only acknowledged.
         self._platter: Store | None = None
         self._cache: list[Persist] = []
 
@@ -66,32 +66,32 @@ class Disk:
 
     @property
     def is_busy(self) -> bool:
-        """Say whether a transaction is being written."""
-        return bool(self._under_way)
+        """Return whether a transaction is in progress."""
+        return bool(self._in_progress)
 
     @property
     def is_urgent(self) -> bool:
-        """Say whether a commit waits that must survive a power cut."""
+        """Return whether a queued commit requires fsync."""
         return any(persist.sync for persist in self._waiting)
 
     @property
     def has_waiting(self) -> bool:
-        """Say whether any commit waits."""
+        """Return whether any commit is queued."""
         return bool(self._waiting)
 
     def begin(self, persist: Persist) -> None:
-        """Take a commit; it waits for the next transaction."""
+        """Queue a commit for the next transaction."""
         self._waiting.append(persist)
 
     def write(self) -> bool:
-        """Begin a transaction of all that waits; say whether it will be synced."""
-        assert not self._under_way
-        self._under_way, self._waiting = self._waiting, []
-        return any(persist.sync for persist in self._under_way)
+        """Start a transaction with all queued commits, and return whether it will be synced."""
+        assert not self._in_progress
+        self._in_progress, self._waiting = self._waiting, []
+        return any(persist.sync for persist in self._in_progress)
 
     def finish(self) -> list[tuple[Persist, str]]:
-        """Complete the transaction; return its commits, each with the reason if it did not take place."""
-        batch, self._under_way = self._under_way, []
+        """Complete the transaction. Return its commits, each with an error that is empty on success."""
+        batch, self._in_progress = self._in_progress, []
         refusal = self._refusal()
         results = []
         for persist in batch:
@@ -100,39 +100,39 @@ class Disk:
                 self._tail.append(Record(persist))
             results.append((persist, why))
         if any(persist.sync for persist in batch) or len(self._tail) > TAIL_MAX:
-            self._fold()
+            self._checkpoint()
         return results
 
-    # What is there.
+    # Reading.
 
     def head(self, origin: Origin) -> StreamHead | None:
-        """Return how much of a stream would survive a power cut now, if the disk does not lie."""
+        """Return the head of a stream that would survive a power failure, if the disk honours fsync."""
         return self._synced.head(origin)
 
     @property
     def synced(self) -> Store:
-        """Return what would survive a power cut now, if the disk does not lie; do not change it."""
+        """Return the store that would survive a power failure, if the disk honours fsync. Do not modify it."""
         return self._synced
 
     def recover(self, clock_s: int) -> Recovered:
-        """Return what the next life finds. An empty disk names it after the wall clock, which may be wrong."""
-        assert not self._under_way
+        """Return the state for a starting agent. An empty disk takes the incarnation from the wall clock."""
+        assert not self._in_progress
         if not self._incarnation:
             self._incarnation = max(SECOND_LIFE, clock_s)
         self.has_forgotten = False
-        self._fold()
+        self._checkpoint()
         store = self._synced
-        lives = [origin.incarnation for origin in store.origins() if origin.peer == self._peer]
-        origin = Origin(self._peer, max((self._incarnation, *lives)))
+        incarnations = [origin.incarnation for origin in store.origins() if origin.peer == self._peer]
+        origin = Origin(self._peer, max((self._incarnation, *incarnations)))
         return Recovered(origin, tuple(store.delta_for(held, 0) for held in store.origins()))
 
-    # What goes wrong.
+    # Faults.
 
     def crash(self, entropy: random.Random, *, power: bool) -> None:
-        """Lose what a crash may lose: of the process alone, or of the machine."""
+        """Lose the writes that a process crash, or with `power` a power failure, may lose."""
         reached, batch = dict(self._reached), []
         if not self._refusal():
-            batch = [Record(persist) for persist in self._under_way if self._follows(persist, reached)]
+            batch = [Record(persist) for persist in self._in_progress if self._follows(persist, reached)]
         written = self._tail + batch
         kept = written if batch and entropy.random() < 0.5 else self._tail
         if power:
@@ -141,34 +141,34 @@ class Disk:
                 kept = [*kept, Record(written[len(kept)].persist, is_torn=True)]
             if self._has_lost_cache(entropy):
                 kept = []
-        self._tail, self._waiting, self._under_way = kept, [], []
-        self._fold()
+        self._tail, self._waiting, self._in_progress = kept, [], []
+        self._checkpoint()
 
     def lie(self, is_lying: bool) -> None:
-        """Keep in a cache from now on what is said to be synced, or write it all and be honest again."""
+        """Start ignoring fsync, or flush the cache and honour it again."""
         if is_lying and self._platter is None:
             self._platter = self._synced.copy()
         elif not is_lying:
             self._platter, self._cache = None, []
 
     def back_up(self) -> None:
-        """Keep a copy of what is synced."""
+        """Take a backup of the synced state."""
         self._backup = (self._incarnation, self._synced.copy())
 
     def copied(self) -> Disk:
-        """Return another disk that holds what is synced on this one."""
+        """Return a new disk with the synced state of this one."""
         disk = Disk(self._peer)
         disk._incarnation, disk._synced = self._incarnation, self._synced.copy()
         disk.back_up()
         return disk
 
     def roll_back(self) -> None:
-        """Return to the copy, as an operator does who restores a machine."""
+        """Restore the backup."""
         self._incarnation, synced = self._backup
         self._replace(synced.copy())
 
     def wipe(self) -> None:
-        """Lose everything: the next life is a new incarnation."""
+        """Erase everything, so that the agent next starts as a new incarnation."""
         self._incarnation = 0
         self._replace(Store())
 
@@ -180,9 +180,9 @@ class Disk:
         return FULL if self.is_full else ""
 
     def _follows(self, persist: Persist, reached: dict[Origin, int]) -> bool:
-        """Say whether nothing is missing between the journal and a commit; an earlier one may have failed.
+        """Return whether a commit follows the journal without a gap, which an earlier failed commit could leave.
 
-        `reached` says how far earlier commits take streams beyond what is synced; it is taken further by this one.
+        `reached` holds the sequence numbers of earlier unsynced commits, and is updated with those of this one.
         """
         own: dict[Origin, int] = {}
         for delta in persist.deltas:
@@ -200,13 +200,13 @@ class Disk:
     def _replace(self, synced: Store) -> None:
         self.has_forgotten = True
         self._synced = synced
-        self._tail, self._waiting, self._under_way = [], [], []
+        self._tail, self._waiting, self._in_progress = [], [], []
         self._reached.clear()
         if self._platter is not None:
             self._platter, self._cache = synced.copy(), []
 
-    def _fold(self) -> None:
-        """Make everything in the tail safe, up to what is not whole."""
+    def _checkpoint(self) -> None:
+        """Checkpoint the unsynced tail, up to the first torn record."""
         records, self._tail = self._tail, []
         self._reached.clear()
         for record in records:
@@ -218,7 +218,7 @@ class Disk:
                 self._cache.append(record.persist)
 
     def _has_lost_cache(self, entropy: random.Random) -> bool:
-        """Lose the end of what a lying disk has said to be safe; say whether anything was lost."""
+        """Lose a random suffix of the acknowledged but cached commits, and return whether any were lost."""
         if self._platter is None:
             return False
         kept = entropy.randint(0, len(self._cache))

@@ -1,6 +1,6 @@
-"""Health checks of service endpoints, which the shell does for an agent.
+"""A model of the health checks that the agent's I/O shell runs on service endpoints.
 
-An endpoint answers if its container has the address and its program is not silent.
+An endpoint is healthy if a container has its address, and the program in that container responds.
 """
 
 from __future__ import annotations
@@ -14,41 +14,41 @@ from core.services.health_checks import Check, CheckResult
 from sim.world.host import Host
 
 FIRST_US = (20_000, 700_000)
-"""From the wish to look until the first result."""
+"""Delay until the first result."""
 EVERY_US = 1_000_000
 
 Schedule = Callable[[int, Callable[[], None]], None]
 
 
 class EndpointChecks:
-    """Of all hosts."""
+    """Runs the health checks of all hosts."""
 
-    def __init__(self, schedule: Schedule, tell: Callable[[Host, Event], None]) -> None:
+    def __init__(self, schedule: Schedule, deliver: Callable[[Host, Event], None]) -> None:
         self._schedule = schedule
-        self._tell = tell
+        self._deliver = deliver
         self._wanted: dict[int, CheckEndpoints] = {}
         self._known: dict[int, dict[Check, CheckResult]] = {}
 
     def ask(self, host: Host, wanted: CheckEndpoints) -> None:
-        """Look at these from now on, and at no others."""
+        """Replace the set of endpoints that a host checks."""
         self._wanted[host.index] = wanted
         self._known[host.index] = {}
         life = host.life
-        self._schedule(host.entropy.randint(*FIRST_US), lambda: self._look(host, life, wanted))
+        self._schedule(host.entropy.randint(*FIRST_US), lambda: self._poll(host, life, wanted))
 
-    def _look(self, host: Host, life: int, wanted: CheckEndpoints) -> None:
+    def _poll(self, host: Host, life: int, wanted: CheckEndpoints) -> None:
         if host.life != life or self._wanted[host.index] is not wanted or not (wanted.checks or wanted.ports):
             return
         known, is_first = self._known[host.index], not self._known[host.index]
         results = [_result(host, check) for check in wanted.checks]
-        news = tuple(result for result in results if known.get(result.check) != result)
+        changed = tuple(result for result in results if known.get(result.check) != result)
         known.update((result.check, result) for result in results)
-        self._schedule(EVERY_US, lambda: self._look(host, life, wanted))
-        if news or (is_first and not wanted.checks):
-            self._tell(host, EndpointsChecked(news, ()))
+        self._schedule(EVERY_US, lambda: self._poll(host, life, wanted))
+        if changed or (is_first and not wanted.checks):
+            self._deliver(host, EndpointsChecked(changed, ()))
 
 
 def _result(host: Host, check: Check) -> CheckResult:
     users = [item.container for item in host.kernel.using(check.host) if isinstance(item, EndpointAddress)]
-    is_well = any(user not in host.sick for user in users)
-    return CheckResult(check, (check.host,) if is_well else (), "" if is_well else "connection refused")
+    is_healthy = any(user not in host.sick for user in users)
+    return CheckResult(check, (check.host,) if is_healthy else (), "" if is_healthy else "connection refused")

@@ -1,4 +1,4 @@
-"""One simulated machine: its agent, disk, kernel and clocks; and the interfaces of agents and of observers."""
+"""A simulated machine with its agent, disk, kernel and clocks, and the protocols for replicas and observers."""
 
 from __future__ import annotations
 
@@ -26,50 +26,50 @@ from sim.world.network import Connection, End
 
 
 class ReplicaLike(Protocol):
-    """What the simulator needs of a Replica."""
+    """The part of a Replica's interface that the simulator uses."""
 
     @property
     def store(self) -> Store:
-        """Replicated state, of our own only what is durable."""
+        """The replicated state. Of the replica's own facts, it has only the durable ones."""
 
     @property
     def facts(self) -> FactIndex:
-        """Parsed facts."""
+        """The parsed facts."""
 
     @property
     def marks(self) -> dict[str, int]:
-        """Marked places passed."""
+        """How often each coverage mark was reached."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        """Decide."""
+        """Handle an event, and return its effects."""
 
 
 class Watcher(Protocol):
-    """Who looks on, and says when something is wrong by raising."""
+    """An observer of a world. It reports a violation by raising an exception."""
 
     def sent(self, host: Host, message: Message) -> None:
-        """A host handed a message to the network."""
+        """A host has sent a message."""
 
     def answered(self, host: Host, answer: Answer) -> None:
-        """A host answered a question."""
+        """A host has responded to a request."""
 
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
-        """A kernel operation was carried out."""
+        """A kernel operation was executed."""
 
     def crashed(self, host: Host) -> None:
-        """A host has lost its memory."""
+        """An agent has crashed, and lost its volatile state."""
 
     def started(self, host: Host, recovered: Recovered) -> None:
-        """A host is about to live again, with what its disk held."""
+        """An agent is about to start with the state that was recovered from its disk."""
 
     def persisted(self, host: Host, effect: Persist) -> None:
-        """A commit has taken place; synced ones survive everything but the loss of the disk."""
+        """A commit has completed. A synced commit survives everything except the loss of the disk."""
 
     def applied(self, host: Host, event: Event, effects: Sequence[Effect]) -> None:
-        """A host has decided on an event; these effects are carried out next, all unless it crashes among them."""
+        """A host has handled an event. `effects` are executed next, and exclude any that a crash will prevent."""
 
     def stepped(self, host: Host) -> None:
-        """A host has applied an event, and its effects are carried out."""
+        """A host has handled an event, and its effects have been executed."""
 
 
 MakeReplicaLike = Callable[[Config, Recovered, random.Random], ReplicaLike]
@@ -78,76 +78,73 @@ Codec = Callable[[Message], Message]
 
 @dataclass(slots=True)
 class CrashPlan:
-    """A crash to come."""
+    """A scheduled crash between two effects."""
 
     spared: int
-    """Events with effects that pass before."""
+    """Number of events with effects that are handled normally first."""
     gap: int
-    """Effects that are carried out of the event in which it crashes; with fewer, all of them."""
+    """Number of effects that are executed before the crash, or all if the event has fewer."""
     power: bool
-    """The machine goes down with the agent."""
+    """Whether the machine also loses power."""
 
 
 @dataclass(slots=True)
 class Host:
-    """One machine."""
+    """A simulated machine."""
 
     index: int
-    """Number in the world, from 0."""
+    """Its index in the world, starting at 0."""
     config: Config
     entropy: random.Random
-    """Randomness of its disk, kernel and crashes."""
+    """The random number generator for its disk, kernel and crashes."""
     disk: Disk
     clock: Clock
     netlink: Netlink
-    """The way to its kernel."""
+    """The channel to its kernel."""
     release: str = ""
-    """Which version of the software it runs, see `releases`."""
+    """Its software version. See `releases`."""
     make: MakeReplicaLike | None = None
-    """Makes agents of that version; None for the one that the world is about."""
+    """The replica factory of that version; None for the version under test."""
     codec: Codec | None = None
-    """What that version makes of messages; None for what the world says."""
+    """The message codec of that version; None for the world's default."""
     kernel: FakeKernel = field(default_factory=FakeKernel)
-    """Outlives the agent, not the machine."""
+    """Survives a crash of the agent, but not a power failure."""
     replica: ReplicaLike | None = None
     """The agent; None while it is down."""
     life: int = 0
-    """Raised at each start and crash; what a previous incarnation had planned does not happen."""
+    """Incremented at each start and crash, which invalidates the events scheduled for the previous process."""
     crash_plan: CrashPlan | None = None
-    """When it crashes in the middle of an event."""
     is_powered_off: bool = False
-    """The machine is without power."""
     links: dict[LinkId, tuple[Connection, End]] = field(default_factory=dict)
-    """Open connections of this life."""
+    """The open connections of the running agent."""
     timers: dict[str, int] = field(default_factory=dict)
-    """Armed timers, each with a number that tells it from its predecessors."""
+    """Armed timers, each with a serial number that distinguishes it from earlier timers of that name."""
     netns: dict[str, None] = field(default_factory=dict)
-    """Network namespaces that exist."""
+    """The existing network namespaces."""
     served: dict[str, NameAnswers] = field(default_factory=dict)
-    """What its name server answers, by name."""
+    """The records of its DNS server, by name."""
     is_serving: bool = False
-    """The name server has been told all names; before that, news are of no use to it."""
+    """Whether the DNS server has received a full set of records. Until then, it ignores updates."""
     sick: dict[str, None] = field(default_factory=dict)
-    """Containers whose programs do not answer."""
+    """Containers whose programs do not respond."""
     is_write_due: bool = False
-    """Commits that need no sync wait for company before they are written."""
+    """Whether a delayed write of unsynced commits is scheduled."""
     is_copy: bool = False
-    """It began as a copy of another host, and has its name; nobody should listen to what it says of itself."""
+    """Whether it started as a clone of another host, whose peer name it shares. The observer ignores its facts."""
     is_paused: bool = False
-    """The agent does nothing; what happens waits."""
+    """Whether the agent is suspended, so that its events are queued."""
     paused_until_us: int = 0
-    """When it goes on."""
     backlog: deque[Callable[[], None]] = field(default_factory=deque)
-    """What has happened meanwhile, in order."""
+    """The events that were queued during a pause, in order."""
     given_keys: Keys = ()
-    """The passwords that an operator has set; empty while it has that of the scenario."""
+    """The passwords that an operator has set; empty while it has the scenario's."""
     last_link: int = 0
     last_request: int = 0
     last_timer: int = 0
 
     @property
     def name(self) -> str:
-        """Return what traces call it."""
+        """Return its name in traces."""
         return self.config.nickname
 
     @property
@@ -156,11 +153,11 @@ class Host:
         return self.given_keys or (b"first" if self.config.has_password else None,)
 
     def next_request(self) -> RequestId:
-        """Number a question."""
+        """Return a new request id."""
         self.last_request += 1
         return RequestId(self.last_request)
 
 
 def is_managed(host: Host, text: str) -> bool:
-    """Say whether an address is of the range that hosts share; nobody gives others, and who names them has them."""
+    """Return whether an address is in the allocation range. Other addresses are assigned manually, without IPAM."""
     return host.config.universe is not None and address_of(text) in host.config.universe

@@ -1,8 +1,8 @@
-"""Which VXLAN packets a kernel lets out and in where frames must be encrypted, by the rules of netfilter and IPsec.
+"""A model of the netfilter and IPsec rules that decide which VXLAN packets an encrypting host sends and accepts.
 
-The guard drops all VXLAN except in the clear with trusted hosts, and inside ESP with hosts that have a seal (an IPsec
-policy). A seal demands ESP both ways; without an association nothing leaves. The other end can read a packet if the
-keys match: the same SPI, session and epoch. `tests/kernel/test_guard.py` and `tests/vm` ask real kernels.
+The overlay firewall drops all VXLAN, except plaintext with trusted hosts and ESP with hosts that have an IPsec policy.
+A policy requires ESP in both directions, and without a security association nothing is sent. The receiver can decrypt a
+packet if the SPI, session and epoch match. `tests/kernel/test_guard.py` and `tests/vm` test real kernels.
 """
 
 from __future__ import annotations
@@ -13,32 +13,32 @@ from dataclasses import dataclass
 from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, OverlayFirewall, PlaintextPeer
 
 CLEAR = "clear"
-"""How a packet travels that nothing encrypts."""
+"""The form of an unencrypted packet."""
 Form = str | EspAssociation
-"""`CLEAR`, or by which association it was encrypted."""
+"""`CLEAR`, or the security association that encrypted a packet."""
 
 
 @dataclass(frozen=True, slots=True)
 class VxlanRules:
-    """What decides about VXLAN on one host."""
+    """The rules that apply to VXLAN on one host."""
 
     has_guard: bool
-    """Nothing passes without an exception."""
+    """Whether the overlay firewall is installed, which drops by default."""
     trusted: Mapping[str, None]
-    """Addresses with which VXLAN may pass in the clear."""
+    """Addresses with which plaintext VXLAN is allowed."""
     seals: Mapping[str, int]
-    """By address, the SPI to send by; 0 for none."""
+    """The outbound SPI of each address that has an IPsec policy; 0 for none."""
     keys: Mapping[tuple[bool, str, int], EspAssociation]
-    """Associations by direction (inbound?), address and SPI."""
+    """Security associations by direction (True for inbound), address and SPI."""
 
     def out(self, address: str) -> Form | None:
-        """Return in which form a packet leaves for an address; None when it does not."""
+        """Return the form in which a packet is sent to an address, or None if it is dropped."""
         if address in self.seals:
             return self.keys.get((False, address, self.seals[address]))
         return CLEAR if not self.has_guard or address in self.trusted else None
 
     def lets_in(self, address: str, form: Form) -> bool:
-        """Say whether a packet from an address is taken."""
+        """Return whether a packet from an address is accepted."""
         if isinstance(form, EspAssociation):
             key = self.keys.get((True, address, form.spi))
             is_admitted = address in self.seals or not self.has_guard
@@ -47,12 +47,12 @@ class VxlanRules:
 
 
 def _secret(key: EspAssociation) -> tuple[str, int, bool]:
-    """Return what an association's key is made from."""
+    """Return the inputs from which an association's key is derived."""
     return key.session, key.epoch, key.from_dialler
 
 
 def vxlan_rules_of(objects: Iterable[KernelObject]) -> VxlanRules:
-    """Read what decides about VXLAN."""
+    """Extract the VXLAN rules from a kernel's objects."""
     has_guard = False
     trusted: dict[str, None] = {}
     seals: dict[str, int] = {}

@@ -1,7 +1,7 @@
-"""A kernel made of a dictionary, which behaves as the real driver does.
+"""An in-memory model of the kernel, which behaves like the real driver.
 
-`tests/kernel/test_kernel_contract.py` holds both to one contract. This module keeps the objects, what the programs have
-learnt, and what somebody has changed behind the agent's back; `packets` decides by them how frames pass.
+`tests/kernel/test_kernel_contract.py` tests both against one contract. This module stores the kernel objects, the
+entries that the eBPF programs have learned, and out-of-band changes. `packets` uses them to forward frames.
 """
 
 from __future__ import annotations
@@ -51,48 +51,48 @@ from sim.world.packets import Branch, EndpointId, Exit, PacketTrace, Place, Plug
 
 RETRY_MS = 100
 LOAD_BYTES = 1 << 20
-"""What each association carries from one look of the agent to the next: symbolic frames have no size."""
+"""Traffic that each security association is credited with between two dumps, because symbolic frames have no size."""
 Key = tuple[str, ...]
 
 
 class FakeKernel:
-    """Holds objects of ours and foreign ones; carries out operations on ours only."""
+    """Holds managed and foreign objects, and executes operations on the managed ones only."""
 
     def __init__(
         self, foreign: Iterable[KernelObject] = (), fail: Callable[[Op], OpResult | None] | None = None
     ) -> None:
-        """`fail` is asked before each operation; what it returns, if anything, is the result and nothing happens."""
+        """`fail` is called before each operation. If it returns a result, the operation is not executed."""
         self.foreign = tuple(foreign)
         self.fail = fail
         self.macs: dict[str, Place] = {}
-        """What the programs have learnt."""
+        """The MAC addresses that the eBPF programs have learned."""
         self.holders: dict[str, int] = {}
-        """And from ARP: the number of the host of each IPv4 address, 0 for this one."""
+        """The short id of the host of each IPv4 address, learned from ARP; 0 for this host."""
         self.meddled: dict[EndpointId, bool] = {}
-        """Attachments that somebody else has changed and the agent not yet repaired, and whether it has seen that."""
+        """Attachments with unrepaired out-of-band changes, and whether the agent has seen each change."""
         self.strangers: dict[Address, int] = {}
-        """Addresses of machines on the bridge that are none of ours, and when they came, in virtual microseconds."""
+        """The addresses of foreign machines on the bridge, and the virtual time at which each appeared."""
         self.policy: dict[EntryKey, PolicyEntry] = {}
-        """The tables of network policy."""
+        """The network policy maps."""
         self._objects: dict[Key, KernelObject] = {}
         self._former: dict[PeerName, Tunnel] = {}
         self.answered: dict[str, None] = {}
-        """Sessions whose tunnel the other end has had, too. Only these replace a former tunnel."""
+        """Sessions whose tunnel the peer has had too. Only these replace a former tunnel."""
         self._interfaces: dict[Key, int] = {}
-        self._bare: dict[Key, None] = {}
-        self._loose: dict[Key, None] = {}
+        self._without_program: dict[Key, None] = {}
+        self._off_bridge: dict[Key, None] = {}
         self._last_interface = 0
         self._tables: Tables | None = None
-        self._locks: VxlanRules | None = None
+        self._vxlan_rules: VxlanRules | None = None
 
-    # As the driver does.
+    # The driver's interface, and queries.
 
     def observe(self) -> tuple[KernelObject, ...]:
-        """Return everything of ours, in creation order."""
+        """Return all managed objects, in creation order."""
         return tuple(sorted(self._objects.values(), key=creation_order))
 
     def observe_scope(self, part: Part) -> tuple[KernelObject, ...]:
-        """Return what is there of a part, in creation order."""
+        """Return the managed objects of a part, in creation order."""
         if part.has_policy:
             return (PolicyTables(tuple(self.policy.values())),)
         known = KnownObjects(self._objects.values())
@@ -100,20 +100,20 @@ class FakeKernel:
         return tuple(sorted(found, key=creation_order))
 
     def tunnels(self) -> tuple[Tunnel, ...]:
-        """Return what the sleeve's process knows: tunnels of the agent, then former ones that it keeps for a while."""
+        """Return the tunnels of the sleeve process: the agent's, then former ones that it keeps for a while."""
         return (*(item for item in self._objects.values() if isinstance(item, Tunnel)), *self._former.values())
 
     def exposed(self) -> tuple[BridgeAddress, ...]:
-        """Return the addresses of the host itself."""
+        """Return the exposed addresses of the host."""
         return tuple(item for item in self._objects.values() if isinstance(item, BridgeAddress))
 
     def using(self, ip: str) -> tuple[EndpointAddress | BridgeAddress, ...]:
-        """Return the addresses of interfaces and of the host with this IP address, whatever their prefix."""
+        """Return the addresses of containers and of the host that match an IP address, with any prefix length."""
         items = (item for item in self._objects.values() if isinstance(item, EndpointAddress | BridgeAddress))
         return tuple(item for item in items if item.cidr.partition("/")[0] == ip)
 
     def dump(self, part: Part = EVERYTHING) -> tuple[KernelObject, ...]:
-        """Return what is ours, or a part of it, to the agent, which knows then what others have changed there."""
+        """Return the managed objects of a part to the agent, and note that it has seen their out-of-band changes."""
         names = dict.fromkeys(part.interfaces)
         seen = (place for place in self.meddled if part.is_everything or host_ifname(*place) in names)
         self.meddled |= dict.fromkeys(seen, True)
@@ -128,7 +128,7 @@ class FakeKernel:
         return tuple(item.cidr for item in items if (item.container, item.ifname) == endpoint)
 
     def execute(self, op: Op) -> OpResult:
-        """Carry out one operation."""
+        """Execute one operation."""
         injected = self.fail(op) if self.fail is not None else None
         if injected is not None:
             return injected
@@ -143,34 +143,34 @@ class FakeKernel:
         self._tables = None
         result = self._remove(item) if op.verb is Verb.REMOVE else self._ensure(item)
         place = attachment_of(item)
-        # Repair begins by taking away what stands in its way; with the first thing that is made, the excuse ends. Other
-        # policies repair nothing.
+        # A repair may start with removals. The exemption from the checks ends with the first object that is created. A
+        # policy change is not a repair.
         is_repair = not changes_policy(op) and not (op.verb is Verb.REMOVE and place and self._is_bare(place))
         if place is not None and self.meddled.get(place) and is_repair:
             del self.meddled[place]
         return result
 
     def _is_bare(self, place: EndpointId) -> bool:
-        """Say whether an endpoint is up without an address."""
+        """Return whether an endpoint is up without an address."""
         is_up = any(isinstance(item, EndpointUp) and attachment_of(item) == place for item in self._objects.values())
         return is_up and not self.addresses_of(place)
 
     def locks(self) -> VxlanRules:
-        """Return what lets VXLAN out and in; good until something changes."""
+        """Return the VXLAN firewall and IPsec rules. The result is valid until the next change."""
         self.tables()
-        if self._locks is None:
-            self._locks = vxlan_rules_of(self._objects.values())
-        return self._locks
+        if self._vxlan_rules is None:
+            self._vxlan_rules = vxlan_rules_of(self._objects.values())
+        return self._vxlan_rules
 
     def tables(self) -> Tables:
-        """Return what frames see; good until something changes, but for what is learnt, which shows at once."""
+        """Return the forwarding tables. They are valid until the next change, but always show learned entries."""
         if self._tables is None:
             self._tables = self._make_tables()
-            self._locks = None
+            self._vxlan_rules = None
         return self._tables
 
     def learn(self, host: int, journey: PacketTrace) -> None:
-        """Keep what the programs have learnt from a frame; `host` is this one's index in the journey."""
+        """Store what the eBPF programs learned from a frame. `host` is this host's index in the trace."""
         self.macs.update((mac, place) for where, mac, place in journey.learnt if where == host)
         for (where, ip), holder in journey.holders.items():
             if where == host and holder is None:
@@ -178,12 +178,13 @@ class FakeKernel:
             elif where == host and holder is not None:
                 self.holders[ip] = holder
 
-    # As others do.
+    # Out-of-band changes.
 
     def lose(self, item: KernelObject, *, is_held: bool = True) -> None:
-        """Drop an object behind the agent's back, as an operator would.
+        """Delete an object out of band, as an operator would.
 
-        Not `is_held`: no agent runs, so with the overlay port go the maps of its programs.
+        `is_held` is False if no agent is running. Deleting the VXLAN device then also destroys the maps of its
+        programs.
         """
         self._tables = None
         place = attachment_of(item)
@@ -198,11 +199,11 @@ class FakeKernel:
                 if isinstance(other, Identity | NextHop | BroadcastTree | DirectedArp | IsolatedSubnet | PolicyPort):
                     self._drop(other.key)
                 elif isinstance(other, Endpoint):
-                    # Its programs work on maps that nobody can find any more.
-                    self._take_apart(replace(other, membership=FREE), self._bare)
+                    # Its programs now use maps that the next agent cannot find.
+                    self._degrade(replace(other, membership=FREE), self._without_program)
 
     def lose_agent(self) -> None:
-        """Let the sleeve's process carry on without its agent; the next agent does not see what it knows."""
+        """Keep the sleeve process running after the agent's exit. The next agent does not see its tunnels."""
         self._tables = None
         for item in tuple(self._objects.values()):
             if isinstance(item, Tunnel):
@@ -210,36 +211,36 @@ class FakeKernel:
                 del self._objects[item.key]
 
     def end_sleeve(self) -> tuple[Tunnel, ...]:
-        """Let the sleeve's process end, and return what it knew; it begins anew with what the agent says next."""
+        """End the sleeve process, and return the tunnels that it had."""
         self._tables = None
         return self._forget_tunnels()
 
     def unplug(self, endpoint: Endpoint) -> None:
-        """Take the outer end of a pair out of the bridge, behind the agent's back."""
+        """Remove the host end of a veth pair from the bridge, out of band."""
         self._tables = None
-        self._take_apart(endpoint, self._loose)
+        self._degrade(endpoint, self._off_bridge)
 
     def leave_behind(self, items: Iterable[KernelObject]) -> None:
-        """Hold what an agent of long ago made and nobody took away."""
+        """Add stale objects of an earlier agent."""
         self._tables = None
         for item in sorted(items, key=creation_order):
             if not self.is_foreign(item):
                 self._ensure(item)
 
     def squat(self, item: KernelObject) -> None:
-        """Let somebody else take the name of an object of ours; what had it goes."""
+        """Replace a managed object with a foreign one of the same name."""
         self.lose(item)
         self.foreign = (*self.foreign, item)
 
     def create_partially(self, item: Endpoint) -> None:
-        """Leave a pair that is there, and neither in the bridge nor known to our programs."""
+        """Create a veth pair that is not on the bridge and has no eBPF program, as a failed operation would."""
         if item.key not in self._objects and not self._missing(item) and not self.is_foreign(item):
             self._ensure(item)
-            self._take_apart(item, self._bare)
+            self._degrade(item, self._without_program)
             self.unplug(item)
 
     def is_foreign(self, item: KernelObject) -> bool:
-        """Say whether somebody else has the name of an object."""
+        """Return whether a foreign object has the name of this one."""
         for other in self.foreign:
             if other.key == item.key:
                 return True
@@ -247,7 +248,7 @@ class FakeKernel:
                 return True
         return False
 
-    # How.
+    # Implementation.
 
     def _ensure(self, item: KernelObject) -> OpResult:
         present = self._objects.get(item.key)
@@ -269,8 +270,8 @@ class FakeKernel:
         return Done()
 
     def _ensure_pair(self, item: Endpoint, present: KernelObject | None) -> None:
-        self._bare.pop(item.key, None)
-        self._loose.pop(item.key, None)
+        self._without_program.pop(item.key, None)
+        self._off_bridge.pop(item.key, None)
         if isinstance(present, Endpoint) and (present.netns, present.mac) == (item.netns, item.mac):
             return
         if present is not None:
@@ -280,29 +281,29 @@ class FakeKernel:
 
     def _remove(self, item: KernelObject) -> OpResult:
         if isinstance(item, Endpoint):
-            # A redirect to it would be lost.
+            # A redirect to the deleted interface would drop the frame.
             gone = self._interfaces.get(item.key, 0)
             for mac in [mac for mac, place in self.macs.items() if not place.peer and place.ifindex == gone]:
                 del self.macs[mac]
         return Done() if self._drop(item.key) else Unchanged()
 
     def _drop(self, key: Key) -> bool:
-        """Delete an object, and what the kernel deletes or takes apart with it."""
+        """Delete an object, along with everything that the kernel deletes or detaches with it."""
         present = self._objects.pop(key, None)
         if present is None:
             return False
         if isinstance(present, Tunnel):
             self._former.pop(present.peer, None)
         self._interfaces.pop(key, None)
-        self._bare.pop(key, None)
-        self._loose.pop(key, None)
+        self._without_program.pop(key, None)
+        self._off_bridge.pop(key, None)
         for other in removed_together_with(present, tuple(self._objects.values())):
             del self._objects[other.key]
         if isinstance(present, Tap):
-            # Without its device the sleeve ends, and with it all it knows.
+            # Without its TAP device, the sleeve process exits and loses its tunnels.
             self._forget_tunnels()
         if isinstance(present, EndpointAddress) and present.is_ipv4 and not self._has_ipv4(present):
-            # With the last IPv4 address go the routes.
+            # The kernel deletes the routes with the last IPv4 address.
             for other in tuple(self._objects.values()):
                 if isinstance(other, EndpointRoute) and attachment_of(other) == attachment_of(present):
                     del self._objects[other.key]
@@ -313,7 +314,7 @@ class FakeKernel:
                 elif isinstance(other, DnsPort):
                     del self._objects[other.key]
                 elif isinstance(other, Endpoint):
-                    self._take_apart(other, self._loose)
+                    self._degrade(other, self._off_bridge)
         return True
 
     def _forget_tunnels(self) -> tuple[Tunnel, ...]:
@@ -329,13 +330,13 @@ class FakeKernel:
             for other in self._objects.values()
         )
 
-    def _take_apart(self, pair: Endpoint, lack: dict[Key, None]) -> None:
+    def _degrade(self, pair: Endpoint, lack: dict[Key, None]) -> None:
         if pair.key in self._objects:
             lack[pair.key] = None
             self._objects[pair.key] = replace(pair, is_whole=False)
 
     def _missing(self, item: KernelObject) -> str:
-        """Name what has to exist first and does not; empty when nothing is missing."""
+        """Describe a missing prerequisite of an object; empty if there is none."""
         if isinstance(item, VxlanPort | DnsPort | BridgeAddress):
             return "" if ("bridge", item.bridge) in self._objects else f"bridge {item.bridge}"
         if isinstance(item, Tunnel):
@@ -376,7 +377,7 @@ class FakeKernel:
                     ifindex = self._interfaces[key]
                     is_up = ("up", *place) in self._objects
                     plugs[ifindex] = Plug(
-                        place, item.mac, ifindex, is_up, key not in self._loose, key not in self._bare
+                        place, item.mac, ifindex, is_up, key not in self._off_bridge, key not in self._without_program
                     )
         accepted = tuple(tunnel.address for tunnel in self.tunnels() if tunnel.tries_fastdp)
         arp = (DirectedArp().key in self._objects, self.holders)

@@ -1,33 +1,33 @@
-"""What simulated hosts, namespaces, containers and versions of the software are called."""
+"""The names and addresses of simulated hosts, namespaces, containers and software versions."""
 
 from __future__ import annotations
 
 from core.types import PeerName
 
 TODAY, NEXT = "", "next"
-"""Versions of the software: the one that is tested, and one that is still to come; see `releases`."""
+"""The version under test, and a simulated future version. See `releases`."""
 
 SECOND_NAMES = 0x8000
-"""Added to the index of a host that gets another peer name."""
+"""Added to a host's index to derive its second peer name."""
 
 DOMAIN = "weave.local."
 TOGETHER = f"all.{DOMAIN}"
-"""A name that all containers share."""
+"""A DNS name that all containers share."""
 
 
 def peer_name(index: int) -> PeerName:
-    """Return the name of a host; the first one is 02:00:00:00:00:01."""
+    """Return the peer name of a host. The first is 02:00:00:00:00:01."""
     number = index + 1
     return PeerName(f"02:00:00:00:{number >> 8:02x}:{number & 255:02x}")
 
 
 def address_of(index: int) -> str:
-    """Return a host's address in the underlay."""
+    """Return the underlay address of a host."""
     return f"10.0.{index // 250}.{index % 250 + 1}"
 
 
 def nat_address_of(index: int) -> str:
-    """Return the address under which others see a host behind a NAT."""
+    """Return the public address of a host behind a NAT."""
     return f"192.0.{index // 250}.{index % 250 + 1}"
 
 
@@ -37,5 +37,5 @@ def netns_of(container: str) -> str:
 
 
 def name_of(container: str) -> str:
-    """Return the name that a container has for itself."""
+    """Return the DNS name of a container."""
     return f"{container}.{DOMAIN}"

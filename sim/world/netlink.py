@@ -1,8 +1,8 @@
-"""Requests to a host's kernel, which may fail, be half done or take long, and notifications, which may get lost.
+"""A model of netlink: requests that may fail, partially succeed or be slow, and notifications that may be lost.
 
-A failed request returns an error, as the real driver would, whether or not it was carried out. The kernel notifies of
-links, of an exposed host's addresses and of its rules, as `datapath/netlink/events.py` hears it. Of changes inside a
-namespace or a map it notifies nobody.
+As with the real driver, a request that returns an error may or may not have been executed. The kernel sends
+notifications for links, and for the addresses and rules of an exposed host, which `datapath/netlink/events.py`
+subscribes to. It sends none for changes inside a namespace or an eBPF map.
 """
 
 from __future__ import annotations
@@ -32,45 +32,51 @@ from core.kernel.reconciler import owner_of
 from sim.world.kernel import FakeKernel
 
 FAULTS = ("busy", "answer", "half", "refused", "slow")
-"""Nothing was done; it was done, and nobody hears so; a veth pair was only half made; nothing was done, and trying
-again soon is no use; it takes long."""
+"""The failure modes.
+
+- `busy`: a transient error, with no effect.
+- `answer`: the operation succeeded, but its response was lost.
+- `half`: a veth pair was only partially created.
+- `refused`: a permanent error, with no effect.
+- `slow`: the operation takes long.
+"""
 SLOW_US = (10_000, 3_000_000)
 RETRY_MS = 100
 
 
 class Netlink:
-    """Requests to one kernel, and news from it."""
+    """The requests to one kernel, and its notifications."""
 
     def __init__(self, entropy: random.Random) -> None:
         self.is_mute = False
         self.heard_again_us = 0
-        """When news was last taken up again."""
+        """When notifications last resumed."""
         self._entropy = entropy
         self._percents: dict[str, int] = {}
 
     @property
     def has_faults(self) -> bool:
-        """Say whether requests go wrong."""
+        """Return whether any failure mode is enabled."""
         return bool(self._percents)
 
     def set_fault(self, kind: str, percent: int) -> None:
-        """Set how often something goes wrong; 0 ends it."""
+        """Set the probability of a failure mode; 0 disables it."""
         if percent:
             self._percents[kind] = percent
         else:
             self._percents.pop(kind, None)
 
     def end_faults(self) -> None:
-        """Let everything work."""
+        """Disable all failure modes, and resume notifications."""
         self._percents.clear()
         self.is_mute = False
 
     def delay_us(self, usual_us: tuple[int, int]) -> int:
-        """Draw how long an operation takes."""
+        """Draw the duration of an operation."""
         return self._entropy.randint(*(SLOW_US if self._strikes("slow") else usual_us))
 
     def execute(self, kernel: FakeKernel, op: Op) -> OpResult:
-        """Carry out an operation, or something like it."""
+        """Execute an operation, subject to the enabled failure modes."""
         if not self._percents:
             return kernel.execute(op)
         name = " ".join(op.object.key)
@@ -92,19 +98,22 @@ class Netlink:
 
 
 def notified_part(items: Iterable[KernelObject]) -> Part:
-    """Return where something has changed, as far as anybody tells."""
-    found = NOTHING
+    """Return the part of the kernel that the notifications for these objects refer to."""
+    part = NOTHING
     for item in filter(triggers_notification, items):
         if isinstance(item, Bridge):
             return EVERYTHING
         owner = owner_of(item)
-        found |= HOST_SCOPE if owner == EXPOSED else Part((host_ifname(*owner),))
-    return found
+        part |= HOST_SCOPE if owner == EXPOSED else Part((host_ifname(*owner),))
+    return part
 
 
 def triggers_notification(item: KernelObject) -> bool:
-    """Say whether anybody tells when this changes: the kernel of links and of the outer end whose inner one goes up or
-    down, and the end of the sleeve's process is heard."""
+    """Return whether a change to this object produces a notification.
+
+    The kernel reports links, including the host end of a veth pair whose container end goes up or down. The agent also
+    notices when the sleeve process exits.
+    """
     return isinstance(
         item, Bridge | BridgeAddress | NatRules | Services | VxlanPort | Tap | Tunnel | Endpoint | EndpointUp
     )

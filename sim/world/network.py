@@ -1,12 +1,12 @@
-"""Connections between simulated hosts: ordered, reliable, and as fragile as TCP.
+"""A model of the network and of TCP connections between simulated hosts.
 
-Within one direction of one connection nothing is lost, doubled or reordered: a lost segment is a stall. A frame arrives
-whole or not at all. A connection that cannot get through stalls until the path heals, an end gives up, or TCP itself
-does. An end that is gone says so to whoever still speaks to it, if its machine is there and the way back is open: until
-then the other end is half-open, and does not know. Between connections anything may overtake anything.
+Within one direction of a connection, nothing is lost, duplicated or reordered: a lost segment only causes a stall. A
+message arrives whole or not at all. A connection whose path is down stalls until the path heals, one end closes it, or
+TCP times out. A closed end responds to data with a reset if its machine is up and the return path works; until then the
+other end is half-open. There is no ordering between connections.
 
-Paths are directed: a cut may be one-way. A host behind a NAT cannot be called; its connections live in the NAT's memory
-as long as something passes, and what is sent over a forgotten one is swallowed without a word.
+Paths are directed, so a partition may be one-way. A host behind a NAT accepts no inbound connections. The NAT keeps a
+mapping while it carries traffic, and silently drops traffic for an expired one.
 
 Source: RFC 793 (half-open connections), RFC 2923 (MTU black holes), RFC 5382 (TCP through NAT).
 """
@@ -25,17 +25,17 @@ from core.types import LinkId
 from sim.world.links import STALL_US, Link, Path, message_size, random_path
 
 TCP_TIMEOUT_US = 30_000_000
-"""A segment unacknowledged for this long ends the connection for its sender."""
+"""A segment that stays unacknowledged for this long ends the connection for its sender."""
 
 
 class Mark(Enum):
-    """What travels in a stream besides messages."""
+    """Items in a stream other than messages."""
 
     OPEN = "open"
-    """The dialler has heard back: the connection stands."""
+    """The final ACK of the handshake."""
     END = "end"
     GARBLED = "garbled"
-    """What was a message."""
+    """A corrupted message."""
 
 
 Item = Message | Mark
@@ -43,88 +43,88 @@ Item = Message | Mark
 
 @dataclass(slots=True)
 class End:
-    """One end of a connection, and the direction that leaves it."""
+    """One end of a connection, and its sending direction."""
 
     host: int
     link: LinkId
-    """Its number there; one machine never uses it twice."""
+    """Its id on that host, which is never reused."""
     life: int = 0
-    """In which life of the host."""
+    """The life of the agent that owns it."""
     is_open: bool = True
-    """It has neither been closed nor reported down."""
+    """Whether it has neither been closed nor reported as down."""
     has_ended: bool = False
-    """It has said, or will say as soon as it gets through, that it has closed."""
+    """Whether it has sent or queued a FIN."""
     is_deaf: bool = False
-    """Garbage has arrived; nothing more is read."""
+    """Whether it has received a corrupted message, after which nothing more is read."""
     last_us: int = 0
-    """When the newest item under way arrives."""
+    """The arrival time of the last item in flight."""
     line_free_us: int = 0
-    """When a slow line has carried all that was sent."""
+    """When a throttled link will have transmitted everything that was sent."""
     held: list[tuple[int, Item]] = field(default_factory=list)
-    """What does not get through at present, and since when."""
+    """Items that cannot be delivered at present, with the times at which they were sent."""
 
 
 @dataclass(slots=True)
 class Nat:
-    """The translator in front of one host."""
+    """The NAT in front of a host."""
 
     expiry_us: int = 0
-    """It forgets a connection over which nothing passes for longer; 0 for never."""
+    """The idle timeout of its mappings; 0 for none."""
     restarted_us: int = -1
-    """When it has forgotten all connections of before."""
+    """When it last restarted, which drops all earlier mappings."""
 
 
 @dataclass(slots=True)
 class Connection:
-    """Two ends."""
+    """A TCP connection."""
 
     ends: tuple[End, End]
     """The dialler's end first."""
     nat: Nat | None = None
-    """What stands before the dialler."""
+    """The NAT in front of the dialler, if any."""
     used_us: int = 0
-    """When something passed the NAT last."""
+    """When traffic last passed the NAT."""
     made_us: int = 0
-    """Since when it stands."""
+    """When it was established."""
     session: str = ""
-    """Names what both ends have agreed on."""
+    """The id of the session that both ends negotiated."""
     key: bytes | None = None
-    """The password that both have proved; None for none."""
+    """The password with which both ends authenticated; None without encryption."""
     is_broken: bool = False
-    """Somebody on the way has broken it: nothing under way arrives any more."""
+    """Whether it was reset in the network, so that data in flight is lost."""
     is_forgotten: bool = False
-    """The NAT does not know it any more."""
+    """Whether the NAT has lost its mapping."""
 
     def beyond(self, end: End) -> End:
-        """Return the other end; both may be on one host, which has called itself."""
+        """Return the other end. Both ends are on one host if it has dialled itself."""
         return self.ends[1] if end is self.ends[0] else self.ends[0]
 
     def far_end(self, host: int) -> End:
-        """Return the other end."""
+        """Return the end that is not on `host`."""
         return self.ends[1] if self.ends[0].host == host else self.ends[0]
 
 
 class Machines(Protocol):
-    """What the network tells the hosts, and asks of them."""
+    """The callbacks through which the network notifies and queries the hosts."""
 
     def opened(self, connection: Connection, end: End) -> bool:
-        """A call has come through; say whether somebody takes it."""
+        """An inbound connection has arrived. Return whether it is accepted."""
 
     def received(self, end: End, message: Message) -> None:
         """A message has arrived."""
 
     def garbled(self, end: End) -> None:
-        """Garbage has arrived."""
+        """A corrupted message has arrived."""
 
     def went_down(self, end: End, reason: str) -> None:
-        """A connection has ended for this end."""
+        """A connection has closed at this end."""
 
     def is_powered_off(self, host: int) -> bool:
-        """Say whether a machine is without power, so that nothing answers there."""
+        """Return whether a machine is powered off, and so does not respond at all."""
 
 
 class Network:
-    """Carries messages and the ends of streams; knows nothing about what they say."""
+    """Delivers messages and connection events, without interpreting the messages."""
 
     def __init__(
         self,
@@ -139,22 +139,22 @@ class Network:
         self._clock = clock
         self._machines = machines
         self._seed = seed
-        self._roads: dict[tuple[int, int], Link] = {}
+        self._links: dict[tuple[int, int], Link] = {}
         self._loss_percent = 0
         self._walls: dict[tuple[int, int], None] = {}
         self._cuts: dict[tuple[int, int], None] = {}
         self._blocks: dict[tuple[int, int, str], None] = {}
-        self._bars: dict[tuple[int, int, str], None] = {}
+        self._permanent_blocks: dict[tuple[int, int, str], None] = {}
         self._nats: dict[int, Nat] = {}
         self._connections: dict[tuple[int, LinkId], Connection] = {}
         self.draw_path: Callable[[random.Random], Path] = random_path
-        """Decides how a path behaves when something goes there for the first time."""
+        """Draws the properties of a path when it is first used."""
 
-    # How it is.
+    # Queries.
 
     @property
     def connections(self) -> tuple[Connection, ...]:
-        """All connections that somebody can use or that owe somebody something, oldest first."""
+        """All connections that are open or have undelivered data, oldest first."""
         return tuple(self._connections.values())
 
     def between(self, one: int, other: int) -> tuple[Connection, ...]:
@@ -163,56 +163,61 @@ class Network:
         return tuple(item for item in self.connections if (item.ends[0].host, item.ends[1].host) in pairs)
 
     def passes(self, source: int, target: int) -> bool:
-        """Say whether anything gets from one host to another."""
+        """Return whether the path from one host to another is up."""
         pair = source, target
         return pair not in self._cuts and pair not in self._walls
 
     def carries(self, source: int, target: int, transport: str) -> bool:
-        """Say whether frames get from one host to another by a transport, as far as the network is concerned."""
-        way = source, target, transport
-        road = self._roads.get((source, target))
-        is_clogged = road is not None and road.clogged_until_us > self._clock()
-        return self.passes(source, target) and not is_clogged and way not in self._blocks and way not in self._bars
+        """Return whether the network lets a transport's frames pass from one host to another."""
+        route = source, target, transport
+        link = self._links.get((source, target))
+        is_clogged = link is not None and link.clogged_until_us > self._clock()
+        return (
+            self.passes(source, target)
+            and not is_clogged
+            and route not in self._blocks
+            and route not in self._permanent_blocks
+        )
 
     def size_max(self, source: int, target: int) -> int:
-        """Return the size of the largest packet that gets from one host to another; 0 for no limit."""
-        road = self._roads.get((source, target))
-        return 0 if road is None else road.path.size_max
+        """Return the size of the largest packet that passes from one host to another; 0 for no limit."""
+        link = self._links.get((source, target))
+        return 0 if link is None else link.path.size_max
 
     def is_permanently_blocked(self, source: int, target: int) -> bool:
-        """Say whether there never is a path from one host to another."""
+        """Return whether the topology has no path from one host to another."""
         return (source, target) in self._walls
 
     def nat(self, host: int) -> Nat | None:
-        """Return what stands before a host; None when everybody can call it."""
+        """Return the NAT in front of a host, or None if it accepts inbound connections."""
         return self._nats.get(host)
 
     def delay_us(self, source: int, target: int) -> int:
-        """Draw how long the next message of a connection takes."""
-        return self._road(source, target).stream_us(self._clock(), self._loss_percent)
+        """Draw the delay of the next message on a connection."""
+        return self._link(source, target).stream_us(self._clock(), self._loss_percent)
 
     def datagrams_us(self, source: int, target: int) -> tuple[int, ...]:
-        """Draw how long each copy of a datagram takes; none when it is lost or the path is cut."""
+        """Draw the delay of each copy of a datagram; none if it is lost or the path is down."""
         if not self.passes(source, target):
             return ()
-        return self._road(source, target).datagrams_us(self._clock(), self._loss_percent)
+        return self._link(source, target).datagrams_us(self._clock(), self._loss_percent)
 
-    # What changes it.
+    # Topology and faults.
 
     def wall(self, source: int, target: int) -> None:
-        """Remove the path from one host to another for good."""
+        """Permanently remove the path from one host to another."""
         self._walls[source, target] = None
 
     def block_always(self, source: int, target: int, transport: str) -> None:
-        """Let a transport of frames never get from one host to another."""
-        self._bars[source, target, transport] = None
+        """Permanently block a transport from one host to another."""
+        self._permanent_blocks[source, target, transport] = None
 
     def block(self, source: int, target: int, transport: str) -> None:
-        """Stop a transport of frames from one host to another; connections are not concerned."""
+        """Block a transport from one host to another. Control connections are unaffected."""
         self._blocks[source, target, transport] = None
 
     def unblock(self, source: int, target: int, transport: str) -> None:
-        """Let it through again."""
+        """Undo `block`."""
         self._blocks.pop((source, target, transport), None)
 
     def put_behind_nat(self, host: int) -> None:
@@ -220,36 +225,36 @@ class Network:
         self._nats[host] = Nat()
 
     def lose(self, percent: int) -> None:
-        """Set what all paths lose at least."""
+        """Set the minimum packet loss of all paths."""
         self._loss_percent = percent
 
     def cut(self, source: int, target: int) -> None:
-        """Stop everything from one host to another."""
+        """Drop all traffic from one host to another."""
         self._cuts[source, target] = None
 
     def heal(self) -> None:
-        """End all cuts; what was held arrives after the next retransmission."""
+        """Heal all partitions. Queued data arrives with the next retransmission."""
         self._cuts.clear()
         self._release_all()
 
     def clog(self, source: int, target: int, until_us: int) -> None:
-        """Let nothing arrive from one host at another before a time, and then everything."""
-        road = self._road(source, target)
-        road.clogged_until_us = max(road.clogged_until_us, until_us)
+        """Hold all traffic from one host to another until a given time."""
+        link = self._link(source, target)
+        link.clogged_until_us = max(link.clogged_until_us, until_us)
 
     def change(self, source: int, target: int, **fields: Any) -> None:
-        """Change how a path behaves. Any: each field of `Path` by its name."""
-        road = self._road(source, target)
-        road.change(replace(road.path, **fields))
+        """Change the properties of a path. Any: the fields of `Path`, by name."""
+        link = self._link(source, target)
+        link.change(replace(link.path, **fields))
         self._release_all()
 
     def end_link_faults(self) -> None:
-        """Let all paths behave as they do when nothing is wrong, block nothing, and let NATs forget nothing."""
+        """Restore the original properties of all paths, unblock all transports, and disable NAT timeouts."""
         self._loss_percent = 0
         self._blocks.clear()
-        for road in self._roads.values():
-            road.change(road.origin)
-            road.clogged_until_us = 0
+        for link in self._links.values():
+            link.change(link.origin)
+            link.clogged_until_us = 0
         for nat in self._nats.values():
             nat.expiry_us = 0
         self._release_all()
@@ -257,7 +262,7 @@ class Network:
     # Connections.
 
     def connect(self, source: End, target: End) -> Connection:
-        """Make a connection as the dialler hears back; the other end opens when the first thing arrives there."""
+        """Create a connection when the dialler receives the SYN-ACK. The other end opens when the ACK arrives."""
         now_us = self._clock()
         target.is_open = False
         session = blake2b(f"{self._seed}/{source.host}/{source.link}".encode(), digest_size=8).hexdigest()
@@ -267,17 +272,17 @@ class Network:
         return connection
 
     def send(self, connection: Connection, sender: End, item: Item) -> None:
-        """Put a message on its way; without effect when the end is closed."""
+        """Send an item. This does nothing if the end is closed."""
         if not sender.is_open:
             return
         if sender.held or not self._gets_through(connection, sender, item):
             sender.held.append((self._clock(), item))
-            self._schedule(TCP_TIMEOUT_US, lambda: self._give_up(connection, sender))
+            self._schedule(TCP_TIMEOUT_US, lambda: self._time_out(connection, sender))
         else:
             self._put(connection, sender, item)
 
     def close(self, connection: Connection, end: End, *, silent: bool = False) -> None:
-        """Close one end after what it has sent; a silent close, of a machine without power, tells nobody."""
+        """Close one end after its pending data. A silent close, as in a power failure, sends no FIN."""
         if not end.is_open:
             return
         if silent:
@@ -289,24 +294,24 @@ class Network:
         self._forget(connection)
 
     def reset(self, connection: Connection) -> None:
-        """Break a connection; both ends learn of it, what was under way is lost, a frame cut in two with it."""
+        """Reset a connection. Both ends are notified, and data in flight is lost, including partial messages."""
         connection.is_broken = True
         for end in connection.ends:
             self._end(connection, end, "connection reset by peer")
 
     def sever(self, connection: Connection, end: End) -> None:
-        """Break a connection for one end only: the other finds out when it speaks."""
+        """Reset one end only. The other end notices when it next sends."""
         self._end(connection, end, "connection reset by peer")
 
     # Helpers.
 
-    def _road(self, source: int, target: int) -> Link:
-        road = self._roads.get((source, target))
-        if road is None:
+    def _link(self, source: int, target: int) -> Link:
+        link = self._links.get((source, target))
+        if link is None:
             entropy = random.Random(f"{self._seed}/path/{source}/{target}")
             path = self.draw_path(entropy)
-            road = self._roads[source, target] = Link(entropy, path, path)
-        return road
+            link = self._links[source, target] = Link(entropy, path, path)
+        return link
 
     def _gets_through(self, connection: Connection, sender: End, item: Item) -> bool:
         receiver = connection.beyond(sender)
@@ -314,7 +319,7 @@ class Network:
             return False
         if connection.nat is not None and self._is_forgotten(connection, connection.nat):
             return False
-        size_max = self._road(sender.host, receiver.host).path.size_max
+        size_max = self._link(sender.host, receiver.host).path.size_max
         return not size_max or isinstance(item, Mark) or message_size(item) <= size_max
 
     def _is_forgotten(self, connection: Connection, nat: Nat) -> bool:
@@ -324,15 +329,15 @@ class Network:
         return connection.is_forgotten
 
     def _put(self, connection: Connection, sender: End, item: Item) -> None:
-        """Send what gets through."""
+        """Schedule the delivery of an item on a working path."""
         now_us = connection.used_us = self._clock()
         receiver = connection.beyond(sender)
-        road = self._road(sender.host, receiver.host)
-        path = road.path
-        delay_us = road.stream_us(now_us, self._loss_percent)
+        link = self._link(sender.host, receiver.host)
+        path = link.path
+        delay_us = link.stream_us(now_us, self._loss_percent)
         if path.bytes_per_s and not isinstance(item, Mark):
-            delay_us += _line_us(path, sender, now_us, message_size(item))
-        if path.corrupt_percent and not isinstance(item, Mark) and road.is_garbled():
+            delay_us += _transmission_us(path, sender, now_us, message_size(item))
+        if path.corrupt_percent and not isinstance(item, Mark) and link.is_garbled():
             item = Mark.GARBLED
         arrival_us = max(sender.last_us + 1, now_us + delay_us)
         sender.last_us = arrival_us
@@ -363,7 +368,7 @@ class Network:
             self._forget(connection)
 
     def _refuse(self, connection: Connection, receiver: End) -> None:
-        """Answer for an end that is gone: nothing here knows this connection."""
+        """Respond with a reset on behalf of a closed end."""
         sender = connection.beyond(receiver)
         if not sender.is_open or receiver.has_ended or self._machines.is_powered_off(receiver.host):
             return
@@ -384,7 +389,7 @@ class Network:
                     self._release(connection, end)
 
     def _release(self, connection: Connection, sender: End) -> None:
-        """Send what was held, as far as it gets through."""
+        """Send the queued items, up to the first that still cannot be delivered."""
         held, sender.held = sender.held, []
         for index, (_, item) in enumerate(held):
             if not self._gets_through(connection, sender, item):
@@ -394,26 +399,26 @@ class Network:
                 sender.last_us = max(sender.last_us, self._clock() + STALL_US)
             self._put(connection, sender, item)
 
-    def _give_up(self, connection: Connection, sender: End) -> None:
+    def _time_out(self, connection: Connection, sender: End) -> None:
         if not sender.held or self._clock() - sender.held[0][0] < TCP_TIMEOUT_US:
             return
         sender.held.clear()
-        # What is still said to this end is answered like anything for a connection that is not known.
+        # Further data for this end now gets a reset, as for any unknown connection.
         sender.has_ended = False
         self._end(connection, sender, "connection timed out")
 
     def _forget(self, connection: Connection) -> None:
-        """Drop a connection that nobody can use and that owes nobody anything."""
+        """Drop a connection that is closed at both ends and has no undelivered data."""
         if not any(end.is_open or (end.held and not connection.is_broken) for end in connection.ends):
             source = connection.ends[0]
             self._connections.pop((source.host, source.link), None)
 
 
-def _line_us(path: Path, sender: End, now_us: int, size: int) -> int:
-    """Return how long a message waits for a slow line and takes on it.
+def _transmission_us(path: Path, sender: End, now_us: int, size: int) -> int:
+    """Return the queueing and transmission time of a message on a throttled link.
 
-    Each connection has the line to itself: hosts rarely have two with each other, and what waits for one that has ended
-    must not hold up the next.
+    Each connection has its own queue. Hosts rarely have two connections to each other, and data of a closed connection
+    must not delay the next one.
     """
     begin_us = max(now_us, sender.line_free_us)
     waiting_size = (begin_us - now_us) * path.bytes_per_s // 1_000_000

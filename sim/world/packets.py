@@ -1,12 +1,12 @@
-"""Symbolic frames: who gets a frame, in how many copies, over which hosts, and where and why copies are dropped.
+"""A symbolic model of frame forwarding: who receives a frame, how often, via which hosts, and why copies are dropped.
 
-The rules are those of `datapath/bpf/weave.bpf.c`, in the same order and under the same names, and what the kernel's
-bridge does around them; `tests/kernel/test_packets_contract.py` sends the same frames through both and compares. A
-frame passes in no time: tables do not change while it is under way. What the programs learn from it is part of the
-result, and enters the tables only when the caller says so, so a journey is a pure function of what it is given.
+The rules are those of `datapath/bpf/weave.bpf.c`, in the same order and with the same names, together with the
+behaviour of the Linux bridge. `tests/kernel/test_packets_contract.py` sends the same frames through both and compares
+the results. Forwarding takes no time, so tables do not change while a frame is in flight. What the programs learn from
+a frame is part of the result, and the caller applies it, so `send` is a pure function.
 
-Not here: sizes, fragments, ICMP errors, translated connections, more than one address behind an endpoint, the bridge's
-own learning (with the fixed entry that every endpoint has it decides nothing).
+Not modelled: frame sizes, fragments, ICMP errors, NAT, several MAC addresses behind one endpoint, and the bridge's own
+learning, which has no effect because every endpoint has a static entry.
 """
 
 from __future__ import annotations
@@ -18,94 +18,94 @@ from typing import NamedTuple
 
 TTL = 64
 SLEEVE_TTL = 63
-"""As much as fits in the tags of a frame in the sleeve."""
+"""The largest value that fits in the tags of a sleeve frame."""
 TRACE_HOPS_MAX = 4096
-"""Times that a frame may pass between hosts, all copies together: more is a storm."""
+"""Limit on the hops of all copies of a frame together. More counts as a broadcast storm."""
 EVERYBODY = "ff:ff:ff:ff:ff:ff"
 LINK_LOCAL = "01:80:c2:"
 RESERVED = "01:80:c2:00:00:0"
-"""A bridge forwards nothing to these (IEEE 802.1D)."""
+"""A bridge does not forward frames to these addresses (IEEE 802.1D)."""
 
 EndpointId = tuple[str, str]
-"""Container and inner interface name."""
+"""The container, and the interface name inside it."""
 Wires = Callable[[int, str], tuple[int, str] | None]
-"""VXLAN: from a host to an address; returns which host gets it and from which address, None when nobody does."""
+"""Maps a VXLAN sender and a destination address to the receiver and the source address it sees; None if dropped."""
 Sleeves = Callable[[int, int], tuple[int, int] | None]
-"""The sleeve: from a host to a neighbour's number; returns which host gets it, and the sender's number there."""
+"""Maps a sleeve sender and a neighbour's short id to the receiver and the sender's short id there; None if dropped."""
 
 
 class Place(NamedTuple):
-    """Where a MAC address is, as learnt; `struct place`."""
+    """The learned location of a MAC address; `struct place`."""
 
     peer: int
-    """Number of the host; 0 means here."""
+    """The short id of its host; 0 for this host."""
     ifindex: int
-    """Behind which outer interface, if here."""
+    """The host-side interface, if it is on this host."""
 
 
 class Exit(NamedTuple):
-    """A neighbour that a frame goes on to; `struct neighbour`."""
+    """The next hop of a frame; `struct neighbour`."""
 
     address: str
-    """In the underlay."""
+    """Its underlay address."""
     number: int = 0
     is_sleeved: bool = False
-    """The sleeve takes it there, not VXLAN."""
+    """Whether it is reached through the sleeve instead of VXLAN."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plug:
-    """A veth pair, as frames see it."""
+    """The forwarding state of a veth pair."""
 
     endpoint: EndpointId
     mac: str
-    """Inner MAC address."""
+    """The MAC address of the container end."""
     ifindex: int
-    """Number of the outer end; never used twice."""
+    """The interface index of the host end, which is never reused."""
     is_up: bool
-    """The inner end is up."""
+    """Whether the container end is up."""
     is_plugged: bool
-    """The outer end is up and a port of the bridge."""
+    """Whether the host end is up and attached to the bridge."""
     has_program: bool
-    """`from_container` sees what comes out of it."""
+    """Whether the `from_container` program is attached."""
 
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """How broadcasts of one source pass a host; `struct tree`."""
+    """One host's node in the broadcast tree of a source; `struct tree`."""
 
     parent: str | None
-    """Underlay address that they must come from by VXLAN."""
+    """The underlay address from which broadcasts must arrive by VXLAN."""
     children: tuple[Exit, ...]
-    """NeighbourCaches that they go on to."""
+    """The neighbours to which they are forwarded."""
     parent_number: int = 0
-    """Number that they must come from by the sleeve; 0 for none."""
+    """The short id from which they must arrive through the sleeve; 0 for none."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tables:
-    """All that decides about a frame on one host."""
+    """The complete forwarding state of one host."""
 
     number: int
     """Its short id; 0 for none."""
     has_port: bool
-    """The overlay device is there, with its programs."""
+    """Whether the VXLAN device exists, with its programs."""
     is_joined: bool
-    """It is a port of the bridge."""
+    """Whether the VXLAN device is attached to the bridge."""
     hops: Mapping[int, Exit]
-    """By number of the destination, the neighbour that takes it next."""
+    """Next hops, by the short id of the destination."""
     trees: Mapping[int, Branch]
-    """By number of the source."""
+    """Broadcast trees, by the short id of the source."""
     plugs: Mapping[int, Plug]
-    """By interface number."""
+    """By interface index."""
     macs: Mapping[str, Place]
     has_tap: bool = False
-    """The way to and from the sleeve is there, with its program."""
+    """Whether the sleeve's TAP device exists, with its program."""
     accepted: tuple[str, ...] = ()
-    """Addresses of neighbours from which VXLAN is accepted, next hops or not."""
+    """Addresses of neighbours from which VXLAN is accepted, even if they are not next hops."""
     directs_arp: bool = False
     holders: Mapping[str, int] = field(default_factory=dict)
-    """The number of the host where each IPv4 address was last seen; 0 for this one."""
+    """The short id of the host on which each IPv4 address was last seen; 0 for this host."""
 
     def plug_of(self, endpoint: EndpointId) -> Plug | None:
         """Return the interface of an endpoint."""
@@ -113,17 +113,17 @@ class Tables:
 
 
 class Arp(NamedTuple):
-    """What a frame of ARP says. An announcement is a request for the sender's own address."""
+    """The contents of an ARP frame. A gratuitous ARP is a request for the sender's own address."""
 
     sender: str
-    """IPv4 address."""
+    """The sender's IPv4 address."""
     wanted: str = ""
-    """The address that it asks for; empty in an answer."""
+    """The requested address; empty in a reply."""
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """What is sent."""
+    """An Ethernet frame, reduced to its MAC addresses and any ARP payload."""
 
     source: str
     target: str
@@ -132,41 +132,40 @@ class Frame:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
-    """The end of one copy."""
+    """A dropped copy of a frame."""
 
     host: int
     why: str
-    """As in `enum drop`, or `cut` (no path, or no tunnel), `no_port`, `down`, `gone`, `unplugged`, `storm`."""
+    """A reason from `enum drop`, or `cut` (no path or tunnel), `no_port`, `down`, `gone`, `unplugged` or `storm`."""
     about: str
-    """What it was about: an address, a number, an endpoint."""
+    """Details, such as the address, short id or endpoint."""
 
 
 @dataclass(frozen=True, slots=True)
 class PacketTrace:
-    """What became of a frame."""
+    """The result of forwarding a frame."""
 
     copies: dict[tuple[int, EndpointId], int]
-    """How often each endpoint got it, by host and endpoint, in the order of arrival."""
+    """Number of copies that each endpoint received, by host and endpoint, in order of arrival."""
     arrivals: dict[int, int]
-    """How often each host took a copy out of the overlay for its own containers."""
+    """Number of copies that each host decapsulated for its own containers."""
     hops: tuple[tuple[int, int], ...]
-    """Passages from host to host, in order."""
+    """The hops from host to host, in order."""
     drops: tuple[Drop, ...]
-    """Copies that ended."""
     learnt: tuple[tuple[int, str, Place], ...]
-    """What each host learnt, in order: host, MAC address, place."""
+    """The learned entries, in order: host, MAC address and location."""
     holders: dict[tuple[int, str], int | None] = field(default_factory=dict)
-    """What changes in `Tables.holders`, by host and IPv4 address; None removes the entry."""
+    """Updates to `Tables.holders`, by host and IPv4 address. None deletes the entry."""
 
 
 def nowhere(_host: int, _number: int) -> None:
-    """Be the sleeves of a world that has none."""
+    """The `Sleeves` function of a world without sleeves."""
 
 
 def send(
     tables: Sequence[Tables], host: int, ifindex: int, frame: Frame, wires: Wires, sleeves: Sleeves = nowhere
 ) -> PacketTrace:
-    """Let an endpoint send a frame, or with an `ifindex` of 0 a host itself through its bridge."""
+    """Send a frame from an endpoint or, if `ifindex` is 0, from the host itself through its bridge."""
     walk = _Walk(tables, frame, wires, sleeves)
     if ifindex:
         walk.leave(host, ifindex)
@@ -179,23 +178,22 @@ def send(
 
 
 class _Crossing(NamedTuple):
-    """A frame between two hosts."""
+    """A frame in flight between two hosts."""
 
     host: int
     remote: str
-    """Underlay address that it comes from by VXLAN; empty by the sleeve."""
+    """The underlay source address of a VXLAN packet; empty for the sleeve."""
     via: int
-    """Number of the neighbour that it comes from by the sleeve; 0 by VXLAN."""
+    """The short id of the sleeve neighbour that sent it; 0 for VXLAN."""
     source: int
-    """Number of the host where it entered: the lower half of the VNI."""
+    """The short id of the ingress host, which is the lower half of the VNI."""
     target: int
-    """Number of the host where it leaves, 0 for everywhere: the upper half."""
+    """The short id of the egress host, or 0 for a broadcast, which is the upper half of the VNI."""
     ttl: int
-    """What is left of it."""
 
 
 class _Walk:
-    """One frame under way."""
+    """The state of one frame during forwarding."""
 
     def __init__(self, tables: Sequence[Tables], frame: Frame, wires: Wires, sleeves: Sleeves) -> None:
         self.copies: dict[tuple[int, EndpointId], int] = {}
@@ -210,17 +208,17 @@ class _Walk:
         self._is_learnable = not is_group(frame.source)
         self._wires = wires
         self._sleeves = sleeves
-        self._under_way: deque[_Crossing] = deque()
+        self._in_flight: deque[_Crossing] = deque()
 
     def finish(self) -> None:
-        """Follow all copies to their ends."""
-        while self._under_way:
-            self._arrive(self._under_way.popleft())
+        """Forward all copies until they are delivered or dropped."""
+        while self._in_flight:
+            self._arrive(self._in_flight.popleft())
 
-    # Inside a host.
+    # Within a host.
 
     def leave(self, host: int, ifindex: int) -> None:
-        """Let the frame come out of a container."""
+        """Send the frame from a container's interface."""
         plug = self._tables[host].plugs.get(ifindex)
         if plug is None:
             self._drop(host, "gone", f"interface {ifindex}")
@@ -253,7 +251,7 @@ class _Walk:
             self._drop(host, "unplugged", _name(plug))
 
     def bridge(self, host: int, source: Plug | None, *, is_from_overlay: bool = False) -> None:
-        """Let the bridge pass the frame on to its other ports."""
+        """Forward the frame to the other ports of the bridge."""
         if self._frame.target.startswith(RESERVED) and (source is not None or is_from_overlay):
             return
         here = self._tables[host]
@@ -269,7 +267,7 @@ class _Walk:
             self._vxlan_out(host)
 
     def _redirect(self, host: int, ifindex: int) -> None:
-        """Put the frame straight into a container, whatever its MAC address; `bpf_redirect_peer`."""
+        """Deliver the frame directly into a container, regardless of its MAC address, like `bpf_redirect_peer`."""
         plug = self._tables[host].plugs.get(ifindex)
         if plug is None:
             self._drop(host, "gone", f"interface {ifindex}")
@@ -293,7 +291,7 @@ class _Walk:
         if frame.target.startswith(LINK_LOCAL):
             return
         place = None if self._is_group else self._place(host)
-        holder = self._whom_to_ask(host) if self._is_group else None
+        holder = self._arp_destination(host) if self._is_group else None
         if holder == 0:
             return
         if holder is not None and holder in here.hops:
@@ -309,8 +307,8 @@ class _Walk:
         else:
             self._flood(host, here.trees[here.number], here.number, TTL)
 
-    def _whom_to_ask(self, host: int) -> int | None:
-        """Return the number of the one host that a broadcast is for, 0 for this one; None if it is for everybody."""
+    def _arp_destination(self, host: int) -> int | None:
+        """Return the short id of the host that an ARP request is directed to: 0 for this host, None to flood it."""
         here, arp = self._tables[host], self._frame.arp
         if arp is None or self._learn_holder(host, 0) or arp.wanted in ("", arp.sender) or not here.directs_arp:
             return None
@@ -319,13 +317,13 @@ class _Walk:
 
     def _arrive(self, crossing: _Crossing) -> None:
         host, remote, via, source, target, ttl = crossing
-        come_from = f"number {via}" if via else remote
+        previous_hop = f"number {via}" if via else remote
         here = self._tables[host]
         place = None if self._is_group else self._place(host)
         if not here.number:
             self._drop(host, "no_id", "no number yet")
         elif source == here.number:
-            self._drop(host, "loop", f"our own, from {come_from}")
+            self._drop(host, "loop", f"our own, from {previous_hop}")
         elif target and not via and not is_neighbour(here, source, remote):
             self._drop(host, "stranger", f"{remote} is no neighbour")
         elif not target:
@@ -341,7 +339,7 @@ class _Walk:
         elif target not in here.hops:
             self._drop(host, "no_hop", f"to number {target}")
         elif is_back(here.hops[target], remote, via):
-            self._drop(host, "loop", f"to number {target} it would go back to {come_from}")
+            self._drop(host, "loop", f"to number {target} it would go back to {previous_hop}")
         elif ttl <= 1:
             self._drop(host, "ttl", f"to number {target}")
         else:
@@ -387,10 +385,10 @@ class _Walk:
         end = self._wires(host, to.address)
         if end is None:
             self._drop(host, "cut", f"to {to.address}")
-        elif self._passes_to(host, end[0]):
+        elif self._count_hop(host, end[0]):
             other, remote = end
             if self._tables[other].has_port:
-                self._under_way.append(_Crossing(other, remote, 0, source, target, ttl))
+                self._in_flight.append(_Crossing(other, remote, 0, source, target, ttl))
             else:
                 self._drop(other, "no_port", "no overlay device")
 
@@ -401,25 +399,25 @@ class _Walk:
         end = self._sleeves(host, number)
         if end is None:
             self._drop(host, "cut", f"through the sleeve to number {number}")
-        elif self._passes_to(host, end[0]):
+        elif self._count_hop(host, end[0]):
             other, via = end
             if self._tables[other].has_tap:
-                self._under_way.append(_Crossing(other, "", via, source, target, ttl))
+                self._in_flight.append(_Crossing(other, "", via, source, target, ttl))
             else:
                 self._drop(other, "no_tap", "no TAP device")
 
-    def _passes_to(self, host: int, other: int) -> bool:
-        """Count a passage; say whether there may be one more."""
+    def _count_hop(self, host: int, other: int) -> bool:
+        """Count a hop. Return False if the frame has reached the limit on hops."""
         if len(self.hops) >= TRACE_HOPS_MAX:
             self._drop(host, "storm", f"after {TRACE_HOPS_MAX} hops")
             return False
         self.hops.append((host, other))
         return True
 
-    # Notes.
+    # Learning and bookkeeping.
 
     def _place(self, host: int) -> Place | None:
-        """Return where the target is, as far as a host knows, what it has just learnt included."""
+        """Return the location of the destination in a host's table, including entries learned from this frame."""
         for where, mac, place in reversed(self.learnt):
             if where == host and mac == self._frame.target:
                 return place
@@ -431,7 +429,7 @@ class _Walk:
             self.learnt.append((host, mac, place))
 
     def _learn_holder(self, host: int, number: int) -> bool:
-        """Note where the sender of an ARP frame is; say whether that is news."""
+        """Learn the host of an ARP sender, and return whether the entry has changed."""
         arp = self._frame.arp
         if arp is None:
             return False
@@ -446,7 +444,7 @@ class _Walk:
 
 
 def is_neighbour(here: Tables, source: int, remote: str) -> bool:
-    """Say whether a host expects VXLAN from an address at all. Most come from where what goes back would go."""
+    """Return whether a host accepts VXLAN from an address. The reverse path is the common case, so it comes early."""
     if remote in here.accepted:
         return True
     back = here.hops.get(source)
@@ -454,17 +452,20 @@ def is_neighbour(here: Tables, source: int, remote: str) -> bool:
 
 
 def is_from_parent(tree: Branch, remote: str, via: int) -> bool:
-    """Say whether a broadcast comes the one way it may come: what keeps wrong trees from multiplying frames."""
+    """Return whether a broadcast arrives from the tree's parent.
+
+    This check keeps stale trees from duplicating frames.
+    """
     return tree.parent_number == via if via else tree.parent == remote
 
 
 def is_back(to: Exit, remote: str, via: int) -> bool:
-    """Say whether a frame would go back to the neighbour that it comes from."""
+    """Return whether a frame would return to the neighbour that it came from."""
     return to.number == via if via else not to.is_sleeved and to.address == remote
 
 
 def is_group(mac: str) -> bool:
-    """Say whether a MAC address means more than one receiver."""
+    """Return whether a MAC address is a multicast or broadcast address."""
     return bool(int(mac[:2], 16) & 1)
 
 

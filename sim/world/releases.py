@@ -1,8 +1,8 @@
-"""Versions of the software that simulated hosts may run: today's, and a future one, `next`.
+"""The software versions that simulated hosts can run: the current one, and a future one called `next`.
 
-`next` does what a later version may do and today's must bear: it adds fields to known facts, writes, overwrites and
-deletes facts of unknown kinds, offers a newer protocol besides the present one, and appends fields to messages.
-Everything else it does as today. Hosts are upgraded and downgraded on one disk.
+`next` does what a later version may do and the current one must tolerate. It adds fields to known facts, writes,
+overwrites and deletes facts of unknown kinds, offers a newer protocol version, and appends fields to messages.
+Otherwise it behaves like the current version. Hosts keep their disks across upgrades and downgrades.
 
 Source: TigerBeetle's VOPR, which runs several releases in one cluster.
 """
@@ -26,64 +26,64 @@ from sim.world.names import NEXT, TODAY
 
 VERSION = "99.0.0"
 FIELD = b"\xa3hue" + b"\x92\xa3not\x81\xa5known\xcf\x00\x00\x01\x00\x00\x00\x00\x00"
-"""What `next` adds to the body of every fact, as MessagePack: a field `hue` with a list that holds a map."""
+"""The MessagePack that `next` adds to every fact body: a field `hue` with a list that contains a map."""
 MOODS = 8
-"""Keys under which it writes what nobody else understands."""
+"""Number of keys under which `next` writes facts of an unknown kind."""
 MOOD_KIND = "mood.7"
 MOOD_EVERY = 3
-"""It does so with one in so many of its changes."""
+"""It writes one such fact per this many changes."""
 EXTRAS = b"\xa4more" + b"\x07"
-"""What it appends to messages: a text and a number."""
+"""What `next` appends to messages: a string and an integer."""
 EXTRA_COUNT = 2
 MAP, ARRAY, ENTRIES_MAX = 0x80, 0x90, 15
-"""First bytes of a MessagePack map and array, with the number of entries added, of which there may be so many."""
+"""The type bytes of MessagePack's fixmap and fixarray, and their maximum number of entries."""
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """One version of the software."""
+    """A software version."""
 
     make: MakeReplicaLike
-    """Makes an agent of it."""
+    """Creates a replica of this version."""
     codec: Codec
-    """What it makes of a message on the wire, as everybody reads it."""
+    """Encodes a message as this version does, and decodes it as the current version does."""
 
 
 class NextReplica(Replica):
-    """An agent of the version to come."""
+    """A replica of the future version."""
 
     def __init__(self, config: Config, recovered: Recovered, entropy: random.Random) -> None:
         super().__init__(replace(config, version=VERSION), recovered, entropy)
         self._changed = 0
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        """Decide as today's does, and greet with a newer protocol."""
+        """Behave like the current version, but offer a newer protocol in the handshake."""
         return [_newer(effect) for effect in super().apply(event, at)]
 
     def _flush(self) -> None:
         changes = self._context.changes
         for index, change in enumerate(changes):
-            body = _richer(change)
+            body = _with_extra_field(change)
             if body is not None:
                 changes[index] = replace(change, body=body)
                 self._changed += 1
                 if self._changed % MOOD_EVERY == 0:
-                    self._context.write(_mood(self._changed // MOOD_EVERY))
+                    self._context.write(_future_change(self._changed // MOOD_EVERY))
         super()._flush()
 
 
 def install(host: Host, release: str) -> None:
-    """Put a version of the software on a host whose agent does not run."""
+    """Install a software version on a host whose agent is not running."""
     assert host.replica is None
     host.release = release
-    # The version that is under test may be a changed one, so the world decides what today's is.
-    found = None if release == TODAY else RELEASES[release]
-    host.make = None if found is None else found.make
-    host.codec = None if found is None else found.codec
+    # The version under test may be a mutant, so the world supplies its replica factory.
+    version = None if release == TODAY else RELEASES[release]
+    host.make = None if version is None else version.make
+    host.codec = None if version is None else version.codec
 
 
 def is_ahead(fact: Fact) -> bool:
-    """Say whether a fact says what today's version does not know."""
+    """Return whether a fact has a kind or a field that the current version does not know."""
     return fact.kind not in KINDS or (fact.body is not None and fact.body[1:].startswith(FIELD))
 
 
@@ -93,8 +93,8 @@ def _newer(effect: Effect) -> Effect:
     return effect
 
 
-def _richer(change: Change) -> bytes | None:
-    """Return the body of a change with more in it; None when there is no body, it is not for us, or it is rich."""
+def _with_extra_field(change: Change) -> bytes | None:
+    """Return a change's body with the extra field, or None for a deletion, an unknown kind, or if it has the field."""
     if change.body is None or change.kind not in KINDS:
         return None
     if change.body[1:].startswith(FIELD):
@@ -102,9 +102,9 @@ def _richer(change: Change) -> bytes | None:
     return _with_entries(change.body, MAP, 1, FIELD, is_first=True)
 
 
-def _mood(number: int) -> Change:
-    """Make a change of a kind to come; now and then one that takes back an earlier one."""
-    # No MessagePack: nobody may look into a body whose kind it does not know.
+def _future_change(number: int) -> Change:
+    """Return a change of a future kind. Some are deletions."""
+    # The body is deliberately invalid MessagePack: no host may parse a fact of an unknown kind.
     body = None if number % 5 == 4 else bytes((0xC1, number & 255)) * (number % 9)
     return Change(f"mood/{number % MOODS}", MOOD_KIND, body)
 
@@ -116,13 +116,13 @@ def _recode(message: Message) -> Message:
 def _recode_with_extras(message: Message) -> Message:
     packed = encode(message)
     if isinstance(message, Hello) and not message.addresses:
-        # Today's version leaves an empty text out at the end. One that appends more must not.
+        # The current version omits a trailing empty string. A version that appends fields must include it.
         packed = _with_entries(packed, ARRAY, 1, b"\xa0", is_first=False)
     return decode(_with_entries(packed, ARRAY, EXTRA_COUNT, EXTRAS, is_first=False))
 
 
 def _with_entries(packed: bytes, kind: int, count: int, entries: bytes, *, is_first: bool) -> bytes:
-    """Add entries to a small MessagePack map or array, before or after those that it has."""
+    """Prepend or append entries to a MessagePack fixmap or fixarray."""
     total = packed[0] - kind + count
     assert 0 <= total <= ENTRIES_MAX, "our maps and arrays use the short form"
     head = bytes((kind + total,))

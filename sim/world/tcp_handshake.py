@@ -1,9 +1,9 @@
-"""The TCP handshake between simulated hosts: how a dial succeeds or fails.
+"""A model of the TCP handshake between simulated hosts, which decides whether a dial succeeds.
 
-The dialler sends three times within five seconds; each packet may be lost, doubled or late. A machine without power and
-a host behind a NAT do not answer; a machine without an agent refuses. The dialler's end is open first. The other end
-learns of the connection from the first thing that arrives on it, and refuses it if it has restarted since. Hosts
-without a common password refuse each other; to try a second one takes no time.
+The dialler sends up to three SYNs within five seconds, and each packet may be lost, duplicated or delayed. A
+powered-off machine or a host behind a NAT does not respond, and a machine without an agent refuses. The dialler's end
+opens first. The other end opens when the ACK arrives, unless its agent has restarted since. Hosts without a common
+password reject each other. Retrying with a second password takes no simulated time.
 """
 
 from __future__ import annotations
@@ -20,30 +20,30 @@ from sim.world.names import address_of, nat_address_of
 from sim.world.network import Connection, End, Network
 
 DIAL_TIMEOUT_US = 5_000_000
-"""The shell gives a dial this long."""
+"""The agent's timeout for a dial."""
 ASK_US = (0, 1_000_000, 3_000_000)
-"""When Linux sends the first segment of a connection, and sends it again."""
+"""When Linux sends and retransmits the SYN."""
 NO_ROUTE_US = 100_000
 FIRST_EPHEMERAL_PORT = 32_768
 
 
 @dataclass(slots=True)
 class Call:
-    """A dial under way."""
+    """A dial in progress."""
 
     host: Host
     life: int
     other: Host
     target: str
-    """As the dialler put it."""
-    asked: int = 0
-    """How often it has asked."""
+    """The target as the dialler specified it."""
+    syn_count: int = 0
+    """Number of SYNs that were sent."""
     is_over: bool = False
-    """It has come through, or failed."""
+    """Whether it has succeeded or failed."""
 
 
 class TcpHandshakes:
-    """All calls of a world."""
+    """The handshakes of all hosts in a world."""
 
     def __init__(
         self,
@@ -53,91 +53,91 @@ class TcpHandshakes:
         schedule: Callable[[int, Callable[[], None]], None],
         apply: Callable[[Host, Event], None],
     ) -> None:
-        """`apply` tells an agent what happened."""
+        """`apply` delivers an event to an agent."""
         self._network = network
         self._by_address = {address_of(host.index): host for host in hosts}
-        self._under_way: dict[tuple[int, str], Call] = {}
+        self._in_progress: dict[tuple[int, str], Call] = {}
         self._hosts = hosts
         self._schedule = schedule
         self._apply = apply
 
     def dial(self, host: Host, target: str) -> None:
-        """Begin a call; the agent is told of its end. A call to the same target that is under way is given up."""
-        before = self._under_way.pop((host.index, target), None)
+        """Start a dial, cancelling any earlier one to the same target. The agent is notified of the result."""
+        before = self._in_progress.pop((host.index, target), None)
         if before is not None:
             before.is_over = True
         name, _, port = target.partition(":")
         other = self._by_address.get(name)
         if other is None or other.config.port != (int(port) if port else host.config.port):
-            call = self._under_way[host.index, target] = Call(host, host.life, host, target)
-            self._schedule(NO_ROUTE_US, lambda: self._fail(call, "no route to host", Problem.HOST_UNREACHABLE))
+            attempt = self._in_progress[host.index, target] = Call(host, host.life, host, target)
+            self._schedule(NO_ROUTE_US, lambda: self._fail(attempt, "no route to host", Problem.HOST_UNREACHABLE))
             return
-        call = self._under_way[host.index, target] = Call(host, host.life, other, target)
-        self._ask(call)
-        self._schedule(DIAL_TIMEOUT_US, lambda: self._fail(call, "connection timed out", Problem.CONNECT_TIMEOUT))
+        attempt = self._in_progress[host.index, target] = Call(host, host.life, other, target)
+        self._send_syn(attempt)
+        self._schedule(DIAL_TIMEOUT_US, lambda: self._fail(attempt, "connection timed out", Problem.CONNECT_TIMEOUT))
 
     def opened(self, connection: Connection, end: End) -> bool:
-        """Let an agent know that it has been called; say whether it is still the one that was."""
+        """Notify an agent of an inbound connection. Return False if it has restarted or stopped since the SYN."""
         host = self._hosts[end.host]
         if host.replica is None or host.life != end.life:
             return False
         near = connection.ends[0]
         host.links[end.link] = (connection, end)
-        self._apply(host, _link_up(host, end, connection, self._seen(near), None))
+        self._apply(host, _link_up(host, end, connection, self._source_address(near), None))
         return True
 
-    def _ask(self, call: Call) -> None:
-        if call.is_over or call.host.life != call.life:
+    def _send_syn(self, attempt: Call) -> None:
+        if attempt.is_over or attempt.host.life != attempt.life:
             return
-        for delay_us in self._network.datagrams_us(call.host.index, call.other.index):
-            self._schedule(delay_us, lambda: self._hear(call))
-        call.asked += 1
-        if call.asked < len(ASK_US):
-            self._schedule(ASK_US[call.asked] - ASK_US[call.asked - 1], lambda: self._ask(call))
+        for delay_us in self._network.datagrams_us(attempt.host.index, attempt.other.index):
+            self._schedule(delay_us, lambda: self._receive_syn(attempt))
+        attempt.syn_count += 1
+        if attempt.syn_count < len(ASK_US):
+            self._schedule(ASK_US[attempt.syn_count] - ASK_US[attempt.syn_count - 1], lambda: self._send_syn(attempt))
 
-    def _hear(self, call: Call) -> None:
-        other = call.other
-        if call.is_over or other.is_powered_off or self._network.nat(other.index) is not None:
+    def _receive_syn(self, attempt: Call) -> None:
+        other = attempt.other
+        if attempt.is_over or other.is_powered_off or self._network.nat(other.index) is not None:
             return
         life = other.life
         is_there = other.replica is not None
-        for delay_us in self._network.datagrams_us(other.index, call.host.index):
+        for delay_us in self._network.datagrams_us(other.index, attempt.host.index):
             if is_there:
-                self._schedule(delay_us, lambda: self._stand(call, life))
+                self._schedule(delay_us, lambda: self._establish(attempt, life))
             else:
-                self._schedule(delay_us, lambda: self._fail(call, "connection refused", Problem.CONNECTION_REFUSED))
+                self._schedule(delay_us, lambda: self._fail(attempt, "connection refused", Problem.CONNECTION_REFUSED))
 
-    def _stand(self, call: Call, other_life: int) -> None:
-        host, other = call.host, call.other
-        if call.is_over or host.life != call.life:
+    def _establish(self, attempt: Call, other_life: int) -> None:
+        host, other = attempt.host, attempt.other
+        if attempt.is_over or host.life != attempt.life:
             return
         common = _common_keys(host.keys, other.keys)
         if not common:
-            self._fail(call, "its password is another one", Problem.WRONG_PASSWORD)
+            self._fail(attempt, "its password is another one", Problem.WRONG_PASSWORD)
             return
-        self._end(call)
+        self._end(attempt)
         near, far = _new_end(host, host.life), _new_end(other, other_life)
         connection = self._network.connect(near, far)
         host.links[near.link] = (connection, near)
         remote = HostPort(address_of(other.index), other.config.port)
         connection.key = common[0]
-        self._apply(host, _link_up(host, near, connection, remote, call.target))
+        self._apply(host, _link_up(host, near, connection, remote, attempt.target))
 
-    def _fail(self, call: Call, reason: str, code: Problem) -> None:
-        if not call.is_over and call.host.life == call.life:
-            self._end(call)
-            self._apply(call.host, DialFailed(call.target, reason, code))
+    def _fail(self, attempt: Call, reason: str, code: Problem) -> None:
+        if not attempt.is_over and attempt.host.life == attempt.life:
+            self._end(attempt)
+            self._apply(attempt.host, DialFailed(attempt.target, reason, code))
 
-    def _end(self, call: Call) -> None:
-        call.is_over = True
-        place = (call.host.index, call.target)
-        if self._under_way.get(place) is call:
-            del self._under_way[place]
+    def _end(self, attempt: Call) -> None:
+        attempt.is_over = True
+        place = (attempt.host.index, attempt.target)
+        if self._in_progress.get(place) is attempt:
+            del self._in_progress[place]
 
-    def _seen(self, near: End) -> HostPort:
-        """Return where a call seems to come from."""
-        is_hidden = self._network.nat(near.host) is not None
-        address = nat_address_of(near.host) if is_hidden else address_of(near.host)
+    def _source_address(self, near: End) -> HostPort:
+        """Return the source address of a connection, as the acceptor sees it."""
+        is_behind_nat = self._network.nat(near.host) is not None
+        address = nat_address_of(near.host) if is_behind_nat else address_of(near.host)
         return HostPort(address, FIRST_EPHEMERAL_PORT + near.link % FIRST_EPHEMERAL_PORT)
 
 
@@ -151,8 +151,8 @@ def _common_keys(dialler: Keys, acceptor: Keys) -> Keys:
 
 
 def _link_up(host: Host, end: End, connection: Connection, remote: HostPort, target: str | None) -> LinkUp:
-    is_sealed, local, is_old = connection.key is not None, address_of(host.index), connection.key != host.keys[0]
-    return LinkUp(end.link, target is not None, remote, target, connection.session, is_sealed, local, is_old)
+    is_encrypted, local, is_old = connection.key is not None, address_of(host.index), connection.key != host.keys[0]
+    return LinkUp(end.link, target is not None, remote, target, connection.session, is_encrypted, local, is_old)
 
 
 def _new_end(host: Host, life: int) -> End:

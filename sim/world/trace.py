@@ -1,6 +1,6 @@
-"""The trace of a run: a line for each event and its effects, and the hash of all lines.
+"""The trace of a run: one line per event with its effects, and a hash of all lines.
 
-Two runs are the same if their hashes are. Large messages are written as fingerprints.
+Two runs are identical if their hashes are equal. Large messages appear as fingerprints.
 """
 
 from __future__ import annotations
@@ -15,23 +15,23 @@ from core.protocol.messages import Buckets, Deltas, Message
 from crdt.fact import Delta
 
 TAIL_LINES = 400
-"""Kept for a failing run; the hash covers all."""
+"""Number of lines that are kept for the report of a failed run. The hash covers all lines."""
 
 
 class Trace:
-    """Hashes every line, keeps the newest."""
+    """Hashes every line, and keeps the most recent ones."""
 
     def __init__(self) -> None:
         self.is_kept = True
-        """Off for runs that are too large to be told line by line; then nothing need be added."""
+        """False for runs that are too large to trace. Callers may then skip `add`."""
         self.listener: Callable[[str], None] | None = None
-        """Who wants to have every line."""
+        """Called with every line."""
         self._hash = blake2b(digest_size=16)
         self.line_count = 0
         self.tail: deque[str] = deque(maxlen=TAIL_LINES)
 
     def add(self, now_us: int, who: str, what: str) -> None:
-        """Record that something happened."""
+        """Append a line."""
         line = f"{now_us // 1000:>7}.{now_us % 1000:03} {who:<6} {what}"
         self._hash.update(line.encode())
         self.line_count += 1
@@ -72,7 +72,7 @@ def message_text(message: Message) -> str:
 
 
 def delta_text(delta: Delta) -> str:
-    """Describe a piece of a stream."""
+    """Describe a delta by its origin, sequence numbers and fingerprint."""
     head = delta.head
     return f"{delta.origin.peer}#{delta.origin.incarnation}[{delta.since}..{head.seq}]{head.fingerprint:x}"
 

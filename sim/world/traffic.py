@@ -1,17 +1,16 @@
-"""Frames among the hosts of a world, and what containers learn from them: the neighbour caches.
+"""Sends frames between simulated hosts, and models the neighbour (ARP and NDP) caches of containers.
 
-`Traffic` sends symbolic packets through the tables of all kernels and the paths that are open. Each frame teaches the
-programs that it passes where its sender is, as in the kernel. A frame takes no time and is not lost by chance: what is
-looked at is where it would go just now.
+`Traffic` forwards symbolic frames through the tables of all kernels and the paths that are up. As in the kernel, the
+eBPF programs learn the sender's location from each frame. A frame takes no time and is never lost at random: it shows
+where traffic would go at this moment.
 
-`NeighbourCaches` holds which MAC address each container believes an IP address to have, as Linux keeps them. An entry
-is *reachable* for some 15 to 45 s after its holder has answered, and then *stale*. Whoever uses a stale one goes on
-sending to its MAC address. After 5 s the holder is asked there whether it still has the IP address, up to three
-times. If it does not answer, the entry has *failed*, and everybody is asked. An announcement (gratuitous ARP, or an
-unsolicited neighbour advertisement with the override flag) changes the entries that are there, and makes none. States
-are worked out when an entry is used, so whoever is silent costs nothing.
+`NeighbourCaches` follows Linux's state machine. An entry is *reachable* for 15 to 45 s after a reply, and then *stale*.
+A stale entry is still used. Five seconds after its first use, up to three unicast probes are sent. Without a reply, the
+entry has *failed*, and a request is broadcast. An announcement (a gratuitous ARP, or an unsolicited neighbour
+advertisement with the override flag) updates existing entries, but creates none. States are computed when an entry is
+used, so idle containers cost nothing.
 
-Not here: entries of hosts themselves, and those that traffic from above confirms.
+Not modelled: the caches of hosts, and confirmations by upper-layer protocols.
 
 Source: Linux, `net/core/neighbour.c`; RFC 4861 §7.3.
 """
@@ -32,36 +31,35 @@ from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Plug, send
 from sim.world.tunnels import Tunnels
 
 STRANGER = "02:5a:00:00:00:01"
-"""MAC address of all of them."""
+"""The MAC address of all foreign machines."""
 PROBE_US = 10_000
-"""For how long an agent waits for answers."""
+"""How long an agent waits for replies to an address probe."""
 
 
 class Traffic:
-    """Sends frames."""
+    """Sends frames through a world."""
 
     def __init__(
         self, hosts: tuple[Host, ...], network: Network, tunnels: Tunnels, clock: Callable[[], int] = lambda: 0
     ) -> None:
         self._hosts = hosts
         self.neighbours = NeighbourCaches(hosts, self.send, clock)
-        """What containers believe of each other's addresses."""
         self.talked: dict[int, dict[int, None]] = {}
-        """By host: the short ids to which it has sent frames since its agent last asked."""
+        """Per host, the short ids to which it has sent frames since its agent last polled."""
         self._tunnels = tunnels
         self._network = network
         self._by_address = {address_of(host.index): host.index for host in hosts}
 
     def plugs(self, host: Host) -> tuple[Plug, ...]:
-        """Return the interfaces of a host's containers that can carry frames."""
+        """Return the container interfaces of a host that are up."""
         return tuple(plug for plug in host.kernel.tables().plugs.values() if plug.is_up)
 
     def broadcast(self, host: Host, plug: Plug | None) -> PacketTrace:
-        """Let an endpoint, or with None a host itself, send a frame to everybody."""
+        """Send a broadcast from an endpoint, or from the host itself if `plug` is None."""
         return self.send(host, plug, EVERYBODY)
 
     def announce(self, host: Host, container: str, ifname: str, addresses: tuple[str, ...] = ()) -> None:
-        """Let an endpoint say where it and its addresses are; without any named, all that it has."""
+        """Announce addresses of an endpoint, by default all of them, with gratuitous ARP or its IPv6 equivalent."""
         place = (container, ifname)
         plug = None if place == EXPOSED else host.kernel.tables().plug_of(place)
         if place != EXPOSED and (plug is None or not plug.is_up):
@@ -71,13 +69,13 @@ class Traffic:
             self.neighbours.announced(self.send(host, plug, EVERYBODY, _arp(ip, ip)), mac, ip)
 
     def answers(self, host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:
-        """Return which containers that a host reaches have addresses: address and MAC address."""
-        found = []
+        """Probe for addresses, and return each one that a reachable container has, with its MAC address."""
+        replies = []
         for index, endpoint in self.broadcast(host, None).copies:
             plug = self._hosts[index].kernel.tables().plug_of(endpoint)
             carried = [cidr_of(text).address for text in self._hosts[index].kernel.addresses_of(endpoint)]
-            found += [(address, plug.mac) for address in addresses if address in carried and plug is not None]
-        return tuple(found)
+            replies += [(address, plug.mac) for address in addresses if address in carried and plug is not None]
+        return tuple(replies)
 
     def send(self, host: Host, plug: Plug | None, target: str, arp: Arp | None = None) -> PacketTrace:
         """Send one frame to a MAC address."""
@@ -86,10 +84,10 @@ class Traffic:
         place = host.kernel.macs.get(target)
         if arp is None and place is not None and place.peer in tables[host.index].hops:
             self.talked.setdefault(host.index, {})[place.peer] = None
-        journey = send(tables, host.index, ifindex, Frame(source, target, arp), self._wires, self._tunnels.sleeve)
+        trace = send(tables, host.index, ifindex, Frame(source, target, arp), self._wires, self._tunnels.sleeve)
         for other in self._hosts:
-            other.kernel.learn(other.index, journey)
-        return journey
+            other.kernel.learn(other.index, trace)
+        return trace
 
     def _wires(self, source: int, address: str) -> tuple[int, str] | None:
         target = self._by_address.get(address)
@@ -99,37 +97,37 @@ class Traffic:
 
 
 def answers_to(host: Host, addresses: Sequence[Address]) -> tuple[tuple[Address, str], ...]:
-    """Return who answers a probe on a host."""
+    """Return the replies of foreign machines on a host's bridge to an address probe."""
     return tuple((address, STRANGER) for address in addresses if address in host.kernel.strangers)
 
 
 REACHABLE_US = (15_000_000, 45_000_000)
-"""Half to one and a half times `base_reachable_time`."""
+"""From 0.5 to 1.5 times `base_reachable_time`."""
 DELAY_US = 5_000_000
 """`delay_first_probe_time`."""
 PROBES_US = 3_000_000
-"""`ucast_solicit` questions, `retrans_time` apart."""
+"""`ucast_solicit` probes, `retrans_time` apart."""
 ENTRIES_MAX = 256
-"""Per container; Linux begins to forget at 128 and has 1024 at most. The oldest is forgotten."""
+"""Per container; the oldest entry is evicted. Linux starts garbage collection at 128 and has a limit of 1024."""
 
 
 @dataclass(slots=True)
 class Entry:
-    """What a container believes of one IP address."""
+    """A neighbour cache entry."""
 
     mac: str
     fresh_until_us: int
-    """Until when it is reachable; stale from then on."""
+    """The entry is reachable until this time, and stale afterwards."""
     used_us: int = -1
-    """When it was first used since it is stale; -1 if it was not."""
+    """When it was first used after becoming stale; -1 if it was not."""
 
 
 Send = Callable[[Host, Plug, str, Arp | None], PacketTrace]
-"""Lets a container send a frame to a MAC address."""
+"""Sends a frame from a container to a MAC address."""
 
 
 class NeighbourCaches:
-    """The caches of all containers."""
+    """The neighbour caches of all containers."""
 
     def __init__(self, hosts: tuple[Host, ...], send: Send, clock: Callable[[], int]) -> None:
         """`clock` returns virtual microseconds."""
@@ -139,7 +137,7 @@ class NeighbourCaches:
         self._caches: dict[int, tuple[FakeKernel, dict[int, dict[str, Entry]]]] = {}
 
     def look_up(self, host: Host, plug: Plug, ip: str) -> str:
-        """Return the MAC address that a container sends to for an IP address now; empty when nobody answers for it."""
+        """Return the MAC address that a container currently uses for an IP address; empty if resolution fails."""
         cache, now_us = self._cache(host, plug.ifindex), self._clock()
         entry = cache.get(ip)
         if entry is not None:
@@ -149,7 +147,7 @@ class NeighbourCaches:
                 entry.used_us = now_us
             if now_us - entry.used_us < DELAY_US:
                 return entry.mac
-            if self._answer(host, plug, entry.mac, ip):
+            if self._solicit(host, plug, entry.mac, ip):
                 self._confirm(entry, ip, now_us)
                 return entry.mac
             if now_us - entry.used_us < DELAY_US + PROBES_US:
@@ -164,46 +162,46 @@ class NeighbourCaches:
         return mac
 
     def ask(self, host: Host, plug: Plug, ip: str) -> str:
-        """Ask everybody who has an IP address; return the MAC address of who answers first, empty if nobody does."""
-        # The first request may be directed to a host that the address has left. Linux repeats it, and holds the packet.
-        return self._answer(host, plug, EVERYBODY, ip) or self._answer(host, plug, EVERYBODY, ip)
+        """Broadcast a request for an IP address, and return the MAC address of the first reply; empty without one."""
+        # The first request may be directed to the address's previous host. Linux retries, and queues the packet.
+        return self._solicit(host, plug, EVERYBODY, ip) or self._solicit(host, plug, EVERYBODY, ip)
 
-    def announced(self, journey: PacketTrace, mac: str, ip: str) -> None:
-        """Let all whom an announcement has come to correct what they believe."""
-        for index, endpoint in journey.copies:
+    def announced(self, trace: PacketTrace, mac: str, ip: str) -> None:
+        """Update the existing entries of all containers that received an announcement."""
+        for index, endpoint in trace.copies:
             plug = self._hosts[index].kernel.tables().plug_of(endpoint)
             cache = {} if plug is None else self._cache(self._hosts[index], plug.ifindex)
             entry = cache.get(ip)
             if entry is not None and entry.mac != mac:
                 entry.mac, entry.fresh_until_us, entry.used_us = mac, 0, -1
 
-    def _answer(self, host: Host, plug: Plug, mac: str, ip: str) -> str:
-        """Ask at a MAC address for an IP address; return the MAC address that answers, empty if none does."""
+    def _solicit(self, host: Host, plug: Plug, mac: str, ip: str) -> str:
+        """Send a request for an IP address to a MAC address. Return the replying MAC address, or empty."""
         own = next((one for one in _ips(host.kernel.addresses_of(plug.endpoint)) if "." in one), "")
         for index, endpoint in self._send(host, plug, mac, _arp(own, ip) if "." in ip else None).copies:
             other = self._hosts[index]
-            found = other.kernel.tables().plug_of(endpoint)
-            if found is not None and ip in _ips(other.kernel.addresses_of(endpoint)):
-                back = self._send(other, found, plug.mac, _arp(ip, ""))
-                if (host.index, plug.endpoint) in back.copies:
-                    return found.mac
+            responder = other.kernel.tables().plug_of(endpoint)
+            if responder is not None and ip in _ips(other.kernel.addresses_of(endpoint)):
+                reply = self._send(other, responder, plug.mac, _arp(ip, ""))
+                if (host.index, plug.endpoint) in reply.copies:
+                    return responder.mac
         return ""
 
     def _confirm(self, entry: Entry, ip: str, now_us: int) -> None:
         low, high = REACHABLE_US
-        # Chance, but no stream of randomness that others draw from, too.
+        # A hash provides the jitter without consuming numbers from a shared generator.
         entry.fresh_until_us = now_us + low + crc32(f"{entry.mac} {ip} {now_us}".encode()) % (high - low)
         entry.used_us = -1
 
     def _cache(self, host: Host, ifindex: int) -> dict[str, Entry]:
-        """Return the cache of the container behind an interface; the loss of power takes all of a host."""
+        """Return the cache of the container behind an interface. A power failure clears all caches of a host."""
         kernel, caches = self._caches.get(host.index, (None, {}))
         if kernel is not host.kernel:
             caches = {}
             self._caches[host.index] = (host.kernel, caches)
         if ifindex not in caches:
-            there = host.kernel.tables().plugs
-            for gone in [index for index in caches if index not in there]:
+            existing = host.kernel.tables().plugs
+            for gone in [index for index in caches if index not in existing]:
                 del caches[gone]
         return caches.setdefault(ifindex, {})
 
@@ -213,5 +211,5 @@ def _ips(cidrs: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def _arp(sender: str, wanted: str) -> Arp | None:
-    """Return what the programs read of a frame about addresses. They do not look into those of IPv6."""
+    """Return the ARP payload of a frame, or None for IPv6, whose neighbour discovery the programs do not parse."""
     return Arp(sender, wanted) if "." in sender else None

@@ -1,8 +1,9 @@
-"""The simulated world: runs the production Replica on virtual hosts, under virtual time, and carries out its effects.
+"""The simulated world: a discrete-event loop that runs the production Replica on virtual hosts and executes its
+effects.
 
-One heap holds everything that is going to happen, ordered by time and then by the order of planning, so a seed fixes a
-run completely. A host can crash between any two effects of one event. This module decides neither what goes wrong
-(`sim.faults`) nor what is right (`sim.checks`).
+All future events are in one heap, ordered by virtual time and then by insertion, so a seed determines a run completely.
+A host can crash between any two effects of an event. This module neither chooses faults (`sim.faults`) nor checks
+invariants (`sim.checks`).
 """
 
 from __future__ import annotations
@@ -88,32 +89,32 @@ from sim.world.traffic import PROBE_US, Traffic, answers_to
 from sim.world.tunnels import Tunnels
 
 SYNC_US = (1_000, 15_000)
-"""An fsync on a good and on a poor disk."""
+"""The duration of an fsync, from a fast to a slow disk."""
 WRITE_US = (20, 200)
-"""A transaction that is not synced."""
+"""The duration of an unsynced transaction."""
 SERVER_US = 30_000
-"""From the agent's start until its name server runs."""
-COMPANY_US = 200_000
-"""How long a commit that need not be synced waits for company. Source: `adapters/agent/storage/journal.py`."""
+"""Delay from an agent's start until its DNS server is running."""
+GROUP_COMMIT_US = 200_000
+"""How long an unsynced commit is delayed for group commit, as in the agent's journal."""
 DUMP_US = (500, 5_000)
 OP_US = (50, 1_000)
-"""A netlink request, and one that enters a namespace."""
+"""The duration of a netlink request, up to one that must enter a namespace."""
 LOOK_US = 5_000_000
-"""The shell looks whether containers still exist this often."""
+"""Interval at which the agent's I/O shell checks whether containers still exist."""
 TRAFFIC_US = 1_000_000
-"""The shell asks this often where frames have gone."""
+"""Interval at which the I/O shell polls which peers have received traffic."""
 NOTIFY_US = 2_000
-"""The kernel tells of a change after this long."""
+"""The latency of a kernel notification."""
 CODEC_EVERY = 8
-"""One message in so many passes through the codec; the others travel by reference."""
+"""One in this many messages is encoded and decoded. The others are passed by reference, for speed."""
 DECIDE_TRANSPORTS = (VxlanPort, Tap, Tunnel, OverlayFirewall, PlaintextPeer, EspPolicy, EspAssociation)
-"""Kernel objects without which a transport does not get through."""
+"""Kernel objects that affect whether a transport works."""
 GARBAGE = "frame is no MessagePack within limits"
-"""What a transport says of bytes that were a message once."""
+"""The error that the transport reports for a corrupted message."""
 
 
 class World:
-    """Hosts, the network between them, and what is going to happen."""
+    """The hosts, the network between them, and the event queue."""
 
     def __init__(
         self, seed: str, configs: tuple[Config, ...], make_replica: MakeReplicaLike, *, codec: Codec | None = None
@@ -126,21 +127,21 @@ class World:
         self.tunnels = Tunnels(seed, self.hosts, self.network, schedule=self.schedule, tell=self.apply)
         self.traffic = Traffic(self.hosts, self.network, self.tunnels, lambda: self.now_us)
         self._dials = TcpHandshakes(self.network, self.hosts, schedule=self.schedule, apply=self.apply)
-        self._checkups = EndpointChecks(self.schedule, self.apply)
+        self._health_checks = EndpointChecks(self.schedule, self.apply)
         self.watcher: Watcher | None = None
         self._past_marks: dict[str, int] = {}
         self._make_replica = make_replica
         self._codec = codec
         self._codec_entropy = random.Random(f"{seed}/codec")
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
-        self._planned = 0
+        self._scheduled_count = 0
         self._is_applying = False
         for host in self.hosts:
             host.kernel.fail = self._missing_namespace(host)
 
     @property
     def marks(self) -> dict[str, int]:
-        """How often each marked place was passed, in all lives."""
+        """How often each coverage mark was reached, including by agents that have since crashed."""
         total = dict(self._past_marks)
         for host in self.hosts:
             if host.replica is not None:
@@ -148,20 +149,20 @@ class World:
         return total
 
     def schedule(self, delay_us: int, action: Callable[[], None]) -> None:
-        """Plan an action; those of one moment happen in the order of planning."""
+        """Schedule a callback. Callbacks with the same time run in the order in which they were scheduled."""
         assert delay_us >= 0
-        self._planned += 1
-        heapq.heappush(self._heap, (self.now_us + delay_us, self._planned, action))
+        self._scheduled_count += 1
+        heapq.heappush(self._heap, (self.now_us + delay_us, self._scheduled_count, action))
 
     def run(self, until_us: int) -> None:
-        """Let everything happen that is due by then."""
+        """Advance virtual time to `until_us`, running all callbacks that are due."""
         while self._heap and self._heap[0][0] <= until_us:
             self.now_us, _, action = heapq.heappop(self._heap)
             action()
         self.now_us = until_us
 
     def start(self, host: Host) -> None:
-        """Start an agent on what its disk holds."""
+        """Start an agent from the state on its disk."""
         assert host.replica is None
         if host.is_powered_off:
             host.is_powered_off = False
@@ -175,12 +176,12 @@ class World:
         host.replica = (host.make or self._make_replica)(host.config, recovered, entropy)
         self.apply(host, Started())
         self.later(host, SERVER_US, DnsServerStarted())
-        self._look_for_containers(host, host.life)
+        self._poll_containers(host, host.life)
         if host.config.datapath and len(self.hosts) > host.config.full_mesh_max:
             self._report_traffic(host, host.life)
 
     def crash(self, host: Host, *, power: bool) -> None:
-        """End an agent at once; without power the machine's memory and containers go with it."""
+        """Kill an agent. With `power`, the machine also loses its kernel state and its containers."""
         if host.replica is None and (host.is_powered_off or not power):
             return
         self.trace.add(self.now_us, host.name, "loses power" if power else "is killed")
@@ -209,7 +210,7 @@ class World:
             self.watcher.crashed(host)
 
     def apply(self, host: Host, event: Event) -> None:
-        """Tell an agent what happened and carry out what it decides, from left to right."""
+        """Deliver an event to an agent, and execute its effects in order."""
         if host.replica is None:
             return
         if host.is_paused:
@@ -229,7 +230,7 @@ class World:
         if self.watcher is not None:
             self.watcher.applied(host, event, effects)
         for effect in effects:
-            self._carry_out(host, effect)
+            self._execute(host, effect)
         self._is_applying = False
         if plan is not None:
             self.crash(host, power=plan.power)
@@ -237,7 +238,7 @@ class World:
             self.watcher.stepped(host)
 
     def pause(self, host: Host, for_us: int) -> None:
-        """Let an agent do nothing for a while: its process is stopped, or its machine stands still."""
+        """Suspend an agent for a while, as with SIGSTOP or a frozen virtual machine."""
         if host.replica is None:
             return
         host.is_paused = True
@@ -246,7 +247,7 @@ class World:
         self.schedule(for_us, lambda: self.resume(host) if host.life == life else None)
 
     def resume(self, host: Host, *, at_once: bool = False) -> None:
-        """Let an agent go on when it is time, and learn of everything that has happened meanwhile."""
+        """Resume an agent whose pause has ended, and deliver the queued events."""
         if not host.is_paused or (host.paused_until_us > self.now_us and not at_once):
             return
         host.is_paused, host.paused_until_us = False, 0
@@ -255,12 +256,12 @@ class World:
             host.backlog.popleft()()
 
     def later(self, host: Host, delay_us: int, event: Event) -> None:
-        """Tell an agent of something after a while, if it is still the same life."""
+        """Deliver an event after a delay, unless the agent has crashed by then."""
         life = host.life
         self.schedule(delay_us, lambda: self.apply(host, event) if host.life == life else None)
 
     def end_netns(self, host: Host, container: str) -> None:
-        """Let a container and its namespace vanish, and with them the kernel's objects in it."""
+        """Destroy a container's network namespace, and the kernel objects in it."""
         host.netns.pop(netns_of(container), None)
         for item in host.kernel.observe():
             if isinstance(item, Endpoint) and item.container == container:
@@ -268,19 +269,19 @@ class World:
                 self.tell(host, item)
 
     def tell(self, host: Host, *items: KernelObject) -> None:
-        """Let an agent hear of changes in its kernel, if that is news and arrives."""
+        """Notify an agent of changes to kernel objects, if they produce notifications and those are not being lost."""
         part = notified_part(items)
         if part and not host.netlink.is_mute:
             self.later(host, NOTIFY_US, KernelChanged(None if part.is_everything else part))
 
-    # What the network tells.
+    # Callbacks from the network.
 
     def opened(self, connection: Connection, end: End) -> bool:
-        """Let an agent know that it has been called; say whether it is there."""
+        """Deliver an inbound connection, and return whether the agent accepts it."""
         return self._dials.opened(connection, end)
 
     def received(self, end: End, message: Message) -> None:
-        """Let an agent know what has arrived."""
+        """Deliver a message."""
         host = self.hosts[end.host]
         if host.is_paused:
             host.backlog.append(lambda: self.received(end, message))
@@ -288,7 +289,7 @@ class World:
             self.apply(host, Received(end.link, message))
 
     def garbled(self, end: End) -> None:
-        """Let an agent know that garbage has arrived."""
+        """Report a corrupted message to the receiving agent."""
         host = self.hosts[end.host]
         if host.is_paused:
             host.backlog.append(lambda: self.garbled(end))
@@ -296,7 +297,7 @@ class World:
             self.apply(host, ProtocolViolated(end.link, GARBAGE))
 
     def went_down(self, end: End, reason: str) -> None:
-        """Let an agent know that a connection has ended."""
+        """Report a closed connection to its agent."""
         host = self.hosts[end.host]
         if host.is_paused:
             host.backlog.append(lambda: self.went_down(end, reason))
@@ -304,13 +305,13 @@ class World:
             self.apply(host, LinkDown(end.link, reason))
 
     def is_powered_off(self, host: int) -> bool:
-        """Say whether a machine is without power."""
+        """Return whether a machine is powered off."""
         return self.hosts[host].is_powered_off
 
     # Helpers.
 
-    def _look_for_containers(self, host: Host, life: int) -> None:
-        """Report containers whose namespaces are gone, as the shell does at start and every now and then."""
+    def _poll_containers(self, host: Host, life: int) -> None:
+        """Report containers whose namespaces are gone, as the I/O shell does at startup and periodically."""
         if host.life != life or host.replica is None:
             return
         records = host.replica.facts.of(host.config.peer, AttachmentRecord)
@@ -318,7 +319,7 @@ class World:
             is_there = record.netns == HOST_NETNS or record.netns in host.netns
             if not is_there and host.life == life and not host.is_paused:
                 self.apply(host, ContainerGone(read_attachment_key(key)[0]))
-        self.schedule(LOOK_US, lambda: self._look_for_containers(host, life))
+        self.schedule(LOOK_US, lambda: self._poll_containers(host, life))
 
     def _report_traffic(self, host: Host, life: int) -> None:
         if host.life != life:
@@ -327,7 +328,7 @@ class World:
             self.apply(host, PeerTrafficSeen(tuple(sorted(short_ids))))
         self.schedule(TRAFFIC_US, lambda: self._report_traffic(host, life))
 
-    def _carry_out(self, host: Host, effect: Effect) -> None:
+    def _execute(self, host: Host, effect: Effect) -> None:
         match effect:
             case Persist():
                 self._persist(host, effect)
@@ -336,9 +337,9 @@ class World:
             case Dial(target):
                 self._dials.dial(host, target)
             case Hangup(link, _):
-                found = host.links.pop(link, None)
-                if found is not None:
-                    self.network.close(*found)
+                entry = host.links.pop(link, None)
+                if entry is not None:
+                    self.network.close(*entry)
             case SetTimer(name, due_ms):
                 self._set_timer(host, name, due_ms)
             case Execute(ops):
@@ -358,7 +359,7 @@ class World:
                 for answers in names if host.is_serving else ():
                     _serve(host, answers)
             case CheckEndpoints():
-                self._checkups.ask(host, effect)
+                self._health_checks.ask(host, effect)
             case Answer():
                 if self.watcher is not None:
                     self.watcher.answered(host, effect)
@@ -366,7 +367,7 @@ class World:
                 self.trace.add(self.now_us, host.name, f"{level} {text}")
 
     def _persist(self, host: Host, effect: Persist) -> None:
-        """Hand a commit to the disk: it is written at once if it must be synced, and with others if it need not."""
+        """Submit a commit to the disk. A synced commit is written at once, and others are delayed for group commit."""
         host.disk.begin(effect)
         if not host.disk.is_busy:
             self._write_soon(host)
@@ -382,10 +383,10 @@ class World:
                 if host.life == life and host.is_write_due:
                     self._write(host)
 
-            self.schedule(COMPANY_US, wake)
+            self.schedule(GROUP_COMMIT_US, wake)
 
     def _write(self, host: Host) -> None:
-        """Write all commits that wait, in one transaction."""
+        """Write all queued commits in one transaction."""
         host.is_write_due = False
         is_synced = host.disk.write()
         cost_us = host.entropy.randint(*(SYNC_US if is_synced else WRITE_US))
@@ -410,13 +411,13 @@ class World:
     def _send(self, host: Host, link: LinkId, message: Message) -> None:
         if self.watcher is not None:
             self.watcher.sent(host, message)
-        found = host.links.get(link)
-        if found is None:
+        entry = host.links.get(link)
+        if entry is None:
             return
         codec = host.codec or self._codec
         if codec is not None and self._codec_entropy.randrange(CODEC_EVERY) == 0:
             message = codec(message)
-        self.network.send(*found, message)
+        self.network.send(*entry, message)
 
     def _set_timer(self, host: Host, name: str, due_ms: int | None) -> None:
         host.timers.pop(name, None)
@@ -434,7 +435,7 @@ class World:
                 return
             early_us = host.clock.when(due_ms, self.now_us) - self.now_us
             if early_us:
-                # The clock has begun to run more slowly since.
+                # The clock has slowed down since the timer was set.
                 self.schedule(early_us, fire)
                 return
             del host.timers[name]
@@ -451,7 +452,7 @@ class World:
             self.apply(host, KernelDumped(host.kernel.dump(part), None if part.is_everything else part))
 
     def _operate(self, host: Host, ops: tuple[Op, ...], done: tuple[tuple[Op, OpResult], ...]) -> None:
-        """Carry out operations one after another, so that a crash finds some of them done."""
+        """Execute operations one at a time, so that a crash can leave a batch partially done."""
         life = host.life
 
         def step() -> None:

@@ -1,1 +1,1 @@
-"""Draws a run: lanes over virtual time, as SVG and as a page that needs nothing else."""
+"""Draws the timeline of a run, with one lane per host, as SVG or as a self-contained web page."""

@@ -1,7 +1,7 @@
-"""The time axis: where a moment lies, from left to right, in strips one below the other.
+"""The time axis of a timeline: maps times to x coordinates, and wraps the axis into strips like lines of text.
 
-All parts of a picture in which something happens have the same scale. A longer silence becomes a break of fixed size,
-marked with its length, so that the interesting moments have room.
+A *scene* is a period of activity, and all scenes have the same scale. A long idle period collapses into a *break* of
+fixed width, labelled with its duration.
 """
 
 from __future__ import annotations
@@ -13,43 +13,42 @@ from dataclasses import dataclass
 from sim.report.picture.svg import text_width
 
 SCALE_MAX = 1.2
-"""Pixels per millisecond that decide what a silence is: at most a twelfth of a second is none."""
+"""The largest scale, in pixels per millisecond, at which idle periods are detected."""
 SCALE_STEPS = 24
-"""So many scales are tried between the widest and the densest."""
+"""Number of scales that are tried between the largest and the smallest."""
 STRETCH_MAX = 5.0
-"""A short log is stretched so much at most to fill its strip."""
+"""The maximum factor by which a short log is stretched to fill its strip."""
 SCALE_LEAST = 0.36
-"""A run that fits on a single strip at all is on one."""
+"""A run that fits on one strip at this scale is drawn on one strip."""
 SCALE_DENSE = 0.6
-"""Decides how many strips there are: a scene of a second fills half of one."""
+"""The scale that determines the number of strips otherwise: one second fills half a strip."""
 SILENCE = 84.0
-"""A gap wider than this is a break."""
+"""An idle period wider than this becomes a break."""
 BREAK = 50.0
 BREAK_MAX = 120.0
-"""Breaks grow up to this size where captions need it."""
+"""Breaks grow up to this width if captions need the space."""
 SCENE_MIN = 4.0
-"""Of scenes that are one moment, or hardly more."""
+"""The minimum width of a scene."""
 SEAM = 0.3
-"""A scene that would fit into the next strip is cut only if so much of this one would stay empty."""
+"""A scene that would fit on the next strip is split only if this fraction of the current one would stay empty."""
 TICK_GAP = 7.0
-"""Air between two labels of the axis."""
+"""The minimum gap between two axis labels."""
 TICK_SIZE = 10.5
 NICE_US = tuple(factor * 10**power for power in range(3, 9) for factor in (1, 2, 5))
 
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """Part of a strip: a scene, or a break."""
+    """A scene or a break on a strip."""
 
     begin_us: int
     end_us: int
     left: float
     right: float
     is_break: bool
-    """It stands for a silence."""
 
     def x(self, at_us: float) -> float:
-        """Return where a moment of it lies."""
+        """Return the x coordinate of a time within the span."""
         length_us = self.end_us - self.begin_us
         share = (at_us - self.begin_us) / length_us if length_us else 0.0
         return self.left + (self.right - self.left) * share
@@ -57,7 +56,7 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class Tick:
-    """A label of an axis."""
+    """An axis label."""
 
     x: float
     text: str
@@ -65,35 +64,35 @@ class Tick:
 
 @dataclass(frozen=True, slots=True)
 class Axis:
-    """The time of one strip."""
+    """The time axis of one strip."""
 
     spans: tuple[Span, ...]
-    """Without gaps."""
+    """Contiguous, in chronological order."""
     is_open: bool = False
-    """Its last moment belongs to the strip after it."""
+    """Whether its end time belongs to the next strip."""
 
     @property
     def begin_us(self) -> int:
-        """Return the first moment."""
+        """Return the start time."""
         return self.spans[0].begin_us
 
     @property
     def end_us(self) -> int:
-        """Return the last moment."""
+        """Return the end time."""
         return self.spans[-1].end_us
 
     @property
     def left(self) -> float:
-        """Return where it begins."""
+        """Return the x coordinate of the start."""
         return self.spans[0].left
 
     @property
     def right(self) -> float:
-        """Return where it ends."""
+        """Return the x coordinate of the end."""
         return self.spans[-1].right
 
     def shows(self, begin_us: int, end_us: int) -> bool:
-        """Say whether any of a time is to be seen; what only touches a seam is seen on one side of it."""
+        """Return whether an interval is visible here. One that only touches a boundary is shown on one side of it."""
         if begin_us >= self.end_us:
             return begin_us == self.end_us and self.owns(begin_us)
         if end_us <= self.begin_us:
@@ -101,24 +100,24 @@ class Axis:
         return True
 
     def owns(self, at_us: int) -> bool:
-        """Say whether a moment is to be seen here and on no other strip."""
+        """Return whether a time belongs to this strip and to no other."""
         if at_us == self.begin_us:
             return not self.spans[0].is_break
         return self.begin_us < at_us < self.end_us or (at_us == self.end_us and not self.is_open)
 
     def x(self, at_us: int) -> float:
-        """Return where a moment lies; one before or after, at the edge."""
+        """Return the x coordinate of a time, clamped to the strip."""
         if at_us > self.end_us:
             return self.right
         place = max(0, bisect_right(self.spans, at_us, key=lambda span: span.begin_us) - 1)
         if place and self.spans[place].is_break and self.spans[place].begin_us == at_us:
-            # The last moment of a scene belongs to it, not to the silence after it.
+            # The end of a scene belongs to that scene, not to the break after it.
             place -= 1
         span = self.spans[place]
         return span.x(min(max(at_us, span.begin_us), span.end_us))
 
     def ticks(self) -> tuple[Tick, ...]:
-        """Return the labels, none over another; the beginnings of scenes come first."""
+        """Return non-overlapping labels, giving priority to the starts of scenes."""
         shown: list[Tick] = []
         for tick in (*self._beginnings(), *self._round_times()):
             half = text_width(tick.text, TICK_SIZE) / 2 + TICK_GAP
@@ -127,7 +126,7 @@ class Axis:
         return tuple(sorted(shown, key=lambda tick: tick.x))
 
     def breaks(self) -> tuple[Tick, ...]:
-        """Return how long the breaks are."""
+        """Return a label with the duration of each break."""
         return tuple(
             Tick((span.left + span.right) / 2, duration_text(span.end_us - span.begin_us))
             for span in self.spans
@@ -136,7 +135,7 @@ class Axis:
 
     @property
     def scenes(self) -> tuple[Span, ...]:
-        """Return what is not a break."""
+        """Return the spans that are not breaks."""
         return tuple(span for span in self.spans if not span.is_break)
 
     def _beginnings(self) -> Iterator[Tick]:
@@ -151,12 +150,12 @@ class Axis:
 
 
 def moment_text(at_us: int) -> str:
-    """Write a time with no more digits than it needs, to the millisecond: `2.3 s`."""
+    """Format a time to the millisecond, without trailing zeros, such as `2.3 s`."""
     return f"{at_us / 1_000_000:.3f}".rstrip("0").rstrip(".") + " s"
 
 
 def duration_text(length_us: int) -> str:
-    """Write how long something takes: `180 ms`, `2.4 s`."""
+    """Format a duration, such as `180 ms` or `2.4 s`."""
     if length_us < 1_000:
         return f"{length_us / 1000:.1f} ms"
     return f"{length_us // 1000} ms" if length_us < 1_000_000 else f"{length_us / 1_000_000:.1f} s"
@@ -164,7 +163,7 @@ def duration_text(length_us: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Room:
-    """A caption that wants room to the right of its moment."""
+    """The space that a caption needs to the right of its time."""
 
     at_us: int
     lane: int
@@ -172,7 +171,7 @@ class Room:
 
 
 def axes(moments: Sequence[int], rooms: Sequence[Room], left: float, width: float) -> tuple[Axis, ...]:
-    """Divide time into strips that begin at `left` and are at most `width` wide. `moments` ascend, each once."""
+    """Divide time into strips that start at `left` and are at most `width` wide. `moments` are sorted and unique."""
     scale = SCALE_LEAST
     count = len(_strips(_pieces(moments, rooms, scale), width))
     if count > 1:
@@ -196,7 +195,7 @@ def axes(moments: Sequence[int], rooms: Sequence[Room], left: float, width: floa
 
 @dataclass(frozen=True, slots=True)
 class _Piece:
-    """A scene or a break that has a size and no place yet."""
+    """A scene or a break that has a width but no position yet."""
 
     begin_us: int
     end_us: int
@@ -205,7 +204,7 @@ class _Piece:
 
 
 def _pieces(moments: Sequence[int], rooms: Sequence[Room], scale: float, stretch: float = 1.0) -> list[_Piece]:
-    """Return scenes and the breaks between them, at so many pixels per millisecond; `stretch` makes scenes wider."""
+    """Return the scenes and the breaks between them, at `scale` pixels per millisecond. `stretch` widens scenes."""
     scenes = [[moments[0], moments[0]]]
     for at_us in moments[1:]:
         if (at_us - scenes[-1][1]) * scale / 1000 > SILENCE:
@@ -239,7 +238,7 @@ def _offset(room: Room, begin_us: int, scale: float) -> float:
 
 
 def _strips(pieces: Sequence[_Piece], width: float) -> list[list[_Piece]]:
-    """Fill strips one after the other; a break that does not fit, or ends a strip, begins the next."""
+    """Fill strips in order. A break that does not fit, or would end a strip, starts the next one."""
     strips: list[list[_Piece]] = [[]]
     used = 0.0
     for piece in pieces:

@@ -1,4 +1,4 @@
-"""A whole drawing: which strips are shown and what is left out, and the drawing as an SVG file of its own."""
+"""Assembles a timeline: selects the strips to show, notes what is omitted, and renders a standalone SVG file."""
 
 from __future__ import annotations
 
@@ -19,36 +19,35 @@ from sim.report.run_log import Performed, RunLog, Sent
 
 WIDTH = 1280.0
 GUTTER = 14.0
-"""Where the names of lanes begin."""
+"""The x coordinate of the lane names."""
 LEFT = (92.0, 160.0)
-"""Where time begins: at least, and at most where names are long."""
+"""The minimum and maximum x coordinate at which the time axis starts, depending on the length of the names."""
 RIGHT = 1160.0
-"""Where time ends; to its right, flags of its last moments have room."""
+"""The x coordinate at which the time axis ends. The space to its right is for the last flags."""
 BETWEEN = 34.0
-"""From one strip to the next."""
+"""Vertical gap between strips."""
 STRIPS_MAX = 12
-"""More is a film, not a picture."""
+"""More strips would be unreadable."""
 HOSTS_MAX = 12
 """More lanes do not fit on a screen."""
 
 
 class TooManyHostsError(Exception):
-    """A picture of so many hosts would be no picture."""
+    """The scenario has too many hosts to be drawn."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sheet:
-    """A drawing."""
+    """A timeline after layout."""
 
     model: DrawingModel
-    """What there is to draw."""
     strips: tuple[Strip, ...]
-    """What is drawn of it, in order of time."""
+    """In chronological order."""
     notes: tuple[str, ...]
-    """What is left out, a sentence each."""
+    """Sentences that describe what is omitted."""
 
     def strip(self, strip: Strip) -> str:
-        """Return the elements of one strip."""
+        """Return the SVG elements of one strip."""
         taken = flag_boxes(strip)
         return "".join(
             (
@@ -66,7 +65,7 @@ class Sheet:
 
 
 def sheet_of(log: RunLog, *, from_us: int = 0, until_us: int | None = None, strips_max: int = STRIPS_MAX) -> Sheet:
-    """Lay a run out, or what happens in it between two times. Raises: TooManyHostsError."""
+    """Lay out a run, or an interval of it. Raises: TooManyHostsError."""
     count = len(log.names)
     if count > HOSTS_MAX:
         raise TooManyHostsError(f"cannot draw {count:,} hosts, the limit is {HOSTS_MAX}: use the text timeline")
@@ -78,16 +77,16 @@ def sheet_of(log: RunLog, *, from_us: int = 0, until_us: int | None = None, stri
     rooms = [Room(flag.at_us, flag.lane, width_of(flag) + GAP) for flag in model.flags if flag.at_us >= begin_us]
     names = max(text_width(name, layers.NAME_SIZE, is_bold=True) for name in log.names)
     left = min(max(LEFT[0], GUTTER + names + layers.LEDGE + 4), LEFT[1])
-    found = axes(moments, rooms, left, RIGHT - left)
-    # What went wrong is at the end; a run that ends well is read from its beginning.
-    shown = found[-strips_max:] if log.report.violation else found[:strips_max]
+    all_axes = axes(moments, rooms, left, RIGHT - left)
+    # Show the end of a failed run, where the violation is, and the beginning of a run that passed.
+    shown = all_axes[-strips_max:] if log.report.violation else all_axes[:strips_max]
     strips = tuple(strip_of(axis, model.flags, model.cuts, host_count=count, right=WIDTH - 4.0) for axis in shown)
     part = model.between(shown[0].begin_us, shown[-1].end_us)
     return Sheet(part, strips, tuple(_notes(part, shown[0], shown[-1])))
 
 
 def svg_file(log: RunLog, *, from_us: int = 0, until_us: int | None = None, strips_max: int = STRIPS_MAX) -> str:
-    """Return a run as an SVG file, with its title and its end. Raises: TooManyHostsError."""
+    """Render a run as an SVG file, with its title and result. Raises: TooManyHostsError."""
     sheet = sheet_of(log, from_us=from_us, until_us=until_us, strips_max=strips_max)
     parts, y = _head(log)
     for strip in sheet.strips:
@@ -104,7 +103,7 @@ def svg_file(log: RunLog, *, from_us: int = 0, until_us: int | None = None, stri
 
 
 def drawing(content: str, height: float, label: str, *, is_alone: bool = False) -> str:
-    """Return an `svg` element: a part of a page that takes its width from there, or a file that stands alone."""
+    """Return an `svg` element, either scaled to the width of an enclosing page or as a standalone file."""
     style = svg.tag("style", DRAWING) if is_alone else ""
     ground = svg.box(0.0, 0.0, WIDTH, height, class_="paper") if is_alone else ""
     size: dict[str, svg.Value] = {"width": WIDTH, "height": height} if is_alone else {"width": "100%"}
@@ -121,7 +120,7 @@ def drawing(content: str, height: float, label: str, *, is_alone: bool = False) 
 
 
 def _head(log: RunLog) -> tuple[list[str], float]:
-    """Return title, sentence and end, and where they stop."""
+    """Return the elements for the title, summary and result, and the y coordinate below them."""
     scenario, verdict = log.report.scenario, result_text_of(log)
     parts = [svg.text(title_of(log), x=GUTTER, y=36.0, class_="title")]
     y = 60.0
@@ -146,7 +145,7 @@ def _sentences(verdict: ResultText) -> Iterator[str]:
 
 
 def title_of(log: RunLog) -> str:
-    """Return the title of a run; one without has the name of its seed."""
+    """Return the title of a run, which defaults to its seed."""
     scenario = log.report.scenario
     count = len(scenario.hosts)
     return scenario.title or f"Seed {scenario.seed}: {number_word(count)} host{'' if count == 1 else 's'}"

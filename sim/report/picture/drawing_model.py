@@ -1,6 +1,6 @@
-"""What there is to draw in a run, folded and in time, before anything has a place.
+"""The contents of a timeline before layout: grouped events and intervals, with times but no coordinates.
 
-Lanes are hosts by number; `NETWORK` is the lane above them, for what happens to paths or to all.
+Lanes are numbered like hosts. `NETWORK` is the lane above them, for events that affect paths or all hosts.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ from sim.report.run_log import (
 
 NETWORK = -1
 FLIGHTS_MAX = 1_500
-"""In a drawing; with more, messages further apart are folded, until there are not more: a picture is no log."""
+"""Maximum message groups in a drawing. Beyond it, messages are grouped over wider intervals until they fit."""
 NEAR_US = 1_500_000
-"""A moment so long after its beginning is part of the same scene."""
+"""An event that ends within this time of its start is drawn in the same scene."""
 
 
 class Outage(Enum):
-    """Why an agent is not there."""
+    """Why an agent is not running."""
 
     ABSENT = "not started"
     KILLED = "down"
@@ -46,51 +46,50 @@ class Outage(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Flag:
-    """A caption that stands beside a moment of a lane."""
+    """A caption at a point in time on a lane."""
 
     at_us: int
     lane: int
     text: str
     style: str
-    """A `ActionCategory` in lower case, or `broken`, `kept`, `refusal`, `quiet`."""
+    """An `ActionCategory` in lower case, or `broken`, `kept`, `refusal` or `quiet`."""
     title: tuple[str, ...]
-    """What a tooltip says, line by line."""
+    """The lines of the tooltip."""
 
 
 @dataclass(frozen=True, slots=True)
 class LaneInterval:
-    """Something that lasts on a lane."""
+    """An interval on a lane."""
 
     begin_us: int
     end_us: int
     lane: int
     text: str
     state: Outage | None = None
-    """Why an agent is not there, if that is what it tells."""
+    """Set if the interval is an outage of the agent."""
 
 
 @dataclass(frozen=True, slots=True)
 class DrawingModel:
-    """All that is to be drawn."""
+    """Everything that a timeline shows."""
 
     log: RunLog
     words: Describer
-    """How its hosts are called."""
     flags: tuple[Flag, ...]
-    """In order of time."""
+    """In chronological order."""
     downs: tuple[LaneInterval, ...]
-    """When agents are not there."""
+    """Intervals in which agents are not running."""
     cuts: tuple[LaneInterval, ...]
-    """When hosts are cut off, on their lanes; and when there is any cut, on that of the network."""
+    """Intervals in which a host is partitioned, on its lane, and in which any path is down, on the network lane."""
     flights: tuple[MessageGroup, ...]
     writes: tuple[Wrote, ...]
-    """What was handed to disks."""
+    """Journal writes."""
     batches: tuple[Batch, ...]
     answers: tuple[Asked, ...]
-    """Requests that users and operators made."""
+    """Requests from users and operators."""
 
     def moments(self) -> list[int]:
-        """Return the times at which something is to be seen, ascending, each once."""
+        """Return the distinct times at which something is drawn, in ascending order."""
         times = {0: None, self.log.faults_end_us: None, self.log.end_us: None}
         for at_us, done_us in self._spans():
             times[at_us] = None
@@ -99,15 +98,15 @@ class DrawingModel:
         return sorted(times)
 
     def between(self, begin_us: int, end_us: int) -> DrawingModel:
-        """Return what there is to draw of a part, with no more flights than a drawing has room for."""
+        """Return the model of an interval, with at most `FLIGHTS_MAX` message groups."""
         burst_us, sent = BURST_US, self.log.all(Sent)
-        found = _seen(self.flights, begin_us, end_us)
-        while len(found) > FLIGHTS_MAX and burst_us < self.log.end_us:
+        groups = _seen(self.flights, begin_us, end_us)
+        while len(groups) > FLIGHTS_MAX and burst_us < self.log.end_us:
             burst_us *= 4
-            found = _seen(flights(sent, burst_us=burst_us), begin_us, end_us)
+            groups = _seen(flights(sent, burst_us=burst_us), begin_us, end_us)
         return replace(
             self,
-            flights=tuple(found[-FLIGHTS_MAX:]),
+            flights=tuple(groups[-FLIGHTS_MAX:]),
             writes=tuple(item for item in self.writes if item.at_us <= end_us and item.done_us >= begin_us),
             batches=tuple(item for item in self.batches if item.begin_us <= end_us and item.end_us >= begin_us),
             answers=tuple(item for item in self.answers if begin_us <= item.done_us <= end_us),
@@ -118,7 +117,7 @@ class DrawingModel:
         for stretch in (*self.downs, *self.cuts):
             yield from ((stretch.begin_us, stretch.begin_us), (stretch.end_us, stretch.end_us))
         for flight in self.flights:
-            # What ran into a cut is looked at when the cut ends.
+            # A message that a partition delayed is shown when the partition heals.
             if not flight.has_waited:
                 yield flight.first.at_us, flight.last.done_us
         yield from ((write.at_us, write.done_us) for write in self.writes)
@@ -127,12 +126,12 @@ class DrawingModel:
 
 
 def drawing_model_of(log: RunLog) -> DrawingModel:
-    """Return what is to be drawn of a run."""
-    words = Describer(log.report.scenario)
+    """Build the drawing model of a run."""
+    describer = Describer(log.report.scenario)
     return DrawingModel(
         log=log,
-        words=words,
-        flags=tuple(sorted(_flags(log, words), key=lambda flag: flag.at_us)),
+        words=describer,
+        flags=tuple(sorted(_flags(log, describer), key=lambda flag: flag.at_us)),
         downs=tuple(_downs(log)),
         cuts=tuple(_cuts(log)),
         flights=tuple(flights(log.all(Sent))),
@@ -142,34 +141,34 @@ def drawing_model_of(log: RunLog) -> DrawingModel:
     )
 
 
-def _seen(found: Iterable[MessageGroup], begin_us: int, end_us: int) -> list[MessageGroup]:
-    return [flight for flight in found if flight.first.at_us <= end_us and flight.last.done_us >= begin_us]
+def _seen(groups: Iterable[MessageGroup], begin_us: int, end_us: int) -> list[MessageGroup]:
+    return [flight for flight in groups if flight.first.at_us <= end_us and flight.last.done_us >= begin_us]
 
 
-def _flags(log: RunLog, words: Describer) -> Iterator[Flag]:
+def _flags(log: RunLog, describer: Describer) -> Iterator[Flag]:
     names = log.names
-    told: dict[tuple[int, int, ActionCategory], None] = {}
+    captioned: dict[tuple[int, int, ActionCategory], None] = {}
     for item in log.all(Performed):
         caption, place, tone = item.action.caption(names), item.action.place, item.action.tone
         lane = NETWORK if place is None else place
-        told[item.at_us, lane, tone] = None
+        captioned[item.at_us, lane, tone] = None
         where = "" if place is None else f"{names[place]}: "
         yield Flag(item.at_us, lane, caption, tone.value, (f"{where}{caption}",))
     for ended in log.all(Ended):
-        if (ended.at_us, ended.host, ActionCategory.FAULT) not in told and ended.at_us < log.faults_end_us:
+        if (ended.at_us, ended.host, ActionCategory.FAULT) not in captioned and ended.at_us < log.faults_end_us:
             text = "loses power" if ended.power else "crashes"
             yield Flag(ended.at_us, ended.host, text, ActionCategory.FAULT.value, (f"{names[ended.host]} {text}",))
-    for asked in log.all(Asked):
-        if isinstance(asked.reply, Refusal):
-            yield Flag(asked.done_us, asked.host, "refused", "refusal", (words.answer(asked),))
+    for request in log.all(Asked):
+        if isinstance(request.reply, Refusal):
+            yield Flag(request.done_us, request.host, "refused", "refusal", (describer.answer(request),))
     for missed in log.all(ContainerEnded):
-        if (missed.at_us, missed.host, ActionCategory.USE) not in told:
+        if (missed.at_us, missed.host, ActionCategory.USE) not in captioned:
             text = f"{missed.event.container} has exited"
             yield Flag(missed.at_us, missed.host, text, "quiet", (f"{names[missed.host]} notices: {text}",))
-    for noted in log.all(Noted):
-        if noted.level in (LogLevel.WARNING, LogLevel.ERROR):
-            text = words.plain(noted.text)
-            yield Flag(noted.at_us, noted.host, "warning", "warning", (f"{names[noted.host]}: {text}",))
+    for note in log.all(Noted):
+        if note.level in (LogLevel.WARNING, LogLevel.ERROR):
+            text = describer.plain(note.text)
+            yield Flag(note.at_us, note.host, "warning", "warning", (f"{names[note.host]}: {text}",))
     yield from _ends(log)
 
 
@@ -189,7 +188,7 @@ def _downs(log: RunLog) -> Iterator[LaneInterval]:
             if begin_us < item.at_us:
                 yield LaneInterval(begin_us, item.at_us, item.host, state.value, state)
         elif isinstance(item, Ended):
-            # A dead agent's machine may lose power, too.
+            # A machine can also lose power while its agent is down.
             begin_us, earlier = since.get(item.host, (item.at_us, Outage.KILLED))
             if begin_us < item.at_us:
                 yield LaneInterval(begin_us, item.at_us, item.host, earlier.value, earlier)
@@ -216,9 +215,10 @@ def _cuts(log: RunLog) -> Iterator[LaneInterval]:
 
 
 def _isolated(pairs: tuple[tuple[int, int], ...], names: tuple[str, ...]) -> dict[int, str]:
-    """Return the lanes that a cut isolates, and what to say there.
+    """Return a label for each lane that a partition isolates.
 
-    Those are the hosts that have lost more than half of the others; where a cut path has no such end, both its ends.
+    Those are the hosts that have lost more than half of their peers. If neither end of a failed path is such a host,
+    both ends count as isolated.
     """
     if not pairs:
         return {}
@@ -230,15 +230,19 @@ def _isolated(pairs: tuple[tuple[int, int], ...], names: tuple[str, ...]) -> dic
     for source, target in pairs:
         if source not in isolated and target not in isolated:
             isolated[source] = isolated[target] = None
-    found = {NETWORK: "some paths are down"}
+    labels = {NETWORK: "some paths are down"}
     for host in sorted(isolated):
         both = [other for other in lost[host] if (host, other) in pairs and (other, host) in pairs]
-        deaf = [other for other in lost[host] if other not in both and (other, host) in pairs]
-        mute = [other for other in lost[host] if other not in both and (host, other) in pairs]
+        no_inbound = [other for other in lost[host] if other not in both and (other, host) in pairs]
+        no_outbound = [other for other in lost[host] if other not in both and (host, other) in pairs]
         parts = [
             f"{words} {', '.join(names[other] for other in sorted(others))}"
-            for words, others in (("partitioned from", both), ("cannot receive from", deaf), ("cannot send to", mute))
+            for words, others in (
+                ("partitioned from", both),
+                ("cannot receive from", no_inbound),
+                ("cannot send to", no_outbound),
+            )
             if others
         ]
-        found[host] = "; ".join(parts)
-    return found
+        labels[host] = "; ".join(parts)
+    return labels

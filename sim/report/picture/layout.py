@@ -1,6 +1,6 @@
-"""Where things lie in a strip of a picture: a lane per host, the network on top, the axis below; and captions.
+"""The layout of one strip: the network lane on top, one lane per host, the axis below, and the captions.
 
-Captions stand beside their moments like flags on poles of different height, so that none covers another or its pole.
+Captions are drawn as flags on poles of different heights, so that no flag covers another flag or its pole.
 """
 
 from __future__ import annotations
@@ -13,54 +13,53 @@ from sim.report.picture.drawing_model import NETWORK, Flag, LaneInterval
 from sim.report.picture.svg import ROUNDING, fitted, text_width
 
 SIZE = 11.0
-"""Of the letters."""
+"""The font size."""
 ROW = 21.0
-"""From one row of flags to the next."""
+"""The distance between two rows of flags."""
 HEIGHT = 17.0
 PADDING = 6.0
-"""Between text and edge."""
+"""The padding around a flag's text."""
 GAP = 5.0
-"""Between two flags of a row."""
+"""The gap between two flags in a row."""
 WIDTH_MAX = 150.0
-"""Of a host's flag; the network's name many hosts, and stand alone."""
+"""The maximum width of a host's flag. Those on the network lane name many hosts, so they may be wider."""
 NETWORK_WIDTH_MAX = 300.0
 NEAR = 5.0
-"""Flags of one lane no further apart are one flag."""
+"""Flags on one lane within this distance are merged."""
 JOINED_MAX = 2
-"""Captions that are spelled out on one flag."""
+"""Number of captions that a merged flag shows in full."""
 
 ENDS = ("kept", "broken")
-"""The end of a run has a flag of its own."""
+"""The styles of the final flag, which is never merged."""
 LOUDNESS = ("quiet", "use", "repair", "warning", "fault", "refusal", *ENDS)
-"""Of several captions on one flag the loudest decides how it looks."""
+"""Styles in ascending priority. A merged flag takes the highest."""
 
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A flag that has a place."""
+    """A flag with its position."""
 
     flag: Flag
     x: float
-    """Where its pole stands, which is its left edge."""
+    """The x coordinate of its pole, which is its left edge."""
     row: int
-    """0 is nearest to the lane."""
+    """Row 0 is nearest to the lane."""
     width: float
-    """From its left to its right edge."""
     text: str
-    """What it says, cut short if need be."""
+    """Its text, truncated if necessary."""
 
 
 def width_of(flag: Flag) -> float:
-    """Return how wide a flag is that has room."""
+    """Return the width of a flag that has enough space."""
     most = NETWORK_WIDTH_MAX if flag.lane == NETWORK else WIDTH_MAX
     return min(most, text_width(flag.text, SIZE) + 2 * PADDING)
 
 
 def placed(flags: Sequence[Flag], axis: Axis, right: float) -> tuple[Placed, ...]:
-    """Place the flags of one lane, none of them beyond `right`; they ascend in time.
+    """Position the chronologically ordered flags of one lane, so that none extends beyond `right`.
 
-    From right to left each takes the lowest row above all flags that begin where it reaches, so that its own pole, at
-    its left edge, has nobody's flag before it.
+    From right to left, each flag takes the lowest row above all flags that start within its width, so no flag covers a
+    pole.
     """
     result: list[Placed] = []
     for flag, x in reversed(_joined(flags, axis)):
@@ -71,7 +70,7 @@ def placed(flags: Sequence[Flag], axis: Axis, right: float) -> tuple[Placed, ...
 
 
 def _joined(flags: Sequence[Flag], axis: Axis) -> list[tuple[Flag, float]]:
-    """Make one of flags at the same place; the loudest decides how it looks."""
+    """Merge flags that have almost the same position."""
     groups: list[tuple[list[Flag], float]] = []
     for flag in flags:
         x = axis.x(flag.at_us)
@@ -96,64 +95,63 @@ def _one(group: Sequence[Flag]) -> Flag:
 
 
 POLE = 15.0
-"""From a lane to its lowest flag."""
+"""The distance from a lane to its lowest flag."""
 HEADROOM = 20.0
-"""From the top of a block to its lane, without flags."""
+"""The distance from the top of a block to its lane, if it has no flags."""
 KERNEL = 28.0
-"""From a lane to the lane of its kernel."""
+"""The distance from a lane to its kernel lane."""
 FOOTROOM = 22.0
-"""From the lane of a kernel to the foot of its block."""
+"""The distance from a kernel lane to the bottom of its block."""
 BETWEEN = 12.0
-"""From one block to the next."""
+"""The gap between two blocks."""
 MARGIN = 8.0
-"""From the top of a block to its flags."""
+"""The distance from the top of a block to its flags."""
 EDGE = 2.0
-"""Air above the first flag, so that its edge is not cut off."""
+"""A margin above the topmost flag, so that its border is not clipped."""
 AXIS = 36.0
-"""From the last block to the foot of a strip."""
+"""The distance from the last block to the bottom of a strip."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """A lane that has a place."""
+    """A lane with its position."""
 
     index: int
-    """Number of its host, or `NETWORK`."""
+    """The index of its host, or `NETWORK`."""
     top: float
     y: float
-    """Where the lane itself runs."""
+    """The y coordinate of the lane's line."""
     bottom: float
     flags: tuple[Placed, ...]
-    """What stands on it."""
 
     @property
     def kernel(self) -> float:
-        """Return where the lane of its kernel runs."""
+        """Return the y coordinate of the kernel lane."""
         return self.y + KERNEL
 
     def flag_top(self, flag: Placed) -> float:
-        """Return where a flag begins."""
+        """Return the y coordinate of the top of a flag."""
         return self.y - POLE - HEIGHT - flag.row * ROW
 
 
 @dataclass(frozen=True, slots=True)
 class Strip:
-    """A strip whose parts have places."""
+    """A strip after layout."""
 
     axis: Axis
     network: Lane
-    """The lane on top."""
+    """The top lane."""
     hosts: tuple[Lane, ...]
-    """The lanes of the hosts, by number."""
+    """Indexed by host."""
 
     @property
     def foot(self) -> float:
-        """Return where the last block ends."""
+        """Return the y coordinate of the bottom of the last block."""
         return self.hosts[-1].bottom
 
     @property
     def height(self) -> float:
-        """Return how high it is."""
+        """Return the total height."""
         return self.foot + AXIS
 
     def lane(self, index: int) -> Lane:
@@ -164,7 +162,7 @@ class Strip:
 def strip_of(
     axis: Axis, flags: Sequence[Flag], cuts: Sequence[LaneInterval], *, host_count: int, right: float
 ) -> Strip:
-    """Lay out one strip whose flags end at `right`."""
+    """Lay out one strip. No flag extends beyond `right`."""
     by_lane: dict[int, list[Flag]] = {}
     for flag in flags:
         if axis.owns(flag.at_us):

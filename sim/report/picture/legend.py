@@ -1,4 +1,4 @@
-"""The legend of a picture: explains the signs that are in it, and no others."""
+"""The legend of a timeline, which explains only the symbols that occur in it."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ SIZE = 11.0
 ROW = 22.0
 SAMPLE = 30.0
 BETWEEN = 26.0
-"""From one entry to the next."""
+"""Horizontal gap between entries."""
 
 
 def legend(model: DrawingModel, strips: Sequence[Strip], left: float, width: float) -> tuple[str, float]:
-    """Return the legend of what is drawn in these strips, and its height."""
+    """Return the legend for the given strips, and its height."""
     x, y = left, 14.0
     parts: list[str] = []
     for sample, words in _entries(model, strips):
@@ -32,7 +32,7 @@ def legend(model: DrawingModel, strips: Sequence[Strip], left: float, width: flo
 
 
 Sample = Callable[[float, float], str]
-"""Draws a sign in the room right of `x`, around the height `y`."""
+"""Draws a symbol to the right of `x`, centred vertically on `y`."""
 
 
 def _entries(model: DrawingModel, strips: Sequence[Strip]) -> Iterator[tuple[Sample, str]]:
@@ -47,7 +47,7 @@ def _entries(model: DrawingModel, strips: Sequence[Strip]) -> Iterator[tuple[Sam
     styles = {flag.style: None for flag in model.flags if is_shown(flag.at_us, flag.at_us)}
     writes = [write for write in model.writes if is_shown(write.at_us, write.done_us)]
     fates = {write.fate: None for write in writes}
-    signs: list[tuple[bool, Sample, str]] = [
+    symbols: list[tuple[bool, Sample, str]] = [
         ("use" in styles, _flag("use"), "users and operators"),
         ("fault" in styles, _flag("fault"), "faults"),
         ("repair" in styles, _flag("repair"), "repair"),
@@ -64,7 +64,7 @@ def _entries(model: DrawingModel, strips: Sequence[Strip]) -> Iterator[tuple[Sam
         (any(is_shown(d.begin_us, d.end_us) and d.state is not None for d in model.downs), _down, "not running"),
         (any(span.is_break for axis in spans for span in axis.spans), _gap, "idle time omitted"),
     ]
-    yield from ((sample, words) for is_used, sample, words in signs if is_used)
+    yield from ((sample, words) for is_used, sample, words in symbols if is_used)
 
 
 def _flag(style: str) -> Sample:

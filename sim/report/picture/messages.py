@@ -1,4 +1,4 @@
-"""Draws messages between lanes: an arrow for one that arrived, a bundle for a burst, a stub for one that did not."""
+"""Draws messages between lanes: an arrow for a delivered message, a bundle for a burst, and a stub for a lost one."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from sim.report.picture.svg import text_width
 from sim.report.run_log import DeliveryStatus
 
 HEAD = 5.5
-"""Length of an arrow's head."""
+"""Length of an arrowhead."""
 CLEAR = 2.5
-"""Arrows begin and end so far from the middle of a lane."""
+"""Gap between the end of an arrow and the centre of its lane."""
 STUB_X = 11.0
 STUB_Y = 8.0
-"""How far a message that did not arrive is shown to get."""
+"""Size of the stub for a lost or delayed message."""
 AWAY = 20.0
-"""How far one is shown to get that is under way when the run ends."""
+"""Length of the arrow for a message that is still in flight at the end of the run."""
 COUNT_SIZE = 10.0
 COUNT_HEIGHT = 14.0
 COUNT_AT = (0.5, 0.4, 0.6, 0.3, 0.7, 0.2, 0.8)
-"""Where on its bundle a count may stand, the best place first."""
+"""Candidate positions for the count on a bundle, as fractions of its length, best first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """Room that is taken."""
+    """An occupied rectangle."""
 
     left: float
     top: float
@@ -39,7 +39,7 @@ class Box:
     height: float
 
     def touches(self, other: Box) -> bool:
-        """Say whether two boxes share room."""
+        """Return whether two boxes overlap."""
         return (
             self.left < other.left + other.width
             and other.left < self.left + self.width
@@ -49,7 +49,7 @@ class Box:
 
 
 def flag_boxes(strip: Strip) -> list[Box]:
-    """Return the room that flags take."""
+    """Return the rectangles that flags occupy."""
     return [
         Box(flag.x, lane.flag_top(flag), flag.width, HEIGHT)
         for lane in (strip.network, *strip.hosts)
@@ -58,7 +58,7 @@ def flag_boxes(strip: Strip) -> list[Box]:
 
 
 def messages(strip: Strip, model: DrawingModel, taken: list[Box]) -> Iterator[str]:
-    """Draw all messages of a strip; counts keep clear of what is taken, and are added to it."""
+    """Draw all messages of a strip. Counts avoid the boxes in `taken`, and are added to them."""
     for flight in model.flights:
         if strip.axis.shows(flight.first.at_us, flight.last.done_us):
             shape = "".join(_shape(strip, flight, taken))

@@ -1,4 +1,4 @@
-"""A drawing as a web page: one file that needs no other, no script and no network."""
+"""Renders a timeline as a self-contained web page, without scripts or network requests."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from sim.report.transcript import transcript
 from sim.scenario_file import dump
 
 SIZE_MAX_BYTES = 1_900_000
-"""A page that is sent by mail; with fewer strips it gets smaller."""
+"""Small enough for an email attachment. A larger page is rendered again with fewer strips."""
 LINES_MAX = 1_500
-"""Of the text below the picture."""
+"""Maximum lines of the transcript below the drawing."""
 SCENARIO_SIZE_MAX = 150_000
-"""Characters of the scenario below the picture; a longer one has its own file."""
+"""Maximum characters of the embedded scenario. A longer one is omitted."""
 
 
 def html_page(log: RunLog, *, from_us: int = 0, until_us: int | None = None) -> str:
-    """Return a run as a page, at most `SIZE_MAX_BYTES` long. Raises: TooManyHostsError."""
+    """Render a run as a page of at most `SIZE_MAX_BYTES`. Raises: TooManyHostsError."""
     strips_max = STRIPS_MAX
     page = _page(log, sheet_of(log, from_us=from_us, until_us=until_us))
     while len(page.encode()) > SIZE_MAX_BYTES and strips_max > 1:
@@ -34,9 +34,9 @@ def html_page(log: RunLog, *, from_us: int = 0, until_us: int | None = None) -> 
 def _page(log: RunLog, sheet: Sheet) -> str:
     scenario, verdict = log.report.scenario, result_text_of(log)
     style = "kept" if verdict.is_kept else "broken"
-    said = f"<strong>{escape(verdict.headline)}</strong>"
-    said += f"<p>{_clean(verdict.sentence)}</p>" if verdict.sentence else ""
-    said += f"<p class='soft'>Invariant: {escape(verdict.promise)}.</p>" if verdict.promise else ""
+    result_html = f"<strong>{escape(verdict.headline)}</strong>"
+    result_html += f"<p>{_clean(verdict.sentence)}</p>" if verdict.sentence else ""
+    result_html += f"<p class='soft'>Invariant: {escape(verdict.promise)}.</p>" if verdict.promise else ""
     key, key_height = legend(sheet.model, sheet.strips, GUTTER, WIDTH - 2 * GUTTER)
     figures = "\n".join(
         f"<figure>{drawing(sheet.strip(strip), strip.height, _label(sheet, place))}</figure>"
@@ -59,7 +59,7 @@ def _page(log: RunLog, sheet: Sheet) -> str:
 <header>
 <h1>{_clean(title_of(log))}</h1>
 <p class="lead">{_clean(summary(scenario, log.end_us // 1000))}</p>
-<section class="card {style}">{said}</section>
+<section class="card {style}">{result_html}</section>
 </header>
 {figures}
 <figure class="legend">{drawing(key, key_height, "Legend")}</figure>

@@ -1,4 +1,4 @@
-"""Draws one strip, layer over layer: ground, time, lanes, messages, marks, captions."""
+"""Draws the layers of one strip: background, time axis, lanes, kernel operations, writes, responses and captions."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ from sim.report.run_log import Asked, DeliveryStatus, Wrote
 NAME_SIZE = 14.0
 SMALL_SIZE = 10.0
 LEDGE = 10.0
-"""Blocks are so much wider than their time, at both ends."""
+"""Margin by which a background block extends beyond its interval, at both ends."""
 BATCH_WIDTH_MIN = 5.0
 BATCH_HEIGHT = 9.0
 DOWN_HEIGHT = 15.0
 WRITE = 8.0
-"""From a lane to where its writes are shown."""
+"""Vertical offset of writes from their lane."""
 UNSAVED_WIDTH = 14.0
-"""A write that the run ends before is at least so long."""
+"""Minimum width of a write that is still pending at the end of the run."""
 SAME = 3.0
-"""Marks of one kind no further apart are one mark."""
+"""Marks of the same kind within this distance are merged."""
 AXIS_AT = 11.0
-"""From the last block to the axis."""
+"""Gap between the last block and the axis."""
 OPERATIONS_SHOWN = 12
 
 
 def ground(strip: Strip, model: DrawingModel, gutter: float) -> Iterator[str]:
-    """Draw blocks, names and shaded cuts."""
+    """Draw the background blocks, host names and shaded partitions."""
     axis = strip.axis
     names = model.log.names
     for lane in strip.hosts:
@@ -63,7 +63,7 @@ def time(strip: Strip) -> Iterator[str]:
 
 
 def lanes(strip: Strip, model: DrawingModel) -> Iterator[str]:
-    """Draw the lanes of agents and kernels, and where there are none."""
+    """Draw the lanes of agents and kernels, with their outages."""
     axis = strip.axis
     if strip.network.bottom:
         yield svg.line(axis.left, strip.network.y, axis.right, strip.network.y, class_="faint")
@@ -90,7 +90,7 @@ def lanes(strip: Strip, model: DrawingModel) -> Iterator[str]:
 
 
 def kernels(strip: Strip, model: DrawingModel) -> Iterator[str]:
-    """Draw what is done to kernels: a block per batch, with its tally where there is room."""
+    """Draw one block per batch of kernel operations, with its counts if they fit."""
     axis = strip.axis
     for lane in strip.hosts:
         mine = [item for item in model.batches if item.host == lane.index and axis.shows(item.begin_us, item.end_us)]
@@ -107,7 +107,7 @@ def kernels(strip: Strip, model: DrawingModel) -> Iterator[str]:
 
 
 def disks(strip: Strip, model: DrawingModel) -> Iterator[str]:
-    """Draw writes below their lanes: from when they are handed over to when they are safe."""
+    """Draw journal writes below their lanes, from submission until they are durable."""
     axis = strip.axis
     for lane in strip.hosts:
         groups: dict[tuple[int, int, DeliveryStatus], list[Wrote]] = {}
@@ -115,25 +115,27 @@ def disks(strip: Strip, model: DrawingModel) -> Iterator[str]:
             if item.host == lane.index and axis.shows(item.at_us, item.done_us):
                 key = (round(axis.x(item.at_us) / SAME), round(axis.x(item.done_us) / SAME), item.fate)
                 groups.setdefault(key, []).append(item)
-        for found in groups.values():
-            yield _write(lane, strip, found, model)
+        for writes in groups.values():
+            yield _write(lane, strip, writes, model)
 
 
 def answers(strip: Strip, model: DrawingModel) -> Iterator[str]:
-    """Draw a dot where a request is answered."""
+    """Draw a dot for each response."""
     axis = strip.axis
     groups: dict[tuple[int, int, bool], list[Asked]] = {}
     for item in model.answers:
         if item.reply is not None and axis.owns(item.done_us):
             key = (item.host, round(axis.x(item.done_us) / SAME), isinstance(item.reply, Ok))
             groups.setdefault(key, []).append(item)
-    for (host, _, is_ok), found in groups.items():
-        dot = svg.disc(axis.x(found[0].done_us), strip.hosts[host].y, 3.6, class_="answer" if is_ok else "refusal dot")
-        yield svg.titled(dot, *(f"{model.words.answer(item)} ({_took(item)})" for item in found))
+    for (host, _, is_ok), requests in groups.items():
+        dot = svg.disc(
+            axis.x(requests[0].done_us), strip.hosts[host].y, 3.6, class_="answer" if is_ok else "refusal dot"
+        )
+        yield svg.titled(dot, *(f"{model.words.answer(item)} ({_took(item)})" for item in requests))
 
 
 def captions(strip: Strip) -> Iterator[str]:
-    """Draw flags, their poles first."""
+    """Draw the flags, poles first."""
     for lane in (strip.network, *strip.hosts):
         for placed in lane.flags:
             yield svg.line(placed.x, lane.y, placed.x, lane.flag_top(placed), class_=f"pole {placed.flag.style}")
@@ -142,7 +144,7 @@ def captions(strip: Strip) -> Iterator[str]:
 
 
 def ends(strip: Strip, model: DrawingModel) -> Iterator[str]:
-    """Draw a rule where faults end, and where the run does."""
+    """Draw vertical rules at the end of faults and at the end of the run."""
     log, axis = model.log, strip.axis
     style = "broken" if log.report.violation else "kept"
     rules = [(log.end_us, f"rule {style}")]
@@ -155,7 +157,7 @@ def ends(strip: Strip, model: DrawingModel) -> Iterator[str]:
 
 
 def _breaks(axis: Axis) -> Iterator[tuple[float, float]]:
-    """Yield where scenes are not."""
+    """Yield the horizontal gaps between scenes."""
     for span in axis.spans:
         if span.is_break:
             is_first, is_last = span is axis.spans[0], span is axis.spans[-1]
@@ -196,8 +198,8 @@ def _flag(lane: Lane, placed: Placed) -> str:
     return svg.titled(mark + cloth + words, moment_text(placed.flag.at_us), *placed.flag.title)
 
 
-def _write(lane: Lane, strip: Strip, found: Sequence[Wrote], model: DrawingModel) -> str:
-    axis, first, last = strip.axis, found[0], found[-1]
+def _write(lane: Lane, strip: Strip, writes: Sequence[Wrote], model: DrawingModel) -> str:
+    axis, first, last = strip.axis, writes[0], writes[-1]
     begin, end, y = axis.x(first.at_us), axis.x(last.done_us), lane.y + WRITE
     if first.fate is DeliveryStatus.UNDER_WAY:
         end = max(end, begin + UNSAVED_WIDTH)
@@ -209,20 +211,20 @@ def _write(lane: Lane, strip: Strip, found: Sequence[Wrote], model: DrawingModel
             shape += svg.cross(end, y, 3.2, class_="lost")
         else:
             shape += svg.disc(end, y, 3.0, class_="unsaved")
-    facts = [model.words.fact(item.origin, fact) for item in found for fact in item.facts]
+    facts = [model.words.fact(item.origin, fact) for item in writes for fact in item.facts]
     name = model.log.names[lane.index]
-    said = {
+    statuses = {
         DeliveryStatus.ARRIVED: f"on disk after {_took(last)}",
         DeliveryStatus.LOST: "lost before it was on disk",
         DeliveryStatus.FAILED: "the write failed",
         DeliveryStatus.UNDER_WAY: "not on disk yet",
     }
-    return svg.titled(shape, f"{name} writes at {moment_text(first.at_us)}: {said[first.fate]}", *facts)
+    return svg.titled(shape, f"{name} writes at {moment_text(first.at_us)}: {statuses[first.fate]}", *facts)
 
 
 def _operations(batch: Batch, model: DrawingModel) -> tuple[str, ...]:
-    words = model.words
-    lines = [f"{words.op(item.op)} {words.op_result(item.result)}".rstrip() for item in batch.operations]
+    describer = model.words
+    lines = [f"{describer.op(item.op)} {describer.op_result(item.result)}".rstrip() for item in batch.operations]
     name = model.log.names[batch.host]
     return (f"kernel of {name} at {moment_text(batch.begin_us)}", *lines[:OPERATIONS_SHOWN])
 

@@ -1,4 +1,4 @@
-"""Colours and strokes: one palette for paper and one for dark screens, chosen by the reader's settings."""
+"""The CSS of timelines, with a light and a dark palette that follow the reader's preferred colour scheme."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ DRAWING = f"""
 .weave .verdict.kept{{fill:var(--repair);}}
 .weave .verdict.broken{{fill:var(--broken);}}
 """
-"""What a drawing needs, alone or in a page."""
+"""The CSS for a drawing, standalone or embedded."""
 
 PAGE = """
 html{color-scheme:light dark;}
@@ -145,4 +145,4 @@ background:var(--block);border-radius:4px;padding:14px 16px;}
 @media print{@page{size:A4 landscape;margin:10mm;}html{color-scheme:light;}main{padding:0;max-width:none;}
 details{display:none;}body.weave{font-size:11px;}h1{font-size:22px;}}
 """
-"""What a page needs besides."""
+"""The additional CSS for a page."""

@@ -1,10 +1,10 @@
-"""Elements of SVG as text, and how wide text is in them.
+"""Helpers that generate SVG elements and estimate the width of text.
 
-Text is escaped, and numbers are short enough to be read and equal on every machine. Labels are kept apart without a
-browser, by widths of letters: those of Helvetica, which Arial, Liberation Sans and Arimo share. The pictures ask for
-these fonts, in this order.
+Text is escaped, and numbers are rounded so that the output is readable and identical on every machine. Labels are laid
+out without a browser, using the glyph widths of Helvetica, which Arial, Liberation Sans and Arimo share. The drawings
+request these fonts in that order.
 
-Source: Adobe's font metrics (Helvetica.afm), in thousandths of the size.
+Source: Adobe's font metrics (Helvetica.afm), in thousandths of the font size.
 """
 
 from __future__ import annotations
@@ -13,28 +13,28 @@ import re
 from xml.sax.saxutils import escape, quoteattr
 
 TITLE_LINES_MAX = 8
-"""Of what a tooltip lists; more does not fit on a screen."""
+"""Maximum lines of a tooltip."""
 TITLE_LINE_SIZE_MAX = 140
 
 NOT_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-"""Characters that no XML file may hold; names in scenario files may."""
+"""Characters that are illegal in XML, but can occur in the names in a scenario file."""
 
 Value = str | float | int
 
 
 def escaped(content: str) -> str:
-    """Return a text that may stand in an element."""
+    """Escape text for use as the content of an element."""
     return escape(NOT_XML.sub("\ufffd", content))
 
 
 def number(value: float) -> str:
-    """Write a coordinate: at most one decimal."""
+    """Format a coordinate with at most one decimal place."""
     text = f"{value:.1f}"
     return text[:-2] if text.endswith(".0") else text
 
 
 def tag(name: str, content: str = "", /, **attributes: Value) -> str:
-    """Return an element. Underscores in names of attributes stand for hyphens; `class_` for `class`."""
+    """Return an element. Underscores in attribute names become hyphens, and `class_` becomes `class`."""
     parts = [name]
     for key, value in attributes.items():
         text = value if isinstance(value, str) else number(value)
@@ -49,7 +49,7 @@ def text(content: str, **attributes: Value) -> str:
 
 
 def titled(content: str, *lines: str, **attributes: Value) -> str:
-    """Return a group that shows lines of text when the pointer rests on it."""
+    """Return a group with a tooltip."""
     shown = [line if len(line) <= TITLE_LINE_SIZE_MAX else line[: TITLE_LINE_SIZE_MAX - 1] + "…" for line in lines]
     if len(shown) > TITLE_LINES_MAX:
         shown[TITLE_LINES_MAX - 1 :] = [f"… and {len(shown) - TITLE_LINES_MAX + 1} more"]
@@ -72,20 +72,20 @@ def disc(x: float, y: float, radius: float, **attributes: Value) -> str:
 
 
 def cross(x: float, y: float, size: float, **attributes: Value) -> str:
-    """Return two crossing strokes."""
+    """Return a diagonal cross."""
     a, b, c, d = (number(value) for value in (x - size, x + size, y - size, y + size))
     return tag("path", d=f"M{a} {c}L{b} {d}M{a} {d}L{b} {c}", **attributes)
 
 
 FAMILY = "'Helvetica Neue', Helvetica, Arial, 'Liberation Sans', Arimo, sans-serif"
 BOLD = 1.07
-"""Bold text is so much wider at most."""
+"""The maximum factor by which bold text is wider."""
 SAFETY = 1.03
-"""Rounding of browsers, and fonts that are nearly the same."""
+"""A margin for browser rounding and for slightly different fonts."""
 ROUNDING = 0.01
-"""Sums of widths are as exact as floating point."""
+"""Tolerance for floating-point error in sums of widths."""
 OTHER = 1000
-"""What has no entry is as wide as it is high: nothing that is used here is wider."""
+"""Characters without an entry are assumed to be 1 em wide, which is an upper bound for those in use."""
 
 _WIDTHS = {
     222: "ijl",
@@ -113,13 +113,13 @@ WIDTHS = {letter: width for width, letters in _WIDTHS.items() for letter in lett
 
 
 def text_width(text: str, size: float, *, is_bold: bool = False) -> float:
-    """Return how wide a text is, in the unit of its size."""
+    """Return the width of a text, in the same unit as `size`."""
     thousandths = sum(WIDTHS.get(letter, OTHER) for letter in text)
     return thousandths * size / 1000 * SAFETY * (BOLD if is_bold else 1)
 
 
 def fitted(text: str, size: float, width: float) -> str:
-    """Return a text, cut short with an ellipsis if it would be wider than that."""
+    """Truncate a text with an ellipsis so that it fits within `width`."""
     if text_width(text, size) <= width + ROUNDING:
         return text
     kept = text
@@ -129,7 +129,7 @@ def fitted(text: str, size: float, width: float) -> str:
 
 
 def wrapped(text: str, size: float, width: float) -> tuple[str, ...]:
-    """Break a text into lines that are not wider than that, at its spaces."""
+    """Wrap a text at spaces into lines that fit within `width`."""
     lines: list[str] = []
     line = ""
     for word in text.split():

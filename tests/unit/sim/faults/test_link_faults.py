@@ -198,8 +198,8 @@ def test_what_makes_no_sense_does_not_take_place(action: Action) -> None:
 def test_chances_leave_a_way_through_and_clogs_end_before_tcp_does() -> None:
     watched = Watched()
     watched.perform(Disturb(A, B, 100, 100, 100), Corrupt(A, B, 1_000), Delay(A, B, 10, 10, 100))
-    path = watched.world.network._road(A, B).path
+    path = watched.world.network._link(A, B).path
     chances = (path.loss_percent, path.repeat_percent, path.corrupt_percent, path.tail_percent)
     assert max(chances) < 100
     watched.perform(Clog(A, B, 10**9))
-    assert watched.world.network._road(A, B).clogged_until_us == watched.world.now_us + CLOG_MAX_MS * 1_000
+    assert watched.world.network._link(A, B).clogged_until_us == watched.world.now_us + CLOG_MAX_MS * 1_000

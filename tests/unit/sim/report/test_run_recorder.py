@@ -108,7 +108,7 @@ def test_messages_find_their_arrival_in_all_trouble() -> None:
 def test_the_oldest_of_too_many_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario = Scenario("5", HOSTS, "10.32.0.0/24", "seed", 6_000, (Step(500, Attach(A, "web")),))
     before = tell(scenario)
-    monkeypatch.setattr(narrator, "OFTEN_MAX", 20)
+    monkeypatch.setattr(narrator, "RECENT_MAX", 20)
     story = tell(scenario)
     assert story.left_out == len(before.entries) - len(story.entries) > 0
     assert sum(isinstance(item, Performed) for item in story.entries) == 1
