@@ -1,11 +1,14 @@
-"""Many hosts that were launched with the address of one other, and the adversities that they must live through.
+"""Simulates up to a thousand hosts without kernels, to test gossip and the mesh at scale.
 
-The hosts find each other as real ones do, but have no kernels (see `sim.fleet`). A container is an address. Only the
-first of each host has a name, too: with names for ten, a thousand hosts need 10 GB more.
+The hosts run the production Replica, and normally discover each other as real ones do. A container is only an address.
+Only the first container of each host also has a DNS name: with ten names each, a thousand hosts need 10 GB more.
 
-Each adversity ends with `settle`, which fails unless all hosts that run agree, reach each other, have few links, and
-answer exactly the names of these hosts.
-`tests/sim/test_sparse_graph.py` runs this with some dozen hosts, `bench.large_network` with a thousand.
+So many hosts fit into one process because they share their fact streams and the pages parsed from them
+(`crdt.store.Pool`), so only the first join of a stream verifies it. Messages are passed by reference, disks discard
+commits, and there is no trace. `sim.run` takes none of these shortcuts and checks all invariants, on a few hosts.
+
+Each fault scenario ends with `settle`, which fails unless all running hosts hold the same facts, reach each other, have
+few links, and resolve exactly the names of these hosts. The tests use some dozen hosts, `bench.large_network` more.
 """
 
 from __future__ import annotations
@@ -20,24 +23,37 @@ from typing import Protocol, cast
 
 from core.config import Config, Recovered, SeedMode
 from core.context import Network
+from core.effects import Persist
 from core.events import Allocate, CommandReceived, NameAdd
 from core.facts.types import AddressRecord, LinkRecord, NameRecord
 from core.ipam.universe import universe_of
+from core.mesh.topology import read_graphs
 from core.replica import Replica
 from core.types import Address, address_text
 from crdt.store import Pool
-from sim.fleet import SEEDS_MAX, UNIVERSE, GossipMetrics, Ledger, lan_path
+from sim.gossip_metrics import GossipMetrics
+from sim.world.disk import Disk
 from sim.world.host import Host, MakeReplicaLike, ReplicaLike
+from sim.world.links import Path
 from sim.world.names import address_of, peer_name
 from sim.world.world import World
 
+UNIVERSE = "10.32.0.0/12"
+SEEDS_MAX = 512
+"""Number of hosts among which the range is initially divided. More names do not fit into a fact."""
+LATENCY_US = (50, 300)
+"""The base latency between two hosts on a LAN."""
+JITTER_US = 100
 SECOND_US = 1_000_000
-LOOK_US = SECOND_US // 4
+JOIN_US = 20_000
+"""Interval between two starts, as with a script that launches fifty agents per second."""
+POLL_US = SECOND_US // 4
+CONVERGENCE_POLL_US = 10_000
 SETTLE_MAX_S = 300
 CALM_S = 12
-"""Longer than any host waits before it changes a link."""
+"""Longer than any delay before a host changes a link."""
 LINKS_MAX = 40
-"""Hosts that others can call make up for those behind NATs. Without NATs there are 12."""
+"""Publicly reachable hosts take extra links for those behind NATs. Without NATs, the maximum is 12."""
 
 
 class Agent(ReplicaLike, Protocol):
@@ -45,37 +61,59 @@ class Agent(ReplicaLike, Protocol):
 
     @property
     def mesh(self) -> Network:
-        """Whom it reaches."""
+        """Its view of the mesh."""
 
 
-class KeptJournal(Ledger):
-    """Keeps nothing of single commits, but what the store held when the agent was stopped."""
+class DiscardingDisk(Disk):
+    """Acknowledges commits without storing them. A restart recovers `snapshot`, if that is set."""
 
-    kept: Recovered | None = None
+    snapshot: Recovered | None = None
+
+    def finish(self) -> list[tuple[Persist, str]]:
+        batch, self._in_progress = self._in_progress, []
+        return [(persist, "") for persist in batch]
 
     def recover(self, clock_s: int) -> Recovered:
-        return self.kept or super().recover(clock_s)
+        return self.snapshot or super().recover(clock_s)
 
 
 class LargeNetwork:
-    """The hosts, and what can happen to them. Methods return virtual seconds, and raise AssertionError."""
+    """The hosts, with workloads and faults. Methods return virtual seconds, and raise AssertionError on failure."""
 
     def __init__(
-        self, size: int, *, names_all: bool = False, with_nats: bool = False, older: MakeReplicaLike | None = None
+        self,
+        size: int,
+        *,
+        names_all: bool = False,
+        with_nats: bool = False,
+        older: MakeReplicaLike | None = None,
+        static_links: int = 0,
+        seed: str = "large",
     ) -> None:
-        """Each host names the first of its hundred, or all. With `older`, they begin with agents of another version."""
+        """Each host is launched with the address of the first host in its hundred, or with all if `names_all`.
+
+        With `static_links`, discovery is off instead, and each host dials that many others (see `static_mesh`). With
+        `older`, the hosts start with replicas of another version.
+        """
         self._entropy = random.Random(size)
+        self._write_count = 0
+        if static_links:
+            targets = static_mesh(size, static_links, self._entropy)
+        else:
+            targets = tuple(_targets(index, size, names_all) for index in range(size))
         seeds = SeedMode("seed", tuple(map(peer_name, range(min(size, SEEDS_MAX)))))
-        common = Config(peer_name(0), "", universe=universe_of(UNIVERSE), seed=seeds, datapath=False)
+        common = Config(
+            peer_name(0), "", universe=universe_of(UNIVERSE), seed=seeds, datapath=False, discovery=not static_links
+        )
         configs = (
-            replace(common, peer=peer_name(index), nickname=f"h{index}", targets=_targets(index, size, names_all))
+            replace(common, peer=peer_name(index), nickname=f"h{index}", targets=tuple(map(address_of, targets[index])))
             for index in range(size)
         )
-        self.world = World("large", tuple(configs), partial(Replica, pool=Pool()))
+        self.world = World(seed, tuple(configs), partial(Replica, pool=Pool()))
         self.world.trace.is_kept = False
-        self.world.network.draw_path = lan_path
+        self.world.network.draw_path = _lan_path
         for host in self.world.hosts:
-            host.disk, host.make = KeptJournal(host.config.peer), older
+            host.disk, host.make = DiscardingDisk(host.config.peer), older
             if with_nats and host.index % 100 % 3 == 1:
                 self.world.network.put_behind_nat(host.index)
 
@@ -84,7 +122,7 @@ class LargeNetwork:
         return [(host, cast(Agent, host.replica)) for host in self.world.hosts if host.replica is not None]
 
     def link_counts(self) -> list[int]:
-        """Return how many links each host has, ascending."""
+        """Return the number of links of each host, in ascending order."""
         return sorted(len(replica.facts.of(host.config.peer, LinkRecord)) for host, replica in self.running)
 
     def start(self) -> float:
@@ -94,8 +132,15 @@ class LargeNetwork:
         self.wait(2)
         return 2 + self.settle()
 
+    def start_in_turn(self) -> float:
+        """Start the hosts in order, and return the time from the last start until convergence."""
+        for host in self.world.hosts:
+            self.world.run(host.index * JOIN_US)
+            self.world.start(host)
+        return self.converge()
+
     def add_containers(self, count: int) -> None:
-        """Give each host so many containers."""
+        """Add `count` containers to each host."""
         for (host, _), number in product(self.running, range(count)):
             self.world.apply(host, CommandReceived(host.next_request(), Allocate(f"c{number}", "")))
         self._until(
@@ -108,12 +153,23 @@ class LargeNetwork:
         self.settle()
         assert len(self._addresses()) == count * len(self.running), "each container has an address of its own"
 
+    def observe(self) -> GossipMetrics:
+        """Start to count all messages from zero."""
+        self.world.watcher = metrics = GossipMetrics(self.world, counts_bytes=True)
+        return metrics
+
+    def write(self, metrics: GossipMetrics, count: int, *, seconds: int) -> None:
+        """Run for `seconds`, during which `count` addresses are allocated at random times on random hosts."""
+        for _ in range(count):
+            host = self._entropy.choice(self.world.hosts[:SEEDS_MAX])
+            self.world.schedule(self._entropy.randrange(seconds * SECOND_US), partial(self._write, metrics, host))
+        self.wait(seconds)
+
     def measure(self, seconds: int, *, writes: int = 0) -> GossipMetrics:
-        """Count all messages for a while. At first some hosts change one fact each, which must reach all."""
-        self.world.watcher = metrics = GossipMetrics(self.world, weighs=True)
+        """Count all messages for a while. At the start, `writes` hosts each write a fact that must reach all."""
+        metrics = self.observe()
         for host, _ in self._entropy.sample(self.running, writes):
-            metrics.begin_write(name := f"w{self.world.now_us}-{host.index}", host)
-            self.world.apply(host, CommandReceived(host.next_request(), Allocate(name, "")))
+            self._write(metrics, host)
         self.wait(seconds)
         self.world.watcher = None
         assert not metrics.missing, f"{metrics.missing} deliveries are missing after {seconds} s"
@@ -124,16 +180,16 @@ class LargeNetwork:
         before = self.running[0][1].store.digest.root
         for host, replica in self.running:
             self._stop(host, replica)
-        # The parts of an agent refer to each other, and there is no room for two thousand agents.
+        # Replicas contain reference cycles, and two thousand of them would not fit into memory.
         gc.collect()
         took_s = self.start()
         assert self.running[0][1].store.digest.root == before, "a restart has changed facts"
         return took_s
 
     def upgrade_in_turn(self) -> float:
-        """Replace each agent by one of today, as soon as the one before is in sync. Containers start meanwhile.
+        """Upgrade each agent as soon as the previous one is in sync, while containers start.
 
-        No host may lose sight of another.
+        All hosts must stay reachable.
         """
         before = len(self._addresses())
         for host, replica in self.running:
@@ -143,38 +199,55 @@ class LargeNetwork:
             writer, _ = self._entropy.choice(self.running)
             self.world.apply(writer, CommandReceived(writer.next_request(), Allocate(f"after-{host.name}", "")))
             self._until(lambda: all(one.mesh.in_sync for _, one in self.running))
-            assert _is_one_network(self.running), f"a host is out of reach after the upgrade of {host.name}"
+            assert _is_one_network(self.running), f"a host is unreachable after the upgrade of {host.name}"
         took_s = self.settle()
         assert len(self._addresses()) == before + len(self.running), "each container has an address of its own"
         return took_s
 
     def lose_packets(self, percent: int) -> float:
-        """Let all paths lose packets for a minute; return how long facts take to the last host."""
+        """Lose packets on all paths for a minute, and return the longest delay of a fact."""
         self.world.network.lose(percent)
         metrics = self.measure(60, writes=3)
         self.world.network.lose(0)
         self.settle()
         return metrics.delay_ms(100) / 1_000
 
-    def split_and_heal(self) -> float:
-        """Cut the network in halves until each is a network of its own; return how long the heal takes."""
-        halves = self.running[::2], self.running[1::2]
-        for (one, _), (other, _) in product(*halves):
+    def split(self) -> None:
+        """Partition the hosts with even indices from those with odd ones."""
+        for one, other in product(self.world.hosts[::2], self.world.hosts[1::2]):
             self.world.network.cut(one.index, other.index)
             self.world.network.cut(other.index, one.index)
+
+    def split_and_heal(self) -> float:
+        """Partition the network until each half has formed its own mesh, and return how long the heal takes."""
+        halves = self.running[::2], self.running[1::2]
+        self.split()
         self._until(lambda: all(map(_is_one_network, halves)))
         self.wait(CALM_S)
         self.world.network.heal()
         return self.settle()
 
     def lose_a_third(self) -> float:
-        """Cut the power of every third host, some that others have named among them."""
+        """Power off every third host, including some that others were launched with."""
         for host, _ in self.running[::3]:
             self.world.crash(host, power=True)
         return self.settle()
 
+    def is_converged(self) -> bool:
+        """Return whether all hosts are running and hold the same facts, which describe a connected mesh."""
+        stores = [replica.store for _, replica in self.running]
+        size = len(self.world.hosts)
+        if len(stores) < size or any(store.digest.buckets != stores[0].digest.buckets for store in stores):
+            return False
+        assert all(store == stores[0] for store in stores), "equal digests imply equal stores"
+        return len(read_graphs(self.running[0][1].facts)[0].reachable(peer_name(0))) == size
+
+    def converge(self, timeout_s: int = SETTLE_MAX_S) -> float:
+        """Wait until `is_converged`, and return how long that took."""
+        return self._until(self.is_converged, timeout_s, CONVERGENCE_POLL_US)
+
     def settle(self) -> float:
-        """Wait until nothing changes any more; return how long it took until all hosts were one network."""
+        """Wait until the facts are stable, and return how long it took until all running hosts reached each other."""
         took_s = self._until(lambda: _is_one_network(self.running))
         for _ in range(SETTLE_MAX_S // CALM_S):
             before = self.running[0][1].store.digest.root
@@ -187,7 +260,7 @@ class LargeNetwork:
         names = {
             record.name: None for host, own in self.running for _, record in own.facts.of(host.config.peer, NameRecord)
         }
-        assert all(host.served.keys() == names.keys() for host, _ in self.running), "a host answers other names"
+        assert all(host.served.keys() == names.keys() for host, _ in self.running), "a host resolves the wrong names"
         is_old = any(host.make for host in self.world.hosts)
         assert is_old or self.link_counts()[-1] <= LINKS_MAX, self.link_counts()
         return took_s
@@ -198,26 +271,48 @@ class LargeNetwork:
     def _addresses(self) -> dict[int, None]:
         return {record.address: None for _, _, record in self.running[0][1].facts.all(AddressRecord)}
 
-    def _until(self, is_so: Callable[[], bool]) -> float:
+    def _write(self, metrics: GossipMetrics, host: Host) -> None:
+        self._write_count += 1
+        metrics.begin_write(name := f"w{self._write_count}", host)
+        self.world.apply(host, CommandReceived(host.next_request(), Allocate(name, "")))
+
+    def _until(self, condition: Callable[[], bool], timeout_s: int = SETTLE_MAX_S, poll_us: int = POLL_US) -> float:
         began_us = self.world.now_us
-        while not is_so():
-            assert self.world.now_us - began_us < SETTLE_MAX_S * SECOND_US, f"not so after {SETTLE_MAX_S} s"
-            self.world.run(self.world.now_us + LOOK_US)
+        while not condition():
+            assert self.world.now_us - began_us < timeout_s * SECOND_US, (
+                f"the hosts have not converged within {timeout_s} s"
+            )
+            self.world.run(self.world.now_us + poll_us)
         return (self.world.now_us - began_us) / SECOND_US
 
     def _stop(self, host: Host, replica: Agent) -> None:
         streams = filter(None, map(replica.store.stream, replica.store.origins()))
         self.world.crash(host, power=False)
-        host.disk = journal = KeptJournal(host.config.peer)
-        journal.kept = Recovered(replica.facts.me, tuple(stream.delta(0) for stream in streams))
+        host.disk = journal = DiscardingDisk(host.config.peer)
+        journal.snapshot = Recovered(replica.facts.me, tuple(stream.delta(0) for stream in streams))
 
 
-def _targets(index: int, size: int, names_all: bool) -> tuple[str, ...]:
+def static_mesh(size: int, links: int, entropy: random.Random) -> tuple[tuple[int, ...], ...]:
+    """Return the earlier hosts that each host dials, at random, such that each half stays connected after `split`."""
+    targets: list[tuple[int, ...]] = []
+    for index in range(size):
+        same_half = range(index % 2, index, 2)
+        first = entropy.sample(same_half, min(1, len(same_half)))
+        others = [other for other in range(index) if other not in first]
+        targets.append(tuple(sorted((*first, *entropy.sample(others, min(links - len(first), len(others)))))))
+    return tuple(targets)
+
+
+def _lan_path(entropy: random.Random) -> Path:
+    return Path(entropy.randint(*LATENCY_US), JITTER_US)
+
+
+def _targets(index: int, size: int, names_all: bool) -> tuple[int, ...]:
     named = range(size) if names_all else (index - index % 100 if index % 100 else 0,)
-    return tuple(address_of(other) for other in named if other != index)
+    return tuple(other for other in named if other != index)
 
 
 def _is_one_network(members: Sequence[tuple[Host, Agent]]) -> bool:
-    """Say whether each of these hosts is in sync, and finds that it reaches exactly these."""
+    """Return whether each of these hosts is in sync, and reaches exactly these hosts."""
     names = frozenset(host.config.peer for host, _ in members)
     return all(replica.mesh.in_sync and replica.mesh.reached == names for _, replica in members)

@@ -19,7 +19,7 @@ from core.events import (
 )
 from core.types import RequestId
 from sim.actions import HostIndex
-from sim.fleet import GossipMetrics
+from sim.gossip_metrics import GossipMetrics
 from sim.run import Run
 from sim.scenario import HostSpec, Scenario
 from sim.world.host import CrashPlan, Host
@@ -39,7 +39,7 @@ class Cluster(GossipMetrics):
         run = Run(Scenario(seed="3", hosts=hosts, universe="10.32.0.0/24", ring="consensus", until_ms=600_000))
         run.until(3_000)
         self.world = run.world
-        super().__init__(self.world, weighs=False)
+        super().__init__(self.world, counts_bytes=False)
         self.world.watcher = self
         self.answers: dict[RequestId, Answer] = {}
         self.deaths = 0

@@ -1,4 +1,4 @@
-"""What a gauge counts."""
+"""The counters of `GossipMetrics`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from core.protocol.wire import encode
 from core.types import Address, LinkId
 from crdt.fact import Delta, Origin
 from crdt.store import Store
-from sim.fleet import LENGTH_SIZE, Fleet, GossipMetrics
+from sim.gossip_metrics import LENGTH_SIZE, GossipMetrics
+from sim.large_network import LargeNetwork
 from sim.world.names import peer_name
 
 
@@ -22,33 +23,33 @@ def written(name: str) -> Delta:
 
 
 def test_messages_and_their_bytes_are_counted() -> None:
-    fleet = Fleet(2)
-    gauge = GossipMetrics(fleet.world, weighs=True)
-    gauge.sent(fleet.world.hosts[0], Heartbeat())
-    gauge.sent(fleet.world.hosts[0], Heartbeat())
-    assert gauge.messages == {"Heartbeat": 2}
-    assert gauge.size == 2 * (len(encode(Heartbeat())) + LENGTH_SIZE)
-    gauge.reset()
-    assert gauge.size == 0
+    network = LargeNetwork(2)
+    metrics = GossipMetrics(network.world, counts_bytes=True)
+    metrics.sent(network.world.hosts[0], Heartbeat())
+    metrics.sent(network.world.hosts[0], Heartbeat())
+    assert metrics.messages == {"Heartbeat": 2}
+    assert metrics.size == 2 * (len(encode(Heartbeat())) + LENGTH_SIZE)
+    metrics.reset()
+    assert metrics.size == 0
 
 
 def test_a_write_is_followed_to_every_host_and_every_copy_counted() -> None:
-    fleet = Fleet(3)
-    fleet.form()
-    one, two, _ = fleet.world.hosts
-    gauge = GossipMetrics(fleet.world, weighs=False)
-    gauge.begin_write("w0", one)
-    assert gauge.missing == 2
+    network = LargeNetwork(3, static_links=3)
+    network.start_in_turn()
+    one, two, _ = network.world.hosts
+    metrics = GossipMetrics(network.world, counts_bytes=False)
+    metrics.begin_write("w0", one)
+    assert metrics.missing == 2
     delta = written("w0")
     message = Deltas((delta, written("somebody else")))
     for _ in range(2):
-        gauge.sent(one, message)
-        gauge.applied(two, Received(LinkId(1), message), ())
-    assert gauge.missing == 2, "it was told, but it does not hold it"
+        metrics.sent(one, message)
+        metrics.applied(two, Received(LinkId(1), message), ())
+    assert metrics.missing == 2, "it was told, but it does not hold it"
     assert two.replica is not None
     two.replica.store.join(delta)
-    fleet.wait(30_000)
+    network.world.run(network.world.now_us + 30_000)
     for _ in range(2):
-        gauge.applied(two, Received(LinkId(1), message), ())
-    assert (gauge.missing, gauge.copies, list(gauge.delays_us)) == (1, 2, [30_000])
-    assert gauge.delay_ms(50) == gauge.delay_ms(100) == 30
+        metrics.applied(two, Received(LinkId(1), message), ())
+    assert (metrics.missing, metrics.copies, list(metrics.delays_us)) == (1, 2, [30_000])
+    assert metrics.delay_ms(50) == metrics.delay_ms(100) == 30

@@ -1,0 +1,58 @@
+"""The static mesh of a large network, and its test for convergence."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from core.mesh.routing import Graph
+from core.types import PeerName
+from sim.large_network import LargeNetwork, static_mesh
+from sim.world.names import peer_name
+
+
+@pytest.mark.parametrize("size", [2, 3, 7, 50])
+def test_either_half_of_a_mesh_is_connected(size: int) -> None:
+    for number in range(20):
+        dials = static_mesh(size, 2, random.Random(number))
+        assert all(len(targets) <= 2 and all(other < index for other in targets) for index, targets in enumerate(dials))
+        for half in (0, 1):
+            members = [index for index in range(size) if index % 2 == half]
+            names = [PeerName(peer_name(index)) for index in members]
+            links = [
+                (peer_name(index), peer_name(other)) for index in members for other in dials[index] if other in members
+            ]
+            assert len(Graph.of(names, links).reachable(names[0])) == len(members)
+
+
+def test_a_network_has_converged_when_all_run_hold_the_same_and_reach_each_other() -> None:
+    network = LargeNetwork(4, static_links=3)
+    assert not network.is_converged(), "nobody runs"
+    network.start_in_turn()
+    assert network.is_converged()
+    assert len(network.running) == 4
+    network.split()
+    network.write(network.observe(), 4, seconds=1)
+    assert not network.is_converged()
+    with pytest.raises(AssertionError, match="have not converged within 1 s"):
+        network.converge(1)
+    network.world.network.heal()
+    network.converge()
+
+
+def test_a_seed_fixes_a_network() -> None:
+    def outcome(seed: str) -> tuple[object, ...]:
+        network = LargeNetwork(6, static_links=3, seed=seed)
+        network.start_in_turn()
+        metrics = network.observe()
+        network.write(metrics, 5, seconds=1)
+        return (
+            network.converge(),
+            dict(metrics.messages),
+            list(metrics.delays_us),
+            network.running[0][1].store.digest.root,
+        )
+
+    assert outcome("one") == outcome("one")
+    assert outcome("one") != outcome("two")
