@@ -1,6 +1,7 @@
 """Converts typed values to and from plain MessagePack-compatible values, based on their type annotations.
 
-`core.formats.recording` uses this for events and effects. `codec_of` returns the codec for a type:
+Recordings use this for events and effects, and the simulator for scenario files, whose JSON is a subset of these
+values. `codec_of` returns the codec for a type:
 
 - A dataclass or named tuple becomes a map from field names to values. A version that adds a field with a default can
   therefore read older data.
@@ -15,6 +16,7 @@ from peers, because it does not limit sizes.
 
 from __future__ import annotations
 
+import json
 import types
 import typing
 from collections.abc import Callable
@@ -35,6 +37,8 @@ INTEGER_SIZE_MAX = 64
 """Bytes. Addresses are the largest integers, and take 17."""
 NATIVE_MIN, NATIVE_MAX = -(1 << 63), (1 << 64) - 1
 """The range of MessagePack's integers."""
+SHOWN_SIZE_MAX = 60
+"""Maximum characters of an invalid value or name that an error quotes."""
 
 
 class PlainError(Exception):
@@ -42,12 +46,14 @@ class PlainError(Exception):
 
     def __init__(self, rule: str, place: str = "") -> None:
         super().__init__(f"{place}: {rule}" if place else rule)
-        self._rule = rule
-        self._place = place
+        self.rule = rule
+        self.place = place
+        """The path of the field, such as `hosts[0].nickname`; empty for the whole value."""
 
     def within(self, name: str) -> PlainError:
-        """Return the same error with the enclosing field prepended to its path."""
-        return PlainError(self._rule, f"{name}.{self._place}" if self._place else name)
+        """Return the same error with the enclosing field, or an index such as `[0]`, prepended to its path."""
+        separator = "." if self.place and not self.place.startswith("[") else ""
+        return PlainError(self.rule, f"{name}{separator}{self.place}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,16 +90,16 @@ def _tuple(kinds: tuple[Any, ...]) -> Codec:
         item = codec_of(kinds[0])
 
         def read_all(value: object) -> tuple[object, ...]:
-            return tuple(_at(str(index), item, part) for index, part in enumerate(_of(list, value, "no list")))
+            return tuple(_at(f"[{index}]", item, part) for index, part in enumerate(_of(list, value)))
 
         return Codec(lambda value: [item.plain(part) for part in value], read_all)
     items = tuple(codec_of(kind) for kind in kinds)
 
     def read(value: object) -> tuple[object, ...]:
-        parts = _of(list, value, "no list")
+        parts = _of(list, value)
         if len(parts) != len(items):
-            raise PlainError(f"a list of {len(parts)}, not of {len(items)}")
-        return tuple(_at(str(index), *pair) for index, pair in enumerate(zip(items, parts, strict=True)))
+            raise PlainError(f"expected {len(items)} items, found {len(parts)}")
+        return tuple(_at(f"[{index}]", *pair) for index, pair in enumerate(zip(items, parts, strict=True)))
 
     return Codec(lambda value: [item.plain(part) for item, part in zip(items, value, strict=True)], read)
 
@@ -120,12 +126,12 @@ def _tagged(kinds: tuple[Any, ...]) -> Codec:
         return [name, codecs[name].plain(value)]
 
     def typed(value: object) -> object:
-        parts = _of(list, value, "no pair of type and value")
+        parts = _of(list, value)
         if len(parts) != 2:
-            raise PlainError(f"a list of {len(parts)}, not a pair of type and value")
-        name = _of(str, parts[0], "of a type without name")
+            raise PlainError(f"expected 2 items, a type and a value, found {len(parts)}")
+        name = _of(str, parts[0])
         if name not in codecs:
-            raise PlainError(f"of the unknown type {name[:64]!r}")
+            raise PlainError(f"unknown type {name[:SHOWN_SIZE_MAX]!r}")
         return _at(name, codecs[name], parts[1])
 
     return Codec(plain, typed)
@@ -136,7 +142,7 @@ def _enum(kind: type[Enum]) -> Codec:
 
     def typed(value: object) -> Enum:
         if not isinstance(value, str | int) or value not in members:
-            raise PlainError(f"no {kind.__name__}")
+            raise PlainError(f"expected a {kind.__name__}, found {shown(value)}")
         return members[value]
 
     return Codec(lambda value: value.value, typed)
@@ -152,16 +158,16 @@ def _named(kind: type) -> Codec:
             raise TypeError(f"{kind.__name__}.{name} is secret and has no default")
 
     def typed(value: object) -> object:
-        found = _of(dict, value, "no map")
-        for name in found:
+        record = _of(dict, value)
+        for name in record:
             if name not in written:
-                raise PlainError(f"has the unknown field {str(name)[:64]!r}")
+                raise PlainError(f"unknown field; expected one of {', '.join(written)}", _printable(name))
         arguments: dict[str, object] = {}
         for name, codec in written.items():
-            if name in found:
-                arguments[name] = _at(name, codec, found[name])
+            if name in record:
+                arguments[name] = _at(name, codec, record[name])
             elif name not in optional:
-                raise PlainError(f"lacks the field {name!r}")
+                raise PlainError("missing", name)
         try:
             return kind(**arguments)
         except ValueError as error:
@@ -179,11 +185,11 @@ def _fields_of(kind: type) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str,
     if not is_dataclass(kind):
         names: tuple[str, ...] = kind._fields  # type: ignore[attr-defined]  # a named tuple has them
         return names, (), tuple(kind._field_defaults)  # type: ignore[attr-defined]  # as above
-    found = fields(kind)
+    declared = fields(kind)
     return (
-        tuple(field.name for field in found),
-        tuple(field.name for field in found if field.metadata.get(SECRET)),
-        tuple(field.name for field in found if not (field.default is MISSING and field.default_factory is MISSING)),
+        tuple(field.name for field in declared),
+        tuple(field.name for field in declared if field.metadata.get(SECRET)),
+        tuple(field.name for field in declared if not (field.default is MISSING and field.default_factory is MISSING)),
     )
 
 
@@ -197,16 +203,36 @@ def _at(name: str, codec: Codec, value: object) -> Any:  # the result type depen
 Kind = TypeVar("Kind")
 
 
-def _of(kind: type[Kind], value: object, rule: str) -> Kind:
+def _of(kind: type[Kind], value: object) -> Kind:
     """Return the value if it has exactly this type; a boolean is no integer here."""
     if type(value) is not kind:
-        raise PlainError(rule)
+        raise PlainError(f"expected {_TYPE_NAMES[kind]}, found {shown(value)}")
     return value
 
 
+_TYPE_NAMES: dict[type, str] = {
+    bool: "true or false",
+    int: "an integer",
+    str: "a string",
+    bytes: "binary data",
+    list: "a list",
+    dict: "an object",
+}
+
+
+def shown(value: object) -> str:
+    """Describe an invalid value for an error: a scalar as truncated JSON, and anything else by its type."""
+    if value is None or isinstance(value, str | int | float):
+        return json.dumps(value)[:SHOWN_SIZE_MAX]
+    return _TYPE_NAMES.get(type(value), type(value).__name__)
+
+
+def _printable(name: object) -> str:
+    return repr(str(name)[:SHOWN_SIZE_MAX])[1:-1]
+
+
 def _scalar(kind: type) -> Codec:
-    rule = f"no {kind.__name__}"
-    return Codec(lambda value: value, lambda value: _of(kind, value, rule))
+    return Codec(lambda value: value, lambda value: _of(kind, value))
 
 
 def _plain_integer(value: int) -> object:
@@ -218,13 +244,13 @@ def _plain_integer(value: int) -> object:
 def _typed_integer(value: object) -> int:
     if type(value) is bytes and len(value) <= INTEGER_SIZE_MAX:
         return int.from_bytes(value, "big", signed=True)
-    return _of(int, value, "no int")
+    return _of(int, value)
 
 
 def _wired(read: Callable[[bytes], Any]) -> Callable[[object], Any]:  # what `core.protocol.wire` returns
     def typed(value: object) -> object:
         try:
-            return read(_of(bytes, value, "no bytes"))
+            return read(_of(bytes, value))
         except PeerFault as fault:
             raise PlainError(str(fault)) from None
 

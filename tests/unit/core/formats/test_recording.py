@@ -91,7 +91,7 @@ def test_a_wrong_field_is_named_with_its_record() -> None:
     plain = ["Told", {"at": {"mono_ms": 1, "wall_ms": 2}, "event": ["LinkDown", {"link": "one", "reason": ""}]}]
     body = msgpack.packb(plain)
     data = file_of(begun()) + len(body).to_bytes(4, "big") + zlib.crc32(body).to_bytes(4, "big") + body
-    assert fault_of(data) == "record 2: Told.event.LinkDown.link: no int"
+    assert fault_of(data) == 'record 2: Told.event.LinkDown.link: expected an integer, found "one"'
 
 
 def test_an_event_without_its_decisions_is_the_last() -> None:

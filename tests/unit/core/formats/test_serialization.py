@@ -65,7 +65,7 @@ def test_a_field_that_an_older_version_did_not_know_has_its_default() -> None:
 def test_a_field_of_a_newer_version_is_named() -> None:
     plain = codec_of(Newer).plain(Newer("n", None, (("x", 1 << 127),)))
     assert codec_of(Newer).typed(plain) == Newer("n", None, (("x", 1 << 127),))
-    with pytest.raises(PlainError, match="has the unknown field 'colour'"):
+    with pytest.raises(PlainError, match="colour: unknown field; expected one of name"):
         codec_of(Older).typed(plain)
 
 
@@ -73,7 +73,7 @@ def test_named_tuples_are_like_dataclasses() -> None:
     plain = codec_of(Pair).plain(Pair(1, "x"))
     assert plain == {"one": 1, "other": "x"}
     assert codec_of(Pair | Older).typed(["Pair", {"one": 1}]) == Pair(1, "o")
-    with pytest.raises(PlainError, match="lacks the field 'one'"):
+    with pytest.raises(PlainError, match="one: missing"):
         codec_of(Pair).typed({})
 
 
@@ -103,27 +103,31 @@ def test_what_has_no_plain_form_is_refused_when_the_codec_is_made(kind: Any) -> 
 @pytest.mark.parametrize(
     ("kind", "plain", "message"),
     [
-        (Instant, {"mono_ms": True, "wall_ms": 0}, "mono_ms: no int"),
-        (Instant, {"mono_ms": 1.0, "wall_ms": 0}, "mono_ms: no int"),
-        (Instant, {"mono_ms": b"\1" * 65, "wall_ms": 0}, "mono_ms: no int"),
-        (Instant, {"mono_ms": 1}, "lacks the field 'wall_ms'"),
-        (Instant, [1, 2], "no map"),
+        (Instant, {"mono_ms": True, "wall_ms": 0}, "mono_ms: expected an integer, found "),
+        (Instant, {"mono_ms": 1.0, "wall_ms": 0}, "mono_ms: expected an integer, found "),
+        (Instant, {"mono_ms": b"\1" * 65, "wall_ms": 0}, "mono_ms: expected an integer, found "),
+        (Instant, {"mono_ms": 1}, "wall_ms: missing"),
+        (Instant, [1, 2], "expected an object, found a list"),
         (Received, {"link": 1, "message": b"x"}, "message: message: not a list"),
-        (Received, {"link": 1, "message": "x"}, "message: no bytes"),
-        (LinkUp, {"link": 1, "outbound": 1, "remote": {}, "target": None}, "outbound: no bool"),
+        (Received, {"link": 1, "message": "x"}, "message: expected binary data"),
+        (LinkUp, {"link": 1, "outbound": 1, "remote": {}, "target": None}, "outbound: expected true or false, found 1"),
         (
             LinkUp,
             {"link": 1, "outbound": True, "remote": {"host": "h"}, "target": None},
-            "remote: lacks the field 'port'",
+            "remote.port: missing",
         ),
-        (CommandReceived, {"request": 1, "command": ["Dance", {}]}, "command: of the unknown type 'Dance'"),
-        (CommandReceived, {"request": 1, "command": ["Prime"]}, "command: a list of 1, not a pair of type and value"),
-        (CommandReceived, {"request": 1, "command": ["Forget", {"peers": ["a", 2]}]}, "command.Forget.peers.1: no str"),
-        (OpsDone, {"results": [[1]]}, "results.0: a list of 1, not of 2"),
+        (CommandReceived, {"request": 1, "command": ["Dance", {}]}, "command: unknown type 'Dance'"),
+        (CommandReceived, {"request": 1, "command": ["Prime"]}, "command: expected 2 items, a type and a value"),
+        (
+            CommandReceived,
+            {"request": 1, "command": ["Forget", {"peers": ["a", 2]}]},
+            "command.Forget.peers[1]: expected a string, found 2",
+        ),
+        (OpsDone, {"results": [[1]]}, "results[0]: expected 2 items, found 1"),
         (
             OpsDone,
             {"results": [[{"verb": "explode", "object": ["Identity", {"short_id": 1}]}, ["Done", {}]]]},
-            "results.0.0.verb: no Verb",
+            'results[0][0].verb: expected a Verb, found "explode"',
         ),
     ],
 )

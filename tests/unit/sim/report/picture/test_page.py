@@ -217,4 +217,4 @@ def test_the_command_says_what_is_wrong_with_a_file(tmp_path: Path, capsys: pyte
     assert "bad.json: " in capsys.readouterr().err
     file.write_text('{"format": 1, "seed": 5}', encoding="utf-8")
     assert cli.main(["timeline", str(file)]) == 1
-    assert "field 'seed': expected a text" in capsys.readouterr().err
+    assert "field 'seed': expected a string" in capsys.readouterr().err
