@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 from core.component import Component
 from core.config import WEAVE_NET
@@ -54,6 +55,7 @@ from core.ipam.pending_allocations import (
     Callback,
     Delay,
     PendingAllocation,
+    Shortages,
     SpaceNeeded,
 )
 from core.ipam.ring import Ring
@@ -449,7 +451,8 @@ class Allocator(Component):
         if self._universe is None or self.bootstrap is None:
             return None
         space, taking = (None, None) if self._parts is None else (self._parts.space, self._parts.takeover)
-        pending = tuple((allocation, self._delay_of(allocation)) for allocation in self._pending.values())
+        shortages: Shortages = {}
+        pending = tuple((allocation, self._delay_of(shortages, allocation)) for allocation in self._pending.values())
         parts = (self._context, self.bootstrap, self.leases, self._delayed_release)
         status = describe(*parts, self._duplicates.describe(), space, taking, pending)
         return replace(status, warnings=(*warnings, *status.warnings))
@@ -488,6 +491,7 @@ class Allocator(Component):
         done: list[tuple[PendingAllocation, tuple[Cidr, ...] | str]] = []
         # A container whose present addresses are still being claimed must not get others meanwhile.
         unsettled: dict[str, None] = {}
+        shortages: Shortages = {}
         for allocation in tuple(self._pending.values()):
             is_behind_claim = allocation.ident in unsettled and not allocation.is_in_use
             if (
@@ -499,13 +503,15 @@ class Allocator(Component):
             for want in allocation.wants:
                 if isinstance(want, Cidr):
                     self._reclaim_from_exited(want.address)
+                    shortages.clear()
             refusal = self._duplicates.refusal(allocation.key)
-            result = AllocationFailed(refusal) if refusal else parts.finder.look(allocation)
+            result = AllocationFailed(refusal) if refusal else parts.finder.look(allocation, shortages)
             if isinstance(result, SpaceNeeded):
                 ranges.update(dict.fromkeys(result.ranges))
                 if allocation.is_in_use:
                     unsettled[allocation.ident] = None
                 continue
+            shortages.clear()
             if isinstance(result, AddressesFound) and not allocation.is_in_use:
                 checked = self._duplicates.check(allocation.key, result)
                 if checked is None:
@@ -567,7 +573,8 @@ class Allocator(Component):
 
     def _check_timeouts(self) -> None:
         is_idle = self._ready() is None
-        for allocation in self._timeouts.expired(tuple(self._pending.values()), self._delay_of, is_idle=is_idle):
+        delay_of = partial(self._delay_of, {})
+        for allocation in self._timeouts.expired(tuple(self._pending.values()), delay_of, is_idle=is_idle):
             if self._dequeue(allocation.key) is not None:
                 allocation.callback(self._context.barred)
         if is_idle and self._context.barred:
@@ -611,7 +618,7 @@ class Allocator(Component):
             return Delay(Obstacle.DISAGREED, NO_RING.why) if disagreement else NO_RING
         return CATCHING_UP if self.bootstrap is not None and self._ready() is None else NO_DELAY
 
-    def _delay_of(self, allocation: PendingAllocation) -> Delay:
+    def _delay_of(self, shortages: Shortages, allocation: PendingAllocation) -> Delay:
         probing = self._duplicates.delay(allocation.key)
         if probing is not None:
             return probing
@@ -620,5 +627,5 @@ class Allocator(Component):
             # Right after its start, a host has not had the time to find out whether it is cut off.
             is_starting = not self._allowed_until_ms and self._context.at.mono_ms < self._context.started_ms + START_MS
             return CATCHING_UP if is_starting else Delay(Obstacle.UNREACHABLE, self.suspension)
-        result = None if parts is None else parts.finder.look(allocation)
+        result = None if parts is None else parts.finder.look(allocation, shortages)
         return result.delay if isinstance(result, SpaceNeeded) else self._general_delay()

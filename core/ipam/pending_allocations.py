@@ -104,8 +104,15 @@ class SpaceNeeded:
     delay: Delay
 
 
+Shortages = dict[tuple[Subnet, tuple[Address, ...]], SpaceNeeded]
+"""Failed searches, by subnet and excluded addresses, so that many requests for one full subnet cost one search.
+
+An entry is valid only until a lease, the ring or a request for space changes.
+"""
+
+
 def answering(context: Context, request: RequestId, error_prefix: str = "", *, is_silent: bool = False) -> Callback:
-    """Return a callback that answers a request with the addresses, or refuses it with `trouble` and the reason."""
+    """Return a callback that answers a request with the addresses, or refuses it with `error_prefix` and the reason."""
 
     def answer(result: tuple[Cidr, ...] | str) -> None:
         if isinstance(result, str):
@@ -139,7 +146,9 @@ class AddressFinder:
         self._labels = PeerLabels(context)
         self._foreign_addresses = foreign_addresses
 
-    def look(self, allocation: PendingAllocation) -> AddressesFound | AllocationFailed | SpaceNeeded:
+    def look(
+        self, allocation: PendingAllocation, shortages: Shortages | None = None
+    ) -> AddressesFound | AllocationFailed | SpaceNeeded:
         """Find all addresses that a request wants."""
         chosen: dict[Subnet | Cidr, Cidr] = {}
         ranges: dict[WantedRange, Delay] = {}
@@ -149,7 +158,7 @@ class AddressFinder:
             if isinstance(want, Cidr):
                 answer = self._claim(allocation.ident, want, is_in_use=allocation.is_in_use)
             else:
-                answer = self._allocate(allocation, want, [cidr.address for cidr in chosen.values()])
+                answer = self._allocate(allocation, want, tuple(cidr.address for cidr in chosen.values()), shortages)
             if isinstance(answer, AllocationFailed):
                 return answer
             if isinstance(answer, SpaceNeeded):
@@ -161,12 +170,20 @@ class AddressFinder:
         return AddressesFound(tuple(chosen[want] for want in allocation.wants))
 
     def _allocate(
-        self, allocation: PendingAllocation, subnet: Subnet, taken: list[Address]
+        self, allocation: PendingAllocation, subnet: Subnet, taken: tuple[Address, ...], shortages: Shortages | None
     ) -> AddressesFound | SpaceNeeded:
         held = self._leases.of(allocation.ident)
         same = [cidr for cidr in held if cidr.address in subnet and cidr.prefix == subnet.prefix]
         if same and allocation.replaces is None:
             return AddressesFound((same[0],))
+        if shortages is not None and (subnet, taken) in shortages:
+            return shortages[subnet, taken]
+        result = self._search(subnet, taken)
+        if shortages is not None and isinstance(result, SpaceNeeded):
+            shortages[subnet, taken] = result
+        return result
+
+    def _search(self, subnet: Subnet, taken: tuple[Address, ...]) -> AddressesFound | SpaceNeeded:
         hosts = self._universe.clip(subnet)
         assert hosts is not None, "others were refused when they came"
         used = [*taken, *self._foreign_addresses]
