@@ -58,7 +58,7 @@ def result_text_of(log: RunLog) -> ResultText:
 
 def invariant_description(number: str) -> str:
     """Return the definition of an invariant from the docstring of `sim.checks.invariants`; empty if it is unknown."""
-    entry = re.search(rf"^{number}  (.*(?:\n {{4}}.*)*)", checks.__doc__ or "", re.MULTILINE)
+    entry = re.search(rf"^{number} +(?=[A-Z])(.*(?:\n {{4}}.*)*)", checks.__doc__ or "", re.MULTILINE)
     return " ".join(entry[1].split()).removesuffix(".") if entry else ""
 
 

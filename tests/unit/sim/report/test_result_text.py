@@ -24,7 +24,7 @@ def test_a_broken_promise_is_named_with_its_time_and_its_words() -> None:
 
 
 def test_every_promise_that_is_checked_has_words() -> None:
-    for number in ("I1", "I2", "I3", "I4", "I8"):
+    for number in (f"I{number}" for number in range(1, 21) if number != 10):
         assert len(invariant_description(number)) > 20
         assert "\n" not in invariant_description(number)
     assert invariant_description("I99") == ""
