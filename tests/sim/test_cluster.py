@@ -22,6 +22,8 @@ from sim.explore.results import Finding, Lost, find
 from tests.sim.shards_for_tests import DEADLY, deadly
 
 ROOT = Path(__file__).parents[2]
+PROFILE = "agreement"
+"""The profile with the shortest runs. The engine treats all profiles alike."""
 
 needs_dask = pytest.mark.skipif(
     importlib.util.find_spec("distributed") is None, reason="needs the optional extra: pip install '.[dask]'"
@@ -85,19 +87,19 @@ def test_a_campaign_on_a_cluster_finds_what_is_found_here(
     cluster: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     out = tmp_path / "c.jsonl"
-    words = ["explore", "--engine", "dask", "--scheduler", cluster, "--out", str(out)]
+    words = ["explore", "--engine", "dask", "--scheduler", cluster, "--profile", PROFILE, "--out", str(out)]
     assert cli.main([*words, "--seeds", "0:5"]) == 0
     assert cli.main([*words, "--seeds", "0:12", "--resume"]) == 0
     assert "12 of 12 seeds run, 0 failed, 0 lost" in capsys.readouterr().out
     proofs = {line["seed"]: line["proof"] for line in map(json.loads, out.read_text().splitlines())}
     assert sorted(proofs) == list(range(12))
     for seed in (1, 4, 11):
-        assert proofs[seed] == find(seed, "all").result.proof
+        assert proofs[seed] == find(seed, PROFILE).result.proof
 
 
 @needs_dask
 def test_a_seed_that_no_worker_survives_is_told_and_the_others_go_on(cluster: str) -> None:
-    found = list(Cluster(cluster, "all", deadly).run(range(8)))
+    found = list(Cluster(cluster, PROFILE, deadly).run(range(8)))
     assert sorted(one.result.seed for one in found if isinstance(one, Finding)) == [
         seed for seed in range(8) if seed != DEADLY
     ]
@@ -110,13 +112,13 @@ def test_a_seed_that_no_worker_survives_is_told_and_the_others_go_on(cluster: st
 def test_machines_with_other_code_do_not_take_part(cluster: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(dask_cluster, "code_id", lambda: "0123")
     with pytest.raises(EngineError, match=r"cannot run seeds: its code .* differs from the client's \(0123\)"):
-        list(Cluster(cluster, "all").run(range(2)))
+        list(Cluster(cluster, PROFILE).run(range(2)))
 
 
 @needs_dask
 def test_a_cluster_that_goes_away_ends_the_campaign(machines: Machines) -> None:
     machines.add_worker()
-    running = Cluster(machines.address, "all").run(range(1_000_000))
+    running = Cluster(machines.address, PROFILE).run(range(1_000_000))
     next(running)
     machines.scheduler.kill()
     with pytest.raises(EngineError, match=r"lost the connection to the scheduler at .*; .* --resume"):
@@ -128,22 +130,22 @@ def test_a_cluster_that_cannot_be_used_is_named(machines: Machines, monkeypatch:
     monkeypatch.setattr(dask_cluster, "WORKERS_S", 1)
     monkeypatch.setattr(dask_cluster, "CONNECT_S", 1)
     with pytest.raises(EngineError, match=r"the scheduler at tcp://.* has no workers: start some with 'dask worker"):
-        list(Cluster(machines.address, "all").run(range(2)))
+        list(Cluster(machines.address, PROFILE).run(range(2)))
     machines.scheduler.kill()
     machines.scheduler.wait()
     with pytest.raises(EngineError, match=r"cannot reach a scheduler at tcp://127.0.0.1:\d+: start one"):
-        list(Cluster(machines.address, "all").run(range(2)))
+        list(Cluster(machines.address, PROFILE).run(range(2)))
 
 
 def test_without_the_package_it_is_said_how_to_get_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)
     with pytest.raises(EngineError, match=r"pip install '\.\[dask\]'"):
-        list(Cluster("tcp://127.0.0.1:1", "all").run(range(2)))
+        list(Cluster("tcp://127.0.0.1:1", PROFILE).run(range(2)))
 
 
 def test_a_shard_is_run_in_order() -> None:
-    code = find(0, "all").result.code
-    texts = run_shard((3, 1), "all", code)
+    code = find(0, PROFILE).result.code
+    texts = run_shard((3, 1), PROFILE, code)
     seeds = [json.loads(text)["result"]["seed"] for text in texts]
     assert seeds == [3, 1]
-    assert replace(find(3, "all").result, cpu_ms=0).proof == json.loads(texts[0])["result"]["proof"]
+    assert replace(find(3, PROFILE).result, cpu_ms=0).proof == json.loads(texts[0])["result"]["proof"]
