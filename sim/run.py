@@ -230,14 +230,15 @@ class Run:
         """Run the liveness phase, and return the virtual microseconds until convergence. Raises: Violation."""
         begin_us, interval_us = self.world.now_us, FIRST_CHECK_US
         end_faults(self.simulation)
-        problems = ["convergence was not checked"]
+        problems, is_late = ["convergence was not checked"], False
         while problems:
-            if self.world.now_us - begin_us > SETTLE_US:
+            if is_late:
                 raise Violation("I8: " + "; ".join(problems))
             self.world.run(self.world.now_us + interval_us)
             interval_us = min(interval_us * 2, CHECK_INTERVAL_MAX_US)
             self.checks.snapshot()
-            problems = self.checks.unfinished()
+            is_late = self.world.now_us - begin_us > SETTLE_US
+            problems = self.checks.unfinished(is_exhaustive=is_late)
             if problems and self.world.now_us - begin_us >= RELEASE_IDLE_AFTER_US:
                 free_idle_addresses(self.simulation)
         self.checks.promises()

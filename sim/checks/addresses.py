@@ -21,7 +21,7 @@ from core.facts.keys import read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord, parse
 from core.kernel.objects import EndpointAddress
 from core.replica import Replica
-from core.types import Address, Instant, address_text
+from core.types import Address, address_text
 from crdt.fact import Origin
 from sim.expected.state import ExpectedState, Violation
 from sim.simulation import Simulation
@@ -74,11 +74,6 @@ def leaked_addresses(simulation: Simulation, host: Host, replica: Replica) -> li
         if served and (ident, f"{text}/{record.prefix}") not in carried and ident not in busy:
             leaks.append(f"{host.name} still holds {text} for {ident}, which is gone")
     return leaks
-
-
-def users_in_conflict(replica: Replica, at: Instant) -> dict[str, None]:
-    """Return the containers that, according to their host, wait for an address which another container has."""
-    return {item.container: None for item in replica.describe(at).attachments if item.rival}
 
 
 def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterator[str]:

@@ -88,16 +88,17 @@ class NameChecks:
             if not isinstance(replica, Replica) or not host.is_serving:
                 continue
             answered = dict.fromkeys(_served(host))
-            present = (host.config.peer, *replica.zone.reached)
-            for record in _published(replica, present):
+            ours = dict.fromkeys(_published(replica, (host.config.peer,)))
+            required = {**ours, **dict.fromkeys(_published(replica, tuple(replica.zone.reached)))}
+            for record in required:
                 if record not in answered:
                     raise Violation(f"I6: {host.name} does not resolve {record[0]} to {record[1]}, which is reachable")
             # The DNS server of a paused agent keeps serving its last records.
-            possible = dict.fromkeys(_published(replica, (*present, *self._lately(host))))
+            held_down = tuple(peer for peer in self._lately(host) if peer not in replica.zone.reached)
+            possible = {**required, **dict.fromkeys(_published(replica, held_down))}
             for record in () if host.is_paused else answered:
                 if record not in possible:
                     raise Violation(f"I6: {host.name} resolves {record[0]} to {record[1]}, which is not reachable")
-            ours = dict.fromkeys(_published(replica, (host.config.peer,)))
             for answers in host.served.values():
                 are_others = [(answers.key, address_text(answer.address)) not in ours for answer in answers.hosts]
                 ranks = [answer.rank for answer in answers.hosts]

@@ -33,7 +33,7 @@ Reports quote these definitions. I5, I9 and I11 are checked in `reachability`, I
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from core.config import Recovered
 from core.effects import Answer, Effect, Persist
@@ -51,7 +51,7 @@ from crdt.fact import Delta, Fact, Origin
 from crdt.store import Joined, Store
 from sim.checks import reinstalls
 from sim.checks import services as serving
-from sim.checks.addresses import ForeignAddressChecks, leaked_addresses, misplaced_addresses, users_in_conflict
+from sim.checks.addresses import ForeignAddressChecks, leaked_addresses, misplaced_addresses
 from sim.checks.allowed_duplicates import AllowedDuplicates
 from sim.checks.cluster import ClusterChecks
 from sim.checks.dns import NameChecks
@@ -209,16 +209,16 @@ class Checks:
 
     # Checks in the liveness phase.
 
-    def unfinished(self) -> list[str]:
-        """Return the reasons why the cluster has not converged; empty when I8 and I9 hold."""
+    def unfinished(self, *, is_exhaustive: bool = True) -> list[str]:
+        """Return the reasons why the cluster has not converged; empty when I8 and I9 hold.
+
+        Unless `is_exhaustive`, the slow comparison of views is skipped if there are other reasons.
+        """
         members = [self._world.hosts[index] for index in self._simulation.scenario.members()]
         replicas = [(host, host.replica) for host in members if isinstance(host.replica, Replica)]
         problems = [f"{host.name} is down" for host in members if host.replica is None]
         if len({replica.store.digest.root: None for _, replica in replicas}) > 1:
             problems.append(_difference(replicas))
-        disagrees = view_difference(replicas)
-        if disagrees:
-            problems.append(disagrees)
         for host, replica in replicas:
             want = {item.key: item for item in replica.desired()}
             have = {item.key: item for item in host.kernel.observe()}
@@ -229,10 +229,7 @@ class Checks:
                 self._check_repaired(host, want, problems[-1])
             else:
                 self._differs.pop(host.index, None)
-            excused = {**self._excused(host, replica), **users_in_conflict(replica, host.clock.at(self._world.now_us))}
-            for request, pending in self._expected.pending[host.index].items():
-                if pending.user not in excused:
-                    problems.append(f"{host.name} has not answered request {request}: {pending}")
+            problems.extend(self._unanswered(host, replica))
             lost = [other.name for other, _ in replicas if other is not host and not _reaches(replica, other)]
             if lost:
                 problems.append(f"{host.name} does not reach {', '.join(lost)}")
@@ -253,6 +250,8 @@ class Checks:
         problems.extend(self._policies.unfinished(replicas))
         problems.extend(serving.unfinished(self._simulation, replicas))
         problems.extend(misplaced_addresses(members, self._expected))
+        if (is_exhaustive or not problems) and (difference := view_difference(replicas)):
+            problems.insert(0, difference)
         return problems or self._reachability.unreachable()
 
     def promises(self) -> None:
@@ -339,16 +338,24 @@ class Checks:
             if status is not None and (one, one + 1) not in status.disputed:
                 raise Violation(f"I2: {address} is in use twice ({holders}), but {host.name} does not report it")
 
-    def _excused(self, host: Host, replica: Replica) -> dict[str, None]:
-        """Return the users that, according to their host, wait for peers that stay down or are in another ring."""
-        scenario = self._simulation.scenario
-        if len(scenario.members()) == len(self._world.hosts) and "two-rings" not in scenario.allow:
-            return {}
-        status = replica.describe(host.clock.at(self._world.now_us)).ipam
-        if status is None:
-            return {}
-        is_halted = status.is_removing
-        return {wait.ident: None for wait in status.pending if is_halted or wait.obstacle in ACCEPTED_OBSTACLES}
+    def _unanswered(self, host: Host, replica: Replica) -> Iterator[str]:
+        """Yield a host's pending requests, except those for which its status gives an acceptable reason.
+
+        A user may wait for an address that another container has, or for peers that stay down or are in another ring.
+        """
+        requests, scenario = self._expected.pending[host.index], self._simulation.scenario
+        if not requests:
+            return
+        status = replica.describe(host.clock.at(self._world.now_us))
+        excused = [item.container for item in status.attachments if item.rival]
+        if status.ipam is not None and (
+            len(scenario.members()) < len(self._world.hosts) or "two-rings" in scenario.allow
+        ):
+            is_halted = status.ipam.is_removing
+            excused += [wait.ident for wait in status.ipam.pending if is_halted or wait.obstacle in ACCEPTED_OBSTACLES]
+        for request, pending in requests.items():
+            if pending.user not in excused:
+                yield f"{host.name} has not answered request {request}: {pending}"
 
 
 def _difference(replicas: list[tuple[Host, Replica]]) -> str:
