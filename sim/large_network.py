@@ -23,6 +23,7 @@ from typing import Protocol, cast
 
 from core.config import Config, Recovered, SeedMode
 from core.context import Network
+from core.defaults import DEFAULT_RANGE
 from core.effects import Persist
 from core.events import Allocate, CommandReceived, NameAdd
 from core.facts.types import AddressRecord, LinkRecord, NameRecord
@@ -38,7 +39,6 @@ from sim.world.links import Path
 from sim.world.names import address_of, peer_name
 from sim.world.world import World
 
-UNIVERSE = "10.32.0.0/12"
 SEEDS_MAX = 512
 """Number of hosts among which the range is initially divided. More names do not fit into a fact."""
 LATENCY_US = (50, 300)
@@ -103,7 +103,12 @@ class LargeNetwork:
             targets = tuple(_targets(index, size, names_all) for index in range(size))
         seeds = SeedMode("seed", tuple(map(peer_name, range(min(size, SEEDS_MAX)))))
         common = Config(
-            peer_name(0), "", universe=universe_of(UNIVERSE), seed=seeds, datapath=False, discovery=not static_links
+            peer_name(0),
+            "",
+            universe=universe_of(DEFAULT_RANGE),
+            seed=seeds,
+            datapath=False,
+            discovery=not static_links,
         )
         configs = (
             replace(common, peer=peer_name(index), nickname=f"h{index}", targets=tuple(map(address_of, targets[index])))

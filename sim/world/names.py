@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from core.defaults import DNS_DOMAIN
 from core.types import PeerName
 
 TODAY, NEXT = "", "next"
@@ -10,8 +11,7 @@ TODAY, NEXT = "", "next"
 SECOND_NAMES = 0x8000
 """Added to a host's index to derive its second peer name."""
 
-DOMAIN = "weave.local."
-TOGETHER = f"all.{DOMAIN}"
+TOGETHER = f"all.{DNS_DOMAIN}"
 """A DNS name that all containers share."""
 
 
@@ -38,4 +38,4 @@ def netns_of(container: str) -> str:
 
 def name_of(container: str) -> str:
     """Return the DNS name of a container."""
-    return f"{container}.{DOMAIN}"
+    return f"{container}.{DNS_DOMAIN}"

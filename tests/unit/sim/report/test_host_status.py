@@ -42,7 +42,7 @@ def test_trouble_is_told() -> None:
     assert "bob  02:00:00:00:00:02  powered off\n" in text
     assert "disk: full" in text
     assert "unreachable: ann, bob" in text
-    assert "ALARM: nothing can be saved" in text
+    assert "ALARM: cannot write to the journal" in text
 
 
 def test_long_lists_are_cut() -> None:
