@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
-// VXLAN past the VXLAN device, which takes each packet through the host's IP stack once more.
+// VXLAN encapsulation in eBPF. It bypasses the VXLAN device, which would take each packet through the host's IP stack
+// again.
 //
-//   from_container, vxlan_out ── send_direct ── device to the neighbour ── underlay_in ──┬── container here
-//                                                                                         └── pass_on ── next neighbour
+//   from_container, vxlan_out ── send_direct ── underlay device ── underlay_in ──┬── local container
+//                                                                                └── pass_on ── next hop
 //
-// The packets are the same as those of the VXLAN device, so either end may use the one or the other. All that is not ordinary
-// takes the device: broadcasts and ARP, what is too large for the way, and neighbours that are missing in `direct`. The agent
-// fills that map; `datapath/bpf/vxlan_bypass.py` says by which rules. Where the way leads, and what fits through, is looked up
-// in the host's routes.
+// The packets are identical to those of the VXLAN device, so each end may use either. All special cases use the device:
+// broadcasts and ARP, packets that exceed the path MTU, and neighbours that are not in `direct`. The agent fills that
+// map by the rules in `datapath/bpf/vxlan_bypass.py`. The next hop and the MTU come from the host's FIB.
 //
 // Included by weave.bpf.c, whose types it uses.
 
@@ -19,16 +19,16 @@
 // Source ports of VXLAN begin here (RFC 7348, section 5).
 #define PORTS_FROM 0xc000
 #define PORTS_MASK 0x3fff
-// Bits of the traffic class that routers set to report congestion, where the sender says that it can deal with it (RFC 3168).
+// The ECN codepoints CE and ECT(0) (RFC 3168).
 #define CONGESTED 3
 #define CAN_TELL 2
 #define PACKET_SIZE_MAX 0xffff
-// If so many larger packets of TCP come one by one, the network card joins none. The VXLAN device does.
+// If this many large TCP packets arrive uncoalesced, the NIC is not doing GRO for them, but the VXLAN device would.
 #define SMALL_MAX 1024
 #define ALONE_MAX 16
 #define STREAMS 1024
 #define ENDS_MAX 16384
-// In ticks of the kernel's clock, 1 to 10 ms each.
+// In jiffies, 1 to 10 ms each.
 #define STREAM_AGE_MAX 2
 #define END_AGE_MAX 1000
 #define GROW (BPF_F_ADJ_ROOM_FIXED_GSO | BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP \
@@ -36,7 +36,7 @@
 // BPF_F_ADJ_ROOM_DECAP_L3_IPV6, since Linux 6.3.
 #define SHRINK_TO_IPV6 (1ULL << 8)
 
-// All between the outer Ethernet header and the inner packet: IPv4, UDP, VXLAN, and the inner Ethernet header.
+// The headers between the outer Ethernet header and the inner packet: IPv4, UDP, VXLAN and the inner Ethernet header.
 struct outer {
 	__u8 version; __u8 tos; __be16 size; __be16 id; __be16 fragment; __u8 ttl; __u8 protocol; __u16 sum; __be32 from; __be32 to;
 	__be16 from_port; __be16 to_port; __be16 udp_size; __u16 udp_sum;
@@ -44,20 +44,21 @@ struct outer {
 	struct { __u8 to[ETH_ALEN]; __u8 from[ETH_ALEN]; __be16 protocol; } inner;
 } __attribute__((packed));
 
-// By which device and from which address of this host a neighbour is reached, and the UDP port of both.
+// The egress device and local address for a neighbour, and the VXLAN port of both hosts.
 struct direct { __u32 ifindex; __be32 local; __be16 port; __u16 zero; };
 
-// The next hop of a connection, known by its outer addresses and source port, and what fits through. Routes may change at any
-// time, so this is for packets of the same tick only.
+// The cached next hop and MTU of a flow, identified by its outer addresses and source port. Routes may change at any
+// time, so an entry is valid only within one jiffy.
 struct route { __u64 tick; __be32 from; __be32 to; __be32 next; __u32 ifindex; __be16 port; __u16 mtu; __u32 zero; };
 
 MAP(direct, BPF_MAP_TYPE_HASH, __u32, struct direct, PEERS_MAX, BPF_F_NO_PREALLOC);
 MAP(routes, BPF_MAP_TYPE_PERCPU_ARRAY, __u32, struct route, STREAMS, 0);
-// When a packet last had to take the VXLAN device, and how many large ones have come one by one; by the outer source port, which
-// stands for a connection. The device hands packets on a little later, so others of the same connection must not overtake them.
+// By outer source port, which identifies a flow: when a packet last had to use the VXLAN device, and how many large
+// ones have arrived uncoalesced. The device delivers packets slightly later, so others of the same flow must not
+// overtake them.
 struct stream { __u64 last; __u64 alone; };
 MAP(streams, BPF_MAP_TYPE_ARRAY, __u32, struct stream, STREAMS, 0);
-// Connections of TCP with a socket on this host, in a container or not, and when that last sent something. `a` is the end here.
+// The TCP connections with a socket on this host, in a container or not, and when each last sent. `a` is the local end.
 MAP(ends, BPF_MAP_TYPE_LRU_HASH, struct flow_key, __u64, ENDS_MAX, 0);
 
 static __always_inline __u16 sum_of(const struct outer *outer)
@@ -71,8 +72,8 @@ static __always_inline __u16 sum_of(const struct outer *outer)
 	return ~(sum + (sum >> 16));
 }
 
-// Return the size of the largest packet that a frame becomes on the wire, from its first IP header on. The innermost one, which
-// belongs to `protocol`, is at `at`. 0: unknown.
+// Return the size of a frame's largest segment on the wire, from its first IP header on; 0 if it is unknown. The
+// innermost IP header, of family `protocol`, is at `at`.
 static __always_inline __u32 wire_size(struct __sk_buff *skb, __u32 at, __be16 protocol)
 {
 	struct { __u8 version; __u8 skipped[5]; __u8 next; __u8 more[2]; __u8 protocol; } ip;
@@ -114,7 +115,8 @@ static __always_inline int find_route(struct __sk_buff *skb, struct self *me, co
 	return 0;
 }
 
-// Find the way of a packet of this size to a neighbour. Returns the device, or less than 0 if it has to take the VXLAN device.
+// Route a packet of this size to a neighbour. Return the egress ifindex, or a negative value if it must use the VXLAN
+// device.
 static __always_inline int find_way(struct __sk_buff *skb, struct self *me, const struct direct *way, const struct outer *outer,
 				    struct bpf_redir_neigh *next, __u32 size)
 {
@@ -144,7 +146,7 @@ static __always_inline struct address of_words(__u64 first, __u64 second, __u64 
 	return (struct address){ first | second << 32, third | fourth << 32 };
 }
 
-// Note that the connection of a packet has its socket on this host. A packet that somebody only passes on has none.
+// Record that a packet's connection has its socket on this host. A forwarded packet has no socket.
 static __always_inline void note_end(struct __sk_buff *skb)
 {
 	struct flow_key end = { .protocol = IPPROTO_TCP };
@@ -204,7 +206,7 @@ static __always_inline int send_direct(struct __sk_buff *skb, struct self *me, _
 	return leave_direct(skb, ifindex, &next);
 }
 
-// Send a packet of VXLAN on to the next neighbour. The result is as that of `underlay_in`.
+// Relay a VXLAN packet to the next hop. The result is that of `underlay_in`.
 static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struct outer *outer, const struct arrival *come)
 {
 	__u32 target = come->target;
@@ -231,9 +233,9 @@ static __always_inline int pass_on(struct __sk_buff *skb, struct self *me, struc
 	return leave_direct(skb, ifindex, &next);
 }
 
-// Say whether a packet is for a socket of this host. The kernel believes of a joined packet that it is still wrapped, after a
-// program has unwrapped it. That does not matter to a socket. But if a container passed such a packet on, the network card would
-// cut it in the wrong places.
+// Return whether a packet is for a socket on this host. A GRO packet keeps its tunnel GSO type after a program has
+// decapsulated it. That does not matter to a socket, but if a container forwarded the packet, the NIC would segment it
+// incorrectly.
 static __always_inline int ends_here(struct __sk_buff *skb, const struct outer *outer, __u64 now)
 {
 	struct header header = {};
@@ -247,7 +249,7 @@ static __always_inline int ends_here(struct __sk_buff *skb, const struct outer *
 	return seen && (__s64)(now - *seen) < END_AGE_MAX;
 }
 
-// Say whether a packet has to take the VXLAN device, or follows one closely that had to.
+// Return whether a packet has to use the VXLAN device, or closely follows one that had to.
 static __always_inline int needs_device(struct __sk_buff *skb, const struct outer *outer)
 {
 	__u32 number = bpf_ntohs(outer->from_port) % STREAMS, is_needed = 0;
@@ -269,7 +271,7 @@ static __always_inline int needs_device(struct __sk_buff *skb, const struct oute
 	return (__s64)(now - stream->last) < STREAM_AGE_MAX;
 }
 
-// Say whether a packet is VXLAN from a neighbour in `direct`, as it should be.
+// Return whether a packet is well-formed VXLAN from a neighbour in `direct`.
 static __always_inline int is_from_direct(struct __sk_buff *skb, const struct outer *outer)
 {
 	__u32 ip = bpf_ntohl(outer->from);

@@ -1,17 +1,17 @@
-"""The journal: keeps the store of this host on disk, so that the facts survive a restart of the agent.
+"""The journal: persists this host's store, so that the facts survive a restart of the agent.
 
-`Journal.open` returns what the file held. Afterwards the loop submits a commit for each `Persist` effect, and gets a
-confirmation for each, in the order of submission.
+`Journal.open` returns the file's contents. Afterwards the loop submits a commit for each `Persist` effect, and receives
+the confirmations in the order of submission.
 
-A separate thread writes. Commits that arrive while it writes share the next transaction, and so one sync. Commits that
-need not survive a power failure wait up to `UNSYNCED_WAIT_S` for others, and never cause a sync themselves. If the disk
-reports an error, the whole transaction is undone; later ones are tried all the same.
+A separate thread writes, with group commit: commits that arrive during a write share the next transaction and one
+fsync. Commits that need not survive a power failure wait up to `UNSYNCED_WAIT_S` for others, and never cause an fsync
+themselves. A disk error rolls back the whole transaction, but later ones are still attempted.
 
-Guarantee: when the process is killed, no confirmed commit is lost. After a power failure, no confirmed commit that
-asked for a sync is lost.
+Guarantee: no confirmed commit is lost when the process is killed, and no confirmed commit that requested a sync is lost
+in a power failure.
 
-The thread also writes the history (`adapters/agent/storage/history.py`), after the commits and only while nobody waits
-for the disk.
+The thread also writes the history (`adapters/agent/storage/history.py`), after the commits and only while none is
+pending.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ from crdt.fact import size_of
 HISTORY_FILE = "history.db"
 """In the directory of the journal."""
 QUEUE_SIZE_MAX = 64 * 1024 * 1024
-"""Bytes that may wait for the disk. Without a limit, a disk that hangs would use up the memory of the machine."""
+"""The maximum size of the write queue in bytes. Without a limit, a hung disk would exhaust the machine's memory."""
 COMMIT_OVERHEAD = 512
-"""Bytes by which a commit counts as larger than its facts, in the size of the queue."""
+"""The estimated memory overhead of a queued commit, in bytes."""
 FACT_OVERHEAD = 128
-"""Bytes by which a fact counts as larger than its content."""
+"""The estimated memory overhead of a queued fact, in bytes."""
 UNSYNCED_WAIT_S = 0.2
 """How long a commit without sync waits for others to share its transaction."""
 
 QUIET_S = 0.05
-"""The history is written after this time without commits, because those who wait for a commit come first."""
+"""The history is written after this long without commits, so that it does not delay them."""
 HISTORY_LAG_MAX = 256
 """Commits that may wait to be written to the history. If the agent is killed, the history loses as many."""
 
@@ -136,7 +136,7 @@ class Journal:
             refusal = None
             # A single commit may have any size: after an error of the disk, one commit saves the whole store.
             if self._queue and self._queue_size + size > QUEUE_SIZE_MAX:
-                refusal = f"{self._queue_size} bytes already wait for the disk, which is too slow or hangs"
+                refusal = f"the disk is too slow or not responding: {self._queue_size} bytes are waiting to be written"
                 persist, size = Persist(persist.ticket, (), (), persist.sync), 0
             self._queue.append(_Entry(persist, done, size, refusal))
             self._queue_size += size
@@ -149,7 +149,7 @@ class Journal:
     def history_trouble(self) -> str:
         """Return why the history cannot be written, for people; empty if it can, or if there is none."""
         trouble = "" if self._history is None else self._history.trouble
-        return f"nothing is added to the history: {trouble}" if trouble else ""
+        return f"cannot write the history: {trouble}" if trouble else ""
 
     def close(self) -> None:
         """Write the queue, then close the file. Blocks for as long as the disk takes."""
@@ -195,7 +195,7 @@ class Journal:
 
     def _write_history(self) -> None:
         """Write commits to the history, if no new one arrives within `QUIET_S` or `HISTORY_LAG_MAX` wait for it."""
-        assert self._history is not None, "commits are kept only for a history"
+        assert self._history is not None, "commits are queued only if there is a history"
         with self._changed:
             self._changed.wait_for(lambda: self._queue or self._is_closed, QUIET_S)
             is_busy = bool(self._queue) and len(self._not_in_history) < HISTORY_LAG_MAX
@@ -241,17 +241,17 @@ def _take_lock(path: Path) -> int:
         lock = _open_lock_file(name)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
-        raise JournalError(f"journal {path}: cannot open {name}: {reason}; it must be a place we may write") from None
+        raise JournalError(f"journal {path}: cannot open {name}: {reason}; the directory must be writable") from None
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         holder = os.read(lock, 32).decode("ascii", "replace").strip() or "unknown"
         os.close(lock)
         raise JournalBusy(
-            f"journal {path} is in use by the agent with process id {holder}; "
-            "stop that one first, or give this one a directory of its own"
+            f"journal {path} is in use by the agent with process id {holder}; stop that agent first, or use another "
+            "--data-dir"
         ) from None
-    # The process id only helps to write a better message, so errors do not matter. The first commit reports a full
+    # The process ID only helps to write a better message, so errors do not matter. The first commit reports a full
     # disk.
     with contextlib.suppress(OSError):
         os.ftruncate(lock, 0)

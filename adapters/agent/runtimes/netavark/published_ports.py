@@ -68,7 +68,7 @@ class PublishedPorts:
             except OSError as error:
                 # The table's state is now unknown.
                 self._known = None
-                raise CniError(REFUSED, f"ports cannot be published: {error.strerror}") from error
+                raise CniError(REFUSED, f"cannot publish ports: {error.strerror}") from error
 
 
 def listeners_of(request: Json, addresses: Iterable[str]) -> tuple[Listener, ...]:

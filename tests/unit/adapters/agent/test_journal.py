@@ -264,7 +264,7 @@ def test_more_than_may_wait_is_refused_in_its_place(path: Path, monkeypatch: pyt
     assert [ticket for ticket, _ in reports] == tickets
     refused = [why for _, why in reports if why is not None]
     assert 2 <= len(refused) < 12
-    assert "already wait for the disk" in refused[0]
+    assert "the disk is too slow or not responding" in refused[0]
     assert desk.commit(desk.store.delta_for(OTHER, 0)) is None, "there is room again"
     desk.close()
 
@@ -415,7 +415,7 @@ def test_a_second_agent_is_refused_with_the_pid_of_the_first(path: Path) -> None
     with pytest.raises(JournalBusy) as caught:
         Desk(path)
     assert str(path) in str(caught.value)
-    assert "stop that one first" in str(caught.value)
+    assert "stop that agent first" in str(caught.value)
     desk.close()
     Desk(path).close()
 
@@ -432,7 +432,7 @@ def test_only_root_can_read_it(path: Path) -> None:
 
 def test_a_place_where_nothing_can_be_is_an_error_for_people(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
-    with pytest.raises(JournalError, match=r"cannot open .*: file exists; it must be a place we may write"):
+    with pytest.raises(JournalError, match=r"cannot open .*: file exists; the directory must be writable"):
         Desk(tmp_path / "file" / "journal.db")
     (tmp_path / "dir.db").mkdir()
     with pytest.raises(JournalError, match="is a directory; it must be a writable file"):

@@ -109,13 +109,13 @@ def test_of_several_that_are_to_go_each_is_tried(monkeypatch: pytest.MonkeyPatch
 def test_services_are_shown_with_hosts_endpoints_and_what_is_wrong(say: Say) -> None:
     shown, asked = say("ls")
     assert asked == []
-    web = "nothing answers at 3f3f3f3f3f3f:8080: attach a container of that name or address on any host"
+    web = "no healthy endpoint for 3f3f3f3f3f3f:8080: attach a container with that name or address on any host"
     assert shown.splitlines() == [
         "NAME  KIND    PORT     HOSTS  TARGETS",
         "time  import  123/udp  me     192.0.2.7:123",
-        "  ! nothing answers at 192.0.2.7:123; 'weave service ls' says why on a host that serves it",
+        "  ! no healthy endpoint for 192.0.2.7:123; run 'weave service ls' on a host that serves it to see why",
         "web   export  80/tcp   all    3f3f3f3f3f3f:8080",
-        f"  ! {web}, and start its program",
+        f"  ! {web}, and start its server",
     ]
     (found,) = json.loads(say("ls web --json")[0])
     assert (found["Name"], found["Hosts"], found["Targets"]) == ("web", [], [f"{IDENTITY}:8080"])

@@ -1,5 +1,5 @@
-/* The plugin `weave-net` of CNI and of netavark: passes what the runtime says to the agent, and prints what the agent
- * answers.
+/* The plugin `weave-net` of CNI and of netavark: forwards each invocation to the agent, and prints the agent's
+ * response.
  *
  * Runtimes start it for every call, with the configuration on standard input. CNI adds variables `CNI_…`. Netavark, the
  * network program of Podman, adds words: a subcommand, and the path of a network namespace. The messenger sends all of

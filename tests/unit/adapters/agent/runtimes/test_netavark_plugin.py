@@ -241,7 +241,7 @@ def test_an_internal_network_publishes_nothing() -> None:
 def test_a_container_whose_ports_cannot_be_published_does_not_start() -> None:
     agent = Agent()
     agent.is_broken = True
-    assert agent.container(ports=[WEB]) == (False, {"error": "weave: ports cannot be published: nft is not installed"})
+    assert agent.container(ports=[WEB]) == (False, {"error": "weave: cannot publish ports: nft is not installed"})
     assert agent.did[-1] == "undo eth0"
 
 

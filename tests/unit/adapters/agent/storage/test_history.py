@@ -268,7 +268,7 @@ def test_a_journal_writes_a_history_beside_it(tmp_path: Path) -> None:
 def test_a_history_that_cannot_be_written_is_told(tmp_path: Path) -> None:
     (tmp_path / "history.db").mkdir()
     journal, _ = Journal.open(tmp_path / "journal.db", ME, post=lambda report: report(), history_size_max=MIB)
-    assert journal.history_trouble.startswith("nothing is added to the history: ")
+    assert journal.history_trouble.startswith("cannot write the history: ")
     journal.close()
 
 
