@@ -31,7 +31,7 @@ SIX = "fd00::/123"
 @pytest.fixture(autouse=True)
 def early_tidying(monkeypatch: pytest.MonkeyPatch) -> None:
     """Join notes in short histories too."""
-    monkeypatch.setattr(space, "CLAIMS_TIDY", 4)
+    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 4)
 
 
 def churn(cluster: Cluster, rng: random.Random, steps: int = STEPS) -> None:

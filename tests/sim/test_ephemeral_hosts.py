@@ -145,7 +145,7 @@ def test_a_machine_that_was_frozen_learns_of_its_removal_before_it_allocates() -
 
 
 def test_the_claims_of_the_permanent_host_do_not_grow_with_each_instance(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(space, "CLAIMS_TIDY", 1)
+    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 1)
     network = with_containers("p" + "E" * 16)
     for index in map(HostIndex, range(1, 17)):
         network.do(Start(index), Take(index, ("web",)))

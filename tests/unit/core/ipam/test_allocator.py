@@ -342,7 +342,7 @@ def test_small_fragments_are_collected_one_after_the_other_without_long_waits() 
 
 
 def test_grants_are_not_merged_before_the_receiver_has_claimed_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(space, "CLAIMS_TIDY", 1)
+    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 1)
     cluster = Cluster(3, mode=SeedMode("seed", (Cluster(1).hosts[0].name,)))
     one, two, three = cluster.hosts
     for host in (two, three):
@@ -405,7 +405,7 @@ def test_a_claim_fails_in_the_end_if_the_owner_does_not_answer() -> None:
 
 
 def test_old_grants_are_merged_and_still_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(space, "CLAIMS_TIDY", 1)
+    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 1)
     cluster = Cluster(3, mode=SeedMode("seed", (Cluster(1).hosts[0].name,)))
     one, two, three = cluster.hosts
     for ident, host in (("a", two), ("b", three)):
