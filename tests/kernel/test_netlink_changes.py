@@ -70,7 +70,9 @@ def test_links_get_their_attributes() -> None:
     links = {link["ifname"]: link for link in show("ip link")}
     assert links["br0"]["linkinfo"]["info_data"]["mcast_snooping"] == 0
     assert (links["a"]["mtu"], links["a"]["inet6_addr_gen_mode"]) == (1400, "none")
-    assert [links["b"][key] for key in ("address", "mtu", "gso_max_size")] == ["02:00:00:00:00:0b", 1400, 50_000]
+    assert (links["b"]["address"], links["b"]["mtu"]) == ("02:00:00:00:00:0b", 1400)
+    # Old kernels overwrite the peer's GSO limit with that of the first end.
+    assert links["b"]["gso_max_size"] == 50_000 or syscall.is_release_before(os.uname().release, (6, 1))
     assert [links["eth0"][key] for key in ("master", "ifalias", "txqlen")] == ["br0", "x" * 254, 77]
     assert links["eth0"]["linkinfo"]["info_slave_data"]["state"] == "listening"
     assert "02:00:00:00:00:07 sticky master br0 static" in run("bridge fdb show dev eth0")
