@@ -26,6 +26,7 @@ from adapters.dns_server.wire import (
     SOA,
     SRV,
     TCP_SIZE_MAX,
+    TRUNCATED,
     TXT,
     UDP_SIZE_MAX,
     UDP_SIZE_MIN,
@@ -53,7 +54,6 @@ _OK = (b"\x84\x80\0\1", b"\x85\x80\0\1")
 """The flags (QR, AA, RA) and QDCOUNT of a response, indexed by the query's RD bit, which the response must echo."""
 _ONE = b"\0\1"
 _NXDOMAIN = (b"\x84\x83\0\1", b"\x85\x83\0\1")
-_TRUNCATED = 0x02
 _FIRST_RANK = 0
 HostRow = tuple[str, bytes, int, int]
 """Name in its original case; address in 16 bytes; TTL in seconds; rank."""
@@ -340,7 +340,7 @@ def _truncated(query: bytes, question_end: int, body: bytes, extra: bytes, size_
     """Return as many records as fit, with the TC bit set, so that the client retries over TCP."""
     count, size = records_that_fit(body, size_limit - question_end - len(extra))
     flags = bytearray(_OK[query[2]])
-    flags[0] |= _TRUNCATED
+    flags[0] |= TRUNCATED
     counts = count.to_bytes(2) + (b"\0\0\0\1" if extra else b"\0\0\0\0")
     return b"".join((query[:2], flags, counts, query[HEADER_SIZE:question_end], body[:size], extra))
 

@@ -12,14 +12,13 @@ import os
 import select
 import socket
 
-from adapters.dns_server.wire import HEADER_SIZE, TCP_SIZE_MAX, question_of
+from adapters.dns_server.wire import HEADER_SIZE, RCODE_MASK, TCP_SIZE_MAX, question_of
 from adapters.shared.dns.sockets import socket_address
 
 Target = tuple[tuple[str, int], bool]
 """A server's address and port, and whether to use TCP."""
 RECEIVES_MAX = 8
 """The maximum number of datagrams read per event, for fairness."""
-_CODE = 0x0F
 
 
 class Exchange:
@@ -103,5 +102,5 @@ class Exchange:
         if len(message) < HEADER_SIZE or message[:2] != self._id or not message[2] & 0x80:
             return False
         # A server that refuses may omit the question.
-        is_refusal = message[4:6] == b"\0\0" and message[3] & _CODE != 0
+        is_refusal = message[4:6] == b"\0\0" and message[3] & RCODE_MASK != 0
         return question_of(message).lower() == self._question or is_refusal

@@ -12,9 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
-from adapters.dns_server.wire import HEADER_SIZE, UDP_SIZE_MAX, UDP_SIZE_MIN, question_of
+from adapters.dns_server.wire import HEADER_SIZE, TRUNCATED, UDP_SIZE_MAX, UDP_SIZE_MIN, question_of
 
-_TRUNCATED = 0x02
 _POINTER = 0xC0
 _HEAD_SIZE = 10
 """The bytes between a record's owner and its data: TYPE, CLASS, TTL and RDLENGTH."""
@@ -55,7 +54,7 @@ def truncate(message: bytes, size_max: int) -> bytes:
         kept = min(count, answers), 0
         is_truncated = True
     counts = (int(bool(question)), *kept, int(bool(opt)))
-    header = message[:2] + bytes((message[2] | _TRUNCATED * is_truncated, message[3]))
+    header = message[:2] + bytes((message[2] | TRUNCATED * is_truncated, message[3]))
     return header + b"".join(number.to_bytes(2) for number in counts) + message[HEADER_SIZE : ends[sum(kept)]] + opt
 
 

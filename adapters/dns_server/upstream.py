@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from adapters.dns_server.exchange import Exchange, Target
-from adapters.dns_server.wire import NOTIMP, NXDOMAIN, REFUSED, SERVFAIL, failure, question_of
+from adapters.dns_server.wire import NOTIMP, NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, TRUNCATED, failure, question_of
 
 IN_FLIGHT_MAX = 1_024
 """Maximum concurrent upstream exchanges. At the limit, the oldest is aborted."""
@@ -30,8 +30,6 @@ SERVERS_PER_QUERY_MAX = 4
 """The maximum number of servers tried per query and transport. Stub resolvers use three."""
 FAILOVER_MS = 500
 """After this time without a response, the next server is queried in parallel."""
-_CODE = 0x0F
-_TRUNCATED = 0x02
 _FINAL, _NEGATIVE, _TRUNCATED_ANSWER, _FAILURE, _NO_ANSWER = range(5)
 """Response quality, best first: final; NXDOMAIN or NODATA; truncated; an error; no response yet."""
 SILENT_MS = 1_500
@@ -210,10 +208,10 @@ class Upstream:
 
 
 def _quality(answer: bytes, *, is_tcp: bool) -> int:
-    code = answer[3] & _CODE
+    code = answer[3] & RCODE_MASK
     if code in (SERVFAIL, REFUSED, NOTIMP):
         return _FAILURE
-    if answer[2] & _TRUNCATED:
+    if answer[2] & TRUNCATED:
         return _TRUNCATED_ANSWER if is_tcp else _FINAL
     return _NEGATIVE if code == NXDOMAIN or (not code and answer[6:8] == b"\0\0") else _FINAL
 

@@ -32,6 +32,10 @@ OPT_HEAD_SIZE = 11
 OPT_BAD_VERSION = struct.pack("!BHHIH", 0, 41, UDP_SIZE_MAX, 1 << 24, 0)
 """The same with the extended RCODE BADVERS, for clients that use an unknown EDNS version."""
 NOERROR, FORMERR, SERVFAIL, NXDOMAIN, NOTIMP, REFUSED = range(6)
+RCODE_MASK = 0x0F
+"""In the fourth byte of a header."""
+TRUNCATED = 0x02
+"""The TC bit, in the third byte of a header."""
 LABEL_SIZE_MAX = 63
 SOA_TIMES_S = (3_600, 600, 86_400)
 """Refresh, retry and expire times of the SOA record. They are for secondary servers, of which there are none."""
@@ -99,17 +103,18 @@ def records_that_fit(body: bytes, size_limit: int) -> tuple[int, int]:
     return count, at
 
 
-def failure(query: bytes, code: int, opt: bytes = OPT) -> bytes:
+def failure(query: bytes, code: int, opt: bytes = b"") -> bytes:
     """Return a response without records, with a response code. `query` must have a complete header.
 
-    It repeats the question if the query has exactly one that is well-formed. It includes `opt` if the query has an OPT
-    record, because clients otherwise conclude that the server does not support EDNS (RFC 6891 §7).
+    It repeats the question if the query has exactly one that is well-formed. `opt` is its OPT record. By default it has
+    one if the query does, because clients otherwise conclude that the server does not support EDNS (RFC 6891 §7).
     """
     question = question_of(query)
-    has_opt = query[10:12] != b"\0\0" and query.startswith(OPT[:3], HEADER_SIZE + len(question))
+    if query[10:12] != b"\0\0" and query.startswith(OPT[:3], HEADER_SIZE + len(question)):
+        opt = opt or OPT
     flags = bytes((0x80 | query[2] & 0x79, 0x80 | code))
-    counts = struct.pack("!4H", bool(question), 0, 0, has_opt)
-    return query[:2] + flags + counts + question + (opt if has_opt else b"")
+    counts = struct.pack("!4H", bool(question), 0, 0, bool(opt))
+    return query[:2] + flags + counts + question + opt
 
 
 def question_of(message: bytes) -> bytes:

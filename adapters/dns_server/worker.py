@@ -24,7 +24,7 @@ from adapters.dns_server.slow_path import reply_to
 from adapters.dns_server.tcp_server import TcpClient, TcpClients
 from adapters.dns_server.truncation import truncate, udp_size
 from adapters.dns_server.upstream import Client, Upstream
-from adapters.dns_server.wire import NXDOMAIN, REFUSED, SERVFAIL, failure, labels_of, question_of
+from adapters.dns_server.wire import NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, failure, labels_of, question_of
 from adapters.shared.children.control_socket import (
     END,
     LEAVE,
@@ -278,7 +278,7 @@ class Worker:
 
 
 def _is_nxdomain(reply: bytes | None) -> bool:
-    return reply is not None and len(reply) > 3 and reply[3] & 0x0F == NXDOMAIN
+    return reply is not None and len(reply) > 3 and reply[3] & RCODE_MASK == NXDOMAIN
 
 
 def _now_ms() -> int:

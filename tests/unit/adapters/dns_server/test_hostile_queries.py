@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 import pytest
-from dnslib import DNSRecord
+from dnslib import EDNS0, RR, DNSRecord
 
 from adapters.dns_server.tcp_server import CLIENTS_MAX, QUERY_SIZE_MAX
 from adapters.dns_server.wire import FORMERR, NOTIMP, NXDOMAIN, REFUSED
@@ -156,3 +156,10 @@ def test_thousands_of_idle_clients_leave_room_for_one_that_asks(server: Server) 
             assert is_well(server)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
+
+
+def test_the_edns_version_is_found_behind_other_additional_records(server: Server) -> None:
+    query = DNSRecord.parse(GOOD)
+    query.add_ar(*RR.fromZone("other. 1 A 192.0.2.1"), EDNS0(version=1))
+    response = DNSRecord.parse(server.ask(query.pack()))
+    assert (response.rr, [(opt.edns_rcode, opt.edns_ver) for opt in response.ar]) == ([], [(1, 0)])
