@@ -88,6 +88,12 @@ def describe(settings: Settings, args: Sequence[str], env: Mapping[str, str]) ->
     )
 
 
+def with_detected(detected: Sequence[str], args: Sequence[str]) -> list[str]:
+    """Prepend the options that a launch has detected to the arguments, except those that the arguments set."""
+    explicit = {arg.partition("=")[0].lstrip("-") for arg in args if arg.startswith("-")}
+    return [*(option for option in detected if option.partition("=")[0].lstrip("-") not in explicit), *args]
+
+
 def is_saved_variable(name: str) -> bool:
     """Return whether an environment variable is part of the saved configuration."""
     return (name.startswith("WEAVE_") or name in SAVED_VARIABLES) and name not in (*SECRETS, ARGUMENTS, MARKER_VARIABLE)

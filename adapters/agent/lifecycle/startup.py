@@ -24,7 +24,7 @@ from adapters.shared.agent_process import READY_FD, READY_FILE, REPLACES, runnin
 from adapters.shared.command_line import Failure, ensure_root
 from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.join_token import resembles_token
-from adapters.shared.launch_options import data_directory, settings_of
+from adapters.shared.launch_options import data_directory, settings_of, with_detected
 from adapters.shared.options.settings import Settings, split_peers, value_options
 from adapters.shared.password import (
     FD_OPTION,
@@ -159,7 +159,7 @@ def _apply(launch: Launch | None, words: list[str], env: MutableMapping[str, str
         env.update(launch.variables)
         with contextlib.suppress(OSError):
             os.chdir(launch.folder)
-        words = [*launch.found, *words, *launch.words]
+        words = with_detected(launch.found, [*words, *launch.words])
     # Versions up to 0.6.0 treated a malformed token as a peer, and so sent it to the resolver and showed it to all
     # users.
     leaked = [peer for peer in split_peers(words)[1] if resembles_token(peer)]

@@ -29,6 +29,7 @@ from adapters.shared.launch_options import (
     option_value,
     record_data_directory,
     settings_of,
+    with_detected,
 )
 from adapters.shared.options.settings import Settings, runtime_directory, split_peers, value_options
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
@@ -78,7 +79,7 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
     if not uses_unit and defaults.has_password:
         warn(f"the password in {defaults_file.FILE} is not used with {systemd.NO_RESTART} or {container.OPTION}")
     defaults = defaults if uses_unit else Defaults()
-    settings = _with_defaults(defaults, [*detected, *args], env)
+    settings = _with_defaults(defaults, with_detected(detected, args), env)
     settings = replace(settings, config=replace(settings.config, resume=resumes))
 
     if is_secure and not secret and not _keeps_key(previous, resumes=resumes):
@@ -90,7 +91,7 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
     saved_peers = split_peers(previous.launch.words)[1] if resumes and previous.launch else []
     return Plan(
         settings=settings,
-        words=[*detected, *args],
+        words=with_detected(detected, args),
         launch=describe(settings, [*args, *saved_peers], env),
         previous=previous,
         unit=unit,

@@ -132,3 +132,11 @@ def test_the_status_shows_options_but_no_secret(env: dict[str, str]) -> None:
     entry = Configuration(start, lambda: True, lambda *_: None).entry()
     assert dict(entry.lines)["Options"] == "--nickname '<redacted>' --mtu 1300"
     assert "hunter2" not in repr(entry)
+
+
+@pytest.mark.parametrize(("unit_args", "launch_args"), [([], ["--proxy=true"]), (["--proxy=true"], [])])
+def test_an_option_that_was_also_detected_is_listed_once(
+    env: dict[str, str], unit_args: list[str], launch_args: list[str]
+) -> None:
+    saved_config.write_unit_launch(launch_of(launch_args, env)._replace(found=["--proxy=true", "--plugin=true"]), None)
+    assert startup.resolve(unit_args, {}, env, is_awaited=False).words == ["--plugin=true", "--proxy=true"]

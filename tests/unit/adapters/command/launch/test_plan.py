@@ -107,3 +107,10 @@ def test_a_configuration_that_cannot_be_saved_is_a_warning(
     launch("--no-dns", password="other")
     assert capsys.readouterr().err.startswith("WARNING: cannot save the configuration")
     assert saved_config.load(tmp_path).key == first.key
+
+
+@pytest.mark.parametrize("option", ["--proxy=true", "--proxy", "--plugin=true"])
+def test_resume_does_not_repeat_an_option_that_was_also_detected(launch: Launcher, option: str) -> None:
+    launch(option)
+    for _ in range(2):
+        assert launch("--resume").words == [option, "--resume"]
