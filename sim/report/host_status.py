@@ -40,7 +40,7 @@ def _status(status: Status) -> Iterator[str]:
     digest, own = status.digest[:DIGEST_SIZE], f"own incarnation {status.incarnation}"
     sync = "in sync" if status.mesh.in_sync else "catching up"
     yield f"    facts: {status.facts} of {status.origins} incarnations, digest {digest}, {sync}; {own}"
-    links = [f"{line.nickname or line.address} {line.state}" for line in status.mesh.connections]
+    links = sorted(f"{line.nickname or line.address} {line.state}" for line in status.mesh.connections)
     yield f"    links: {_list(links)}"
     unreachable = [peer.nickname or peer.peer for peer in status.mesh.peers if not peer.is_reachable]
     if unreachable:
