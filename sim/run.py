@@ -241,5 +241,5 @@ class Run:
             problems = self.checks.unfinished(is_exhaustive=is_late)
             if problems and self.world.now_us - begin_us >= RELEASE_IDLE_AFTER_US:
                 free_idle_addresses(self.simulation)
-        self.checks.promises()
+        self.checks.check_final_state()
         return self.world.now_us - begin_us

@@ -45,7 +45,7 @@ PARTS = (
     "warnings",
 )
 """The parts of a host's status that an expectation can examine. `sim.checks.expectations` defines their formats."""
-STORY = "story"
+EXPECTATION_LABEL = "story"
 """The prefix of the violation for a failed expectation."""
 GAP = "…"
 """The wildcard in patterns, which matches any text."""

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from sim.explore.results import CRASH
-from sim.scenario import STORY, Scenario
+from sim.scenario import EXPECTATION_LABEL, Scenario
 from sim.scenario_file import ScenarioError, check
 from sim.shrink_candidates import (
     ROUND_TO,
@@ -117,7 +117,7 @@ class _Search:
         if not self.violation:
             raise NoViolationError("no invariant is violated")
         self.kind = kind_of(self.violation)
-        if self.kind == STORY:
+        if self.kind == EXPECTATION_LABEL:
             raise NoViolationError("no invariant is violated; only an entry of its 'expect' list fails")
         # Drop the scenario's expectations, whose failures would mask the violation.
         self.accepts(replace(self.best, expect=()))

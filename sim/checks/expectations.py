@@ -15,7 +15,7 @@ from core.types import address_text
 from core.views.status import Status
 from sim.checks.former_wording import former_wordings
 from sim.expected.state import Violation
-from sim.scenario import STORY, Expectation
+from sim.scenario import EXPECTATION_LABEL, Expectation
 from sim.simulation import Simulation
 from sim.world.host import Host
 
@@ -29,7 +29,9 @@ def check_expectation(simulation: Simulation, expectation: Expectation) -> None:
             verb = "must not show" if expectation.never else "should show"
             shown = "; ".join(repr(line) for line in lines) or "nothing"
             when = f"at {simulation.world.now_us // 1000} ms {host.name} {verb}"
-            raise Violation(f"{STORY}: {when} {expectation.shows!r} among its {expectation.part}, and shows {shown}")
+            raise Violation(
+                f"{EXPECTATION_LABEL}: {when} {expectation.shows!r} among its {expectation.part}, and shows {shown}"
+            )
 
 
 def lines_of(simulation: Simulation, host: Host, part: str) -> tuple[str, ...]:

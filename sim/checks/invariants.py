@@ -254,7 +254,7 @@ class Checks:
             problems.insert(0, difference)
         return problems or self._reachability.unreachable()
 
-    def promises(self) -> None:
+    def check_final_state(self) -> None:
         """Check that surviving users still have their acknowledged addresses, and that duplicates are reported.
 
         Raises: Violation.

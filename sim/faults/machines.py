@@ -1,4 +1,4 @@
-"""Faults of agents, machines and clocks: crashes, pauses, upgrades, clocks that jump or drift."""
+"""Process, machine and clock faults: crashes, power failures, pauses, upgrades, clock steps and clock drift."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from sim.world.names import NEXT, TODAY
 from sim.world.releases import RELEASES, install
 
 PAUSE_MAX_MS = 120_000
-"""Longer than any time-out of others."""
+"""Longer than any timeout of the peers."""
 DRIFT_MAX_PPM = 50_000
-"""A clock that gains or loses a twentieth: worse than any that works."""
+"""Five percent, which is worse than any working clock."""
 STEP_MAX_MS = 20 * 365 * 86_400_000
-"""Twenty years: from before a machine without a battery knows the time to after."""
+"""Twenty years, as when a machine without an RTC battery first synchronizes its clock."""
 
 CLOCK_STEPS_MS = (3_600_000, 86_400_000, 10 * 365 * 86_400_000)
-"""Largest step of an operator, of a wrong time zone, and of a machine that did not know the time at all."""
+"""Largest step after a manual correction, a wrong time zone, and a clock that was never set."""
 PAUSES_MS = ((200, 5_000), (20_000, 90_000))
-"""A collector or a busy machine; a virtual machine that is moved or frozen."""
+"""Short pauses model garbage collection or load, and long ones a migrated or suspended virtual machine."""
 SILENCE_MS = (5, 3_000)
-"""How long a name server takes to be there again."""
+"""Downtime of a restarting DNS server."""
 GAP_MAX = 12
-"""Effects of one event: nearly all have fewer."""
+"""Almost all events have fewer effects than this."""
 
 
 @dataclass(frozen=True, slots=True)
 class Kill(HostAction):
-    """The agent ends at once; its kernel and its containers live on."""
+    """The agent is killed. Its kernel objects and containers remain."""
 
     phrases = ("an agent is killed", "agents are killed {} times")
 
@@ -45,7 +45,7 @@ class Kill(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class CutPower(HostAction):
-    """The machine loses power: unsynced writes, memory, kernel and containers are gone."""
+    """The machine loses power, and with it unsynced writes, memory, kernel objects and containers."""
 
     phrases = ("a machine loses power", "machines lose power {} times")
 
@@ -53,20 +53,20 @@ class CutPower(HostAction):
         return _crash(simulation, self.host, power=True)
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "power cut"
+        return "power failure"
 
 
 @dataclass(frozen=True, slots=True)
 class Doom(HostAction):
-    """The agent crashes in the middle of an event that makes it act; one that is down will, once it has started."""
+    """The agent crashes between two effects of an event. If it is down, this applies after it has started."""
 
     gap: int
-    """Effects carried out before the crash; with fewer in the event, all of them."""
+    """Number of effects that are executed before the crash, or all if the event has fewer."""
     power: bool
-    """Whether the machine goes down with it."""
+    """Whether the machine also loses power."""
     spared: int = 0
-    """Events that make it act and pass before."""
-    phrases = ("an agent crashes in the middle of a decision", "agents crash {} times in the middle of a decision")
+    """Number of events with effects that are handled normally first."""
+    phrases = ("an agent crashes between two effects", "agents crash between two effects {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         if self.gap < 0 or self.spared < 0:
@@ -75,12 +75,12 @@ class Doom(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"{'power cut' if self.power else 'crash'} after {self.gap} effects"
+        return f"{'power failure' if self.power else 'crash'} after {self.gap} effects"
 
 
 @dataclass(frozen=True, slots=True)
 class Start(HostAction):
-    """An agent starts on what the disk holds."""
+    """The agent starts from the state on its disk."""
 
     tone = ActionCategory.REPAIR
     phrases = ("an agent starts", "agents start {} times")
@@ -98,12 +98,12 @@ class Start(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class Upgrade(HostAction):
-    """The agent is stopped, and another version of the software put in its place; `Start` starts that."""
+    """The agent is stopped, and another software version is installed. `Start` starts it."""
 
     release: str
-    """Which version, of `releases`; empty for today's, which may be a step back."""
+    """A version from `releases`; empty for the current one, which may be a downgrade."""
     tone = ActionCategory.USE
-    phrases = ("a host gets another version of the software", "hosts get another version of the software {} times")
+    phrases = ("a host changes its software version", "hosts change their software version {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -114,18 +114,17 @@ class Upgrade(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"install {self.release or 'today'}"
+        return f"install {self.release or 'current version'}"
 
 
 @dataclass(frozen=True, slots=True)
 class Pause(HostAction):
-    """The agent does nothing for a while and then learns of everything at once; its timers are late."""
+    """The agent is suspended for a while. It then handles all queued events, and its timers fire late."""
 
     for_ms: int
-    """How long, in milliseconds."""
     with_sleeve: bool = False
     """The sleeve process is stalled as well, so probes are not answered. The kernel keeps forwarding."""
-    phrases = ("an agent stands still", "agents stand still {} times")
+    phrases = ("an agent is paused", "agents are paused {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -142,11 +141,11 @@ class Pause(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class RestartNames(HostAction):
-    """The name server ends; a new one asks its agent for all names after a while."""
+    """The DNS server exits. After a while, a new one requests all records from the agent."""
 
     for_ms: int
-    """How long nobody answers names."""
-    phrases = ("a name server restarts", "name servers restart {} times")
+    """How long DNS is unavailable."""
+    phrases = ("a DNS server restarts", "DNS servers restart {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
@@ -158,18 +157,18 @@ class RestartNames(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return "name server restarts"
+        return "DNS server restarts"
 
 
 @dataclass(frozen=True, slots=True)
 class Clone(HostAction):
-    """A machine that has never run starts as a copy of another, which goes on: with its disk, name and settings.
+    """A machine that has never run starts as a clone of another, with the same disk, peer name and settings.
 
-    Takes place only if the copy need not come right in the end.
+    The original keeps running. This is skipped if the clone is one of the hosts that must converge.
     """
 
     source: HostIndex
-    phrases = ("a host is started as a copy of another", "copies of hosts are started {} times")
+    phrases = ("a host starts as a clone of another", "{} hosts start as clones")
 
     def apply(self, simulation: Simulation) -> bool:
         host, source = simulation.world.hosts[self.host], simulation.world.hosts[self.source]
@@ -182,12 +181,12 @@ class Clone(HostAction):
         return True
 
     def caption(self, names: tuple[str, ...]) -> str:
-        return f"copy of {names[self.source]}"
+        return f"clone of {names[self.source]}"
 
 
 @dataclass(frozen=True, slots=True)
 class StepClock(HostAction):
-    """Somebody sets the wall clock."""
+    """The wall clock is stepped."""
 
     by_ms: int
     phrases = ("a clock jumps", "clocks jump {} times")
@@ -204,11 +203,11 @@ class StepClock(HostAction):
 
 @dataclass(frozen=True, slots=True)
 class DriftClock(HostAction):
-    """The monotonic clock runs at another speed from now on."""
+    """The rate of the monotonic clock changes."""
 
     ppm: int
-    """Microseconds gained in a second; may be negative."""
-    phrases = ("a clock runs at another speed", "clocks change their speed {} times")
+    """The drift in parts per million, which may be negative."""
+    phrases = ("a clock drifts", "clock drift changes {} times")
 
     def apply(self, simulation: Simulation) -> bool:
         ppm = max(-DRIFT_MAX_PPM, min(self.ppm, DRIFT_MAX_PPM))
@@ -220,12 +219,12 @@ class DriftClock(HostAction):
 
 
 def kills(context: GeneratorContext) -> Iterator[Action]:
-    """Let an agent be killed, and start again."""
+    """Kill an agent, and restart it later."""
     yield from _take_down(context, Kill)
 
 
 def power_cuts(context: GeneratorContext) -> Iterator[Action]:
-    """Let a machine lose power, and start again."""
+    """Cut a machine's power, and restart it later."""
     yield from _take_down(context, CutPower)
 
 
@@ -237,7 +236,7 @@ def _take_down(context: GeneratorContext, kind: Callable[[HostIndex], Action]) -
 
 
 def crashes_between_effects(context: GeneratorContext) -> Iterator[Action]:
-    """Let a host crash between two effects of whatever it does next."""
+    """Crash a host between two effects of its next event."""
     host = context.host()
     if host is not None:
         gap, power = context.entropy.randint(0, GAP_MAX), context.entropy.random() < 0.5
@@ -246,7 +245,7 @@ def crashes_between_effects(context: GeneratorContext) -> Iterator[Action]:
 
 
 def upgrades(context: GeneratorContext) -> Iterator[Action]:
-    """Let a host go on with another version of the software, on the disk that it has."""
+    """Restart a host with another software version and the same disk."""
     host = context.host()
     if host is not None:
         yield Upgrade(HostIndex(host.index), NEXT if host.release == TODAY else TODAY)
@@ -254,7 +253,7 @@ def upgrades(context: GeneratorContext) -> Iterator[Action]:
 
 
 def pauses(context: GeneratorContext) -> Iterator[Action]:
-    """Let an agent stand still: its machine is busy or frozen."""
+    """Pause an agent, as on an overloaded or suspended machine."""
     host = context.host()
     if host is not None:
         for_ms = context.entropy.randint(*context.entropy.choice(PAUSES_MS))
@@ -262,14 +261,14 @@ def pauses(context: GeneratorContext) -> Iterator[Action]:
 
 
 def name_server_restarts(context: GeneratorContext) -> Iterator[Action]:
-    """Let a name server restart."""
+    """Restart a DNS server."""
     host = context.host()
     if host is not None:
         yield RestartNames(HostIndex(host.index), context.entropy.randint(*SILENCE_MS))
 
 
 def clock_steps(context: GeneratorContext) -> Iterator[Action]:
-    """Let somebody set a wall clock."""
+    """Step a wall clock."""
     host = context.host()
     if host is not None:
         largest_ms = context.entropy.choice(CLOCK_STEPS_MS)
@@ -277,24 +276,24 @@ def clock_steps(context: GeneratorContext) -> Iterator[Action]:
 
 
 def initial_drifts(context: GeneratorContext) -> Iterator[Action]:
-    """Let every clock run at a speed of its own."""
+    """Give each clock its own drift."""
     for host in context.simulation.world.hosts:
         yield DriftClock(HostIndex(host.index), context.entropy.randint(-DRIFT_MAX_PPM, DRIFT_MAX_PPM))
 
 
 def clock_drifts(context: GeneratorContext) -> Iterator[Action]:
-    """Let a clock run at another speed."""
+    """Change the drift of one clock."""
     host = context.entropy.choice(context.simulation.world.hosts)
     yield DriftClock(HostIndex(host.index), context.entropy.randint(-DRIFT_MAX_PPM, DRIFT_MAX_PPM))
 
 
 def starting(host: Host) -> Choice:
-    """Return the decision to start a host."""
+    """Return a choice that starts a host."""
     return lambda: iter((Start(HostIndex(host.index)),))
 
 
 def end_faults(simulation: Simulation) -> None:
-    """End all faults of machines and disks that must come right; the other machines lose power and stay away."""
+    """End the machine and disk faults of the hosts that must converge, and power off all others permanently."""
     members = dict.fromkeys(simulation.scenario.members())
     for host in simulation.world.hosts:
         if host.index not in members:

@@ -64,7 +64,7 @@ def test_columns_stand_under_their_hosts() -> None:
     [head] = [line for line in text.splitlines() if line.endswith("  event")]
     [attach] = [line for line in text.splitlines() if line.endswith("attach cache")]
     assert attach.index("attach") == head.index("cedar")
-    [power] = [line for line in text.splitlines() if line.endswith("power cut")]
+    [power] = [line for line in text.splitlines() if line.endswith("power failure")]
     assert power.index("power") == head.index("birch")
 
 

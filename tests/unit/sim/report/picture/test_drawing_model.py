@@ -78,7 +78,7 @@ def captions(found: DrawingModel, lane: int) -> list[tuple[int, str, str]]:
 def test_a_crash_that_no_step_names_has_a_caption() -> None:
     found = of(Step(1_000, Kill(C)), Step(1_495, Doom(B, 0, True)), Step(1_500, Take(B, ("x",))))
     assert captions(found, B)[:3] == [
-        (1_495, "power cut after 0 effects", "fault"),
+        (1_495, "power failure after 0 effects", "fault"),
         (1_500, "allocate x", "use"),
         (1_500, "loses power", "fault"),
     ]
