@@ -13,11 +13,10 @@ from adapters.command.migration import finish, from_files, leftovers, move, reve
 from adapters.command.migration.report_files import read_ps, read_report, report_text
 from adapters.shared.command_line import Failure, ensure_root, protect_files
 from adapters.shared.docker.client import DockerError
-from adapters.shared.options.docker_proxy import SOCKET
 from adapters.shared.weave_net.api import RouterError
+from core.defaults import PROXY_PORT, PROXY_SOCKET
 
 STEPS = ("--first", "--finish", "--clean", "--revert", "--names")
-PROXY_PORT = ":12375"
 
 
 def run(words: list[str]) -> int:
@@ -35,7 +34,7 @@ def run(words: list[str]) -> int:
 def bypass_proxy(env: MutableMapping[str, str]) -> None:
     """Undo `eval $(weave env)`: the proxy of either product stops during a migration."""
     host = env.get("DOCKER_HOST", "")
-    if "ORIG_DOCKER_HOST" in env or host.endswith((f"/{SOCKET}", PROXY_PORT)):
+    if "ORIG_DOCKER_HOST" in env or host.endswith((f"/{PROXY_SOCKET}", f":{PROXY_PORT}")):
         env.pop("DOCKER_HOST", None)
         if original := env.pop("ORIG_DOCKER_HOST", ""):
             env["DOCKER_HOST"] = original

@@ -12,18 +12,16 @@ import shlex
 from adapters.command.common import container_of, request_or_fail
 from adapters.command.migration import autostart, interfaces
 from adapters.command.migration.host import cidrs_of, docker, is_agent_running, links, log
-from adapters.command.migration.report_files import HOST, OldContainer, options_of
+from adapters.command.migration.report_files import OldContainer, options_of
 from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State, load
 from adapters.shared.command_line import Failure, show
-from adapters.shared.options.values import MTU_MAX, MTU_MIN
+from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import OldReport, parse_report
+from core.defaults import BRIDGE, EXPOSED_HOLDER, EXTERN, MTU_MIN
 from core.kernel.desired import mac_of
 from core.types import PeerName
-
-BRIDGE = "weave"
-EXTERN = "weave:extern"
 
 
 def take_over(report_text: str, containers: tuple[OldContainer, ...], *, is_dry: bool) -> int:
@@ -33,10 +31,10 @@ def take_over(report_text: str, containers: tuple[OldContainer, ...], *, is_dry:
         _refuse_beside_an_agent(report.port)
     # Without Docker no container could be adopted, so nothing may be removed either.
     router = Router.find()
-    adopted = [_adopt(report, item, is_dry=is_dry) for item in containers if item.name != HOST]
+    adopted = [_adopt(report, item, is_dry=is_dry) for item in containers if item.name != EXPOSED_HOLDER]
     for item in containers:
-        if item.name == HOST and item.cidrs:
-            log(f"{HOST} {' '.join(item.cidrs)}: after the launch, run 'weave expose {' '.join(item.cidrs)}'")
+        if item.name == EXPOSED_HOLDER and item.cidrs:
+            log(f"{EXPOSED_HOLDER} {' '.join(item.cidrs)}: after the launch, run 'weave expose {' '.join(item.cidrs)}'")
     if not is_dry:
         _retire(router, report_text, report)
     if report.is_encrypted:
@@ -57,7 +55,7 @@ def add_names(report: OldReport) -> int:
         if (entry.name, entry.address) in known:
             continue
         try:
-            holder = entry.holder if entry.holder in (EXTERN, HOST) else container_of(entry.holder).name
+            holder = entry.holder if entry.holder in (EXTERN, EXPOSED_HOLDER) else container_of(entry.holder).name
             request_or_fail("POST", f"/name/{holder}", [("fqdn", entry.name), ("address", entry.address)])
             show(f"{entry.name} {entry.address} {holder[:12]}\n")
         except Failure as failure:

@@ -18,9 +18,9 @@ from adapters.command.migration.host import Description, cidrs_of, docker, ip, l
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.weave_net.programs import run
+from core.defaults import IFNAME
 from core.kernel.desired import host_ifname, inner_ifname
 
-DEVICE = "ethwe"
 ROUTER_PORT = "vethwe-bridge"
 """Weave Net's link from the bridge to its datapath."""
 GSO_SIZE_MAX = "59700"
@@ -88,8 +88,8 @@ def mark(interface: Interface, mac: str = "") -> None:
     alias = f"weave:{interface.container}/{interface.ifname}@{interface.netns}"
     if interface.endpoint:
         holder = ENDPOINT + interface.endpoint
-        name, inner = host_ifname(holder, DEVICE), inner_ifname(holder, DEVICE)
-        alias = f"weave-handed:{holder}/{DEVICE}>{inner}@{interface.mac}={','.join(interface.cidrs)}"
+        name, inner = host_ifname(holder, IFNAME), inner_ifname(holder, IFNAME)
+        alias = f"weave-handed:{holder}/{IFNAME}>{inner}@{interface.mac}={','.join(interface.cidrs)}"
     if interface.outer != name:
         _rename(interface.outer, name)
     # The alias of the inner end lists the addresses of an earlier agent.

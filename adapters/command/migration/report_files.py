@@ -18,7 +18,6 @@ from adapters.shared.weave_net.router_options import identity_options
 
 SIZE_MAX = 64 * 1024 * 1024
 """Bytes of a report: it lists the flows of the data path, too."""
-HOST = "weave:expose"
 LINE = re.compile(r"(\S+) ([0-9a-f]{2}(?::[0-9a-f]{2}){5})((?: \S+)*)")
 
 
