@@ -51,6 +51,7 @@ def main() -> int:
     apt_repository.write_index(FOLDER)
     _make_wheel()
     shutil.copyfile(rootfs.ROOT / "packaging/kubernetes/weavenet.yaml", FOLDER / "weavenet.yaml")
+    shutil.copy(rootfs.ROOT / "packaging/kubernetes/migrate.py", FOLDER)
     # The image and the plugin contain all of these; the Debian package contains only the Python packages.
     debian, python = sbom.debian_packages(rootfs.debian_versions()), rootfs.python_versions()
     (FOLDER / f"weavenet-{version}.cdx.json").write_text(sbom.document(version, platform.machine(), debian, python))

@@ -25,6 +25,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net import firewall
 from core.effects import Refusal
+from core.events import ContainerGone, Event
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord
 from core.kernel.plan import EXPOSED
@@ -39,13 +40,23 @@ QUIET_S = 10.0
 class Adoption(AgentPart):
     """Releases the pods, removes what Weave Net has left, and reports the node as migrated."""
 
-    def __init__(self, switch: Switch, settings: Settings, replica: Replica, *, ask: Ask, note: WriteLog) -> None:
+    def __init__(
+        self,
+        switch: Switch,
+        settings: Settings,
+        replica: Replica,
+        *,
+        ask: Ask,
+        report: Callable[[Event], None],
+        note: WriteLog,
+    ) -> None:
         self._state = switch.state
         self._settings = settings
         self._replica = replica
         self._cluster = switch.cluster
         self._kernel = switch.kernel
         self._ask = ask
+        self._report = report
         self._note = note
         self._started_s = time.monotonic()
         self._obstacle = ""
@@ -59,21 +70,31 @@ class Adoption(AgentPart):
 
     async def run(self) -> None:
         """Do what remains to be done."""
-        if not self._state.is_switched:
-            await self._persist(self._publish_labels)
-            while obstacle := self._why_unprotected():
-                self._obstacle = obstacle
-                await asyncio.sleep(POLL_S if time.monotonic() < self._started_s + QUIET_S else RETRY_S)
-            await self._persist(lambda: asyncio.to_thread(self._release))
-            self._note(LogLevel.INFO, "the pods of Weave Net are adopted")
-        if not self._state.is_reported:
-            await self._persist(lambda: self._cluster.leave_peer_list(self._state.peer))
-            await self._persist(lambda: asyncio.to_thread(self._clean))
-            await self._persist(self._report)
+        if self._state.is_reported:
+            return
+        async with asyncio.TaskGroup() as group:
+            if not self._state.is_switched:
+                group.create_task(self._adopt())
+            group.create_task(self._persist(lambda: self._cluster.leave_peer_list(self._state.peer)))
+        await self._persist(lambda: asyncio.to_thread(self._clean))
+        await self._persist(self._report_done)
 
     async def close(self, *, is_over: bool = False) -> None:
         """Close the connection to the API server."""
         await self._cluster.client.close()
+
+    async def _adopt(self) -> None:
+        pods = self._state.pods
+        await self._persist(self._publish_labels)
+        while obstacle := self._why_unprotected():
+            self._obstacle = obstacle
+            await asyncio.sleep(POLL_S if time.monotonic() < self._started_s + QUIET_S else RETRY_S)
+        await self._persist(lambda: asyncio.to_thread(self._release))
+        self._note(LogLevel.INFO, "the pods of Weave Net are adopted")
+        for pod in pods:
+            # CNI DEL may have come before its labels were published.
+            if self._replica.interfaces.latest((pod.workload.container, pod.interface.ifname)) is None:
+                self._report(ContainerGone(pod.workload.container))
 
     async def _persist(self, step: Callable[[], Awaitable[None]]) -> None:
         """Repeat a step until it succeeds."""
@@ -132,7 +153,7 @@ class Adoption(AgentPart):
         self._kernel.pods.remove_ipsets()
         old_add_on.remove_files(plugin_directory(os.environ), self._settings.data)
 
-    async def _report(self) -> None:
+    async def _report_done(self) -> None:
         await self._cluster.set_phase(DONE)
         await asyncio.to_thread(self._save, replace(self._state, is_reported=True))
 

@@ -63,11 +63,11 @@ def find_router() -> Router | None:
 
 
 def is_plugin_running(plugins: Path) -> bool:
-    """Return whether Weave Net's CNI plugin is serving a request."""
-    binaries = list(plugins.glob(f"{BINARY_PREFIX}*"))
-    for process, _ in _processes():
+    """Return whether Weave Net's CNI plugin is serving a request. Ours has replaced it under the same name."""
+    for process, words in _processes():
         with contextlib.suppress(OSError):
-            if any(map((process / "exe").samefile, binaries)):
+            is_plugin = any(word.endswith(f"/{install.PLUGIN}") for word in words[:2])
+            if is_plugin and not (process / "exe").samefile(plugins / install.PLUGIN):
                 return True
     return False
 

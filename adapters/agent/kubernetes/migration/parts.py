@@ -42,7 +42,7 @@ def migration_parts(
         is_finished=lambda: is_finished(replica.facts, replica.allocator.ring),
         listed=switch.pods,
     )
-    parts = [Adoption(switch, settings, replica, ask=ask, note=note), remote_pods]
+    parts = [Adoption(switch, settings, replica, ask=ask, report=report, note=note), remote_pods]
     return [*parts, GatewayUplink(switch.kernel.uplink, settings)] if switch.state.is_gateway else parts
 
 

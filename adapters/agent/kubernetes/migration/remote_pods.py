@@ -33,9 +33,12 @@ class RemotePods(AgentPart):
         *,
         cluster: Callable[[], Awaitable[str]],
         is_finished: Callable[[], bool],
-        listed: Sequence[Json] | None = None,
+        listed: list[Json],
     ) -> None:
-        """`cluster` waits for the cluster's identity. `listed` is a recent list, which saves time during the pause."""
+        """`cluster` waits for the cluster's identity.
+
+        `listed` is a recent list of pods, if there is one. It saves time during the pause, and is emptied afterwards.
+        """
         self._client = client
         self._node = node
         self._report = report
@@ -56,9 +59,8 @@ class RemotePods(AgentPart):
     async def run(self) -> None:
         """Follow them until the migration is finished."""
         self._cluster = await self._identify()
-        if self._first_list is not None:
-            self._listed(self._first_list, 0)
-            self._first_list = None
+        self._listed(self._first_list, 0)
+        self._first_list.clear()
         watcher = Watcher(self._client, PODS, "", listed=self._listed, changed=self._changed, trouble=self._failed)
         async with asyncio.TaskGroup() as group:
             watching = group.create_task(watcher.run())

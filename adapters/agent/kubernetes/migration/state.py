@@ -53,7 +53,10 @@ class NodeState:
 
 
 def load(data: Path, migration: str) -> NodeState | None:
-    """Return the state of this migration; None if the node has not switched yet. Raises: StartError."""
+    """Return the state of this migration, or of any if `migration` is empty; None if there is none.
+
+    Raises: StartError.
+    """
     file = node_state_file(data)
     try:
         fields = json.loads(file.read_bytes())
@@ -68,7 +71,7 @@ def load(data: Path, migration: str) -> NodeState | None:
         return None
     except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
         raise StartError(f"cannot read {file}: {error}; restore it, or drain, delete and reset this node") from error
-    return state if state.migration == migration else None
+    return state if migration in ("", state.migration) else None
 
 
 def _frozen(fields: dict[str, Any]) -> dict[str, Any]:  # JSON of any kind

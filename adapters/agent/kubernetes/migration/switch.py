@@ -56,7 +56,7 @@ KUBELET_S = 2.0
 ERRORS = (Failure, RouterError, ApiError, InstallError, OSError)
 
 T = TypeVar("T")
-Outcome = tuple[NodeState, Sequence[Json] | None]
+Outcome = tuple[NodeState, list[Json]]
 """As in `Switch`."""
 
 
@@ -67,7 +67,7 @@ class Switch:
     state: NodeState
     kernel: Kernel
     cluster: Cluster
-    pods: Sequence[Json] | None
+    pods: list[Json]
     """All pods of the cluster, if they were listed just now."""
 
 
@@ -77,12 +77,13 @@ def await_switch(settings: Settings, kernel: Kernel, preload: Callable[[], None]
     `preload` is called shortly before traffic pauses. Call this before the event loop starts. Raises: StartError.
     """
     options, migration = settings.of(KubernetesOptions), os.environ.get(state.VARIABLE, "")
-    if options is None:
+    saved = None if options is None else state.load(settings.data, migration)
+    if options is None or (saved is None and not migration):
         return settings, None
-    if not migration:
+    if saved is not None and saved.is_reported and not migration:
         shutil.rmtree(migration_directory(settings.data), ignore_errors=True)
         return replace(settings, config=replace(settings.config, runs_gateway=False)), None
-    access, saved, pods = load_api_access(options, os.environ), state.load(settings.data, migration), None
+    access, pods = load_api_access(options, os.environ), list[Json]()
     try:
         if saved is None:
             node = _Node(settings, kernel, Cluster(ApiClient(access), options.node), preload)
@@ -168,11 +169,14 @@ class _Node:
     async def _attempt(self, migration: str, role: Role) -> Outcome:
         """Raises: one of `ERRORS`."""
         if not role.phase and not self._kernel.pods.has_router_port():
-            outcome: Outcome = NodeState(migration, is_switched=True, is_reported=True), None
+            outcome: Outcome = NodeState(migration, is_switched=True, is_reported=True), []
         elif role.phase == REQUESTED:
             outcome = await self._take_over(migration, is_gateway=role.is_gateway)
         else:
             raise Failure("an earlier attempt was interrupted, or the Node has lost its label")
+        if not role.is_gateway:
+            # A failed attempt may have left it, and the agent would take this node for the gateway's.
+            shutil.rmtree(gateway_socket(self._data).parent, ignore_errors=True)
         preflight.set_earlier_trial_aside(self._data)
         outcome[0].save(self._data)
         return outcome
