@@ -87,11 +87,14 @@ class Cluster:
         images: Sequence[Path],
         networks: dict[str, dict[str, Any]],
         debian: Sequence[str] = (),
+        proxy_mode: str = "",
     ) -> None:
         """`images` are loaded on each node; `networks` has configurations of nodes with another network plugin.
 
-        The nodes in `debian` have their plugins where Debian's packages do.
+        The nodes in `debian` have their plugins where Debian's packages do. `proxy_mode` is kube-proxy's; by default
+        the newest that the release has.
         """
+        self._proxy_mode = {"proxy-mode": proxy_mode} if proxy_mode else {}
         self._debian = debian
         remove_leftovers()
         self.folder, self._lock = new_folder()
@@ -233,7 +236,7 @@ class Cluster:
         # What it would set is the whole machine's.
         limits = dict.fromkeys(("max-per-core", "tcp-timeout-established", "tcp-timeout-close-wait"), "0")
         conntrack = {f"conntrack-{name}": value for name, value in limits.items()}
-        options = {**common, "cluster-cidr": self.pods, **conntrack, **self.release.kube_proxy}
+        options = {**common, "cluster-cidr": self.pods, **conntrack, **self.release.kube_proxy, **self._proxy_mode}
         node.start("kube-proxy", "kube-proxy", *_options(options))
 
 

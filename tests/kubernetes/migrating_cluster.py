@@ -1,0 +1,191 @@
+"""A cluster that runs Weave Net's add-on or a stand-in for it, and the steps of its migration."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count, cycle
+from pathlib import Path
+from typing import Any
+
+from tests.kubernetes.add_on import MANIFEST, SYSTEM, NetworkedCluster
+from tests.kubernetes.cluster_world import PODS6, has_condition
+from tests.kubernetes.pods import Pod, ask, ready_pods
+from tests.kubernetes.probe_matrix import ProbeMatrix, matrix_objects, quiet_pod
+from tests.support.namespace_machine import eventually
+
+RANGE, MTU = "10.48.0.0/14", 1_360
+"""Neither is a default, so both must be carried over."""
+SECRET = {"secretKeyRef": {"name": "old-password", "key": "password"}}
+OBJECTS = "daemonsets,configmaps,clusterroles,clusterrolebindings,roles,rolebindings,serviceaccounts"
+
+
+class MigratingCluster(NetworkedCluster):
+    """Its pod range is `RANGE`."""
+
+    @property
+    def pods(self) -> str:
+        return self._families(RANGE, PODS6)
+
+    def install_old(self, objects: list[dict[str, Any]], *, has_password: bool) -> None:
+        """Apply the old add-on's manifest with this cluster's settings."""
+        (daemon_set,) = (one for one in objects if one["kind"] == "DaemonSet")
+        values = {"IPALLOC_RANGE": RANGE, "WEAVE_MTU": str(MTU), "NO_MASQ_LOCAL": "0", "CHECKPOINT_DISABLE": "1"}
+        env = daemon_set["spec"]["template"]["spec"]["containers"][0]["env"]
+        env += [{"name": name, "value": value} for name, value in values.items()]
+        if has_password:
+            self.kubectl("create", "secret", "generic", "old-password", "--from-literal=password=for-tests", *SYSTEM)
+            env.append({"name": "WEAVE_PASSWORD", "valueFrom": SECRET})
+        for node in self.nodes.values():
+            # kubeadm demands this, and Weave Net relies on it.
+            node.run("sysctl", "-w", "net.ipv4.ip_forward=1")
+        self.apply(*objects)
+        eventually(self.are_agents_ready, "the old add-on is ready")
+
+    def migrate(self, *words: str) -> subprocess.CompletedProcess[str]:
+        """Run `migrate.py`."""
+        env = {"KUBECONFIG": f"{self.folder}/kubeconfig", "HOME": str(self.head.folder)}
+        env["PATH"] = f"{self._search_path}:{os.environ['PATH']}"
+        command = ("nsenter", f"--net={self.outside}", sys.executable, "-I", MANIFEST.with_name("migrate.py"), *words)
+        return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
+
+    def must_migrate(self, *words: str) -> str:
+        """Run `migrate.py`, which must succeed; return its output."""
+        result = self.migrate(*words, *(("--timeout=180",) if words[0] == "move" else ()))
+        assert result.returncode == 0, result.stderr + self.kubectl("logs", "-l", "name=weave-net", "--prefix", *SYSTEM)
+        return result.stdout
+
+    def start_matrix(self, nodes: tuple[str, ...]) -> dict[str, Pod]:
+        """Create the pods of the probe matrix."""
+        self.apply(*matrix_objects(nodes))
+        return ready_pods(self, "set=matrix", 3 * len(nodes))
+
+    def probes(self, pods: dict[str, Pod]) -> ProbeMatrix:
+        """Return the probe matrix of these pods."""
+        services = {one["metadata"]["name"]: one["spec"]["clusterIP"] for one in self.get("services")}
+        return ProbeMatrix(pods, {name: address for name, address in services.items() if name in pods})
+
+    def identities(self) -> dict[str, object]:
+        """Return what changes if a pod of the matrix is restarted or renumbered."""
+        return {
+            one["metadata"]["name"]: (one["status"]["podIP"], one["status"]["containerStatuses"][0]["containerID"])
+            for one in self.get("pods", "-l", "set=matrix")
+        }
+
+    def check_new_pod(self, name: str, node: str, pods: dict[str, Pod]) -> None:
+        """Create a client, which must get an address of its own and reach all servers."""
+        self.apply(quiet_pod(name, node, role="client", set="new"))
+        (new,) = ready_pods(self, f"pod={name}", 1).values()
+        running = [one for one in self.get("pods") if has_condition(one, "Ready")]
+        assert [one["metadata"]["name"] for one in running if one["status"]["podIP"] == new.ip] == [name]
+        for server in (one for one in pods.values() if one.name.startswith("server")):
+            assert ask(new.namespace, server.ip) == (server.name, new.ip)
+
+    @contextlib.contextmanager
+    def creating_pods(self, pods: dict[str, Pod]) -> Iterator[None]:
+        """Create and delete pods on one node after the other, for the duration of a `with` block."""
+        is_over = threading.Event()
+
+        def churn() -> None:
+            for number, node in zip(count(), cycle(sorted({one.node for one in pods.values()}))):
+                self.check_new_pod(f"new-{number}", node, pods)
+                self.kubectl("delete", "pod", f"new-{number - 4}", "--ignore-not-found", "--wait=false")
+                if is_over.wait(1):
+                    return
+
+        with ThreadPoolExecutor(1) as pool:
+            work = pool.submit(churn)
+            try:
+                yield
+            finally:
+                is_over.set()
+            work.result()
+
+    def old_peers(self) -> list[str]:
+        """Return the nodes whose ranges Weave Net would reclaim if they were deleted."""
+        (config_map,) = self.get("configmaps", "--field-selector=metadata.name=weave-net", *SYSTEM)
+        peers = json.loads(config_map["metadata"]["annotations"]["kube-peers.weave.works/peers"])["Peers"]
+        return sorted(peer["NodeName"] for peer in peers)
+
+    def check_only_weavenet_remains(self) -> None:
+        """The cluster has the objects of the ordinary manifest, and the nodes have nothing of Weave Net."""
+        names = {one["metadata"]["name"] for one in self.get(OBJECTS, *SYSTEM)}
+        assert {name for name in names if "weave" in name} == {"weave-net"}
+        for node in self.get("nodes"):
+            name = node["metadata"]["name"]
+            assert not [
+                key for key in (*node["metadata"]["labels"], *node["metadata"]["annotations"]) if "weave" in key
+            ]
+            eventually(lambda: not self._leftovers(name), f"{name} is clean: {self._leftovers(name)}")  # noqa: B023
+            assert "ALARM" not in self.weave(name, "status").upper(), self.weave(name, "status")
+
+    def _leftovers(self, node: str) -> list[str]:
+        script = "ip -br link; iptables-legacy-save; nft list tables; ls /opt/cni/bin /var/lib/weave"
+        script += "; ! command -v ipset >/dev/null || ipset list -n | sed 's/^/ipset /'"
+        marks = ("vethwe-bridge", "vethwe-gateway", "vethwe-uplink", "WEAVE", "NFLOG", "weave-import", "weave-gateway")
+        marks += ("weave-plugin", "weave-ipam", "weave-netdata", "ipset weave")
+        return [line for line in self.nodes[node].run("sh", "-c", script).splitlines() if any(m in line for m in marks)]
+
+    def cni(self, command: str, pod: Pod) -> str:
+        """Invoke CHECK for a pod, or GC without it, as the runtime would; return the plugin's output."""
+        node = self.nodes[pod.node]
+        caches = [json.loads(file.read_text()) for file in Path(f"/proc/{node.pid}/root/var/lib/cni/results").iterdir()]
+        caches = [one for one in caches if one["ifName"] == "eth0"]
+        (own,) = (one for one in caches if ["K8S_POD_NAME", pod.name] in one["cniArgs"])
+        valid = [{"containerID": one["containerId"], "ifname": "eth0"} for one in caches if one is not own]
+        config = {"cniVersion": "1.1.0", "name": "weave", "type": "weave-net", "prevResult": own["result"]}
+        inode = str(os.stat(pod.namespace).st_ino)
+        netns = node.run("find", "/var/run/netns/", "-type", "f", "-exec", "stat", "-c", "%i %n", "{}", "+").split()
+        env = {"COMMAND": command, "CONTAINERID": own["containerId"], "IFNAME": "eth0", "PATH": "/opt/cni/bin"}
+        words = [f"CNI_{key}={value}" for key, value in {**env, "NETNS": netns[netns.index(inode) + 1]}.items()]
+        text = json.dumps({**config, "cni.dev/valid-attachments": valid})
+        return node.run("env", *words, "/opt/cni/bin/weave-net", text=text, is_sure=False)
+
+
+def migrate_under_probes(cluster: MigratingCluster, pods: dict[str, Pod], dead: str = "") -> list[str]:
+    """Migrate three nodes and finish; return a line about the pauses of each step.
+
+    `dead` is a deleted node that still owns addresses.
+    """
+    first, second, third = cluster.nodes
+    before, lines = cluster.identities(), []
+    with cluster.probes(pods) as probes, cluster.creating_pods(pods):
+        for node, words in ((first, ("move", first)), (second, ("move", second)), (third, ("move", "--all"))):
+            since_s = time.monotonic()
+            cluster.must_migrate(*words)
+            probes.check()
+            own, others = (probes.longest_pause(since_s, node, is_involved=one) for one in (True, False))
+            lines.append(f"{node}: {own:.2f} s, other nodes {others:.2f} s, load {os.getloadavg()[0]:.1f}")
+            assert node not in cluster.old_peers()
+            if node == first:
+                assert f"not migrated yet: {second}, {third}" in cluster.migrate("finish").stderr
+                assert "the only way is forward" in cluster.migrate("abort").stderr
+        since_s = time.monotonic()
+        if dead:
+            assert f"--dead {dead}" in cluster.migrate("finish").stderr
+        assert RANGE in cluster.must_migrate("finish", *(("--dead", dead) if dead else ()))
+        cluster.check_only_weavenet_remains()
+        probes.check()
+        lines.append(f"finish: {probes.longest_pause(since_s, '', is_involved=False):.2f} s")
+    assert cluster.identities() == before
+    return lines
+
+
+def check_adopted_pods_are_managed(cluster: MigratingCluster, pods: dict[str, Pod]) -> None:
+    """CNI's CHECK, GC and DEL work for pods that Weave Net has attached."""
+    node = next(iter(cluster.nodes))
+    collected, deleted = pods[f"stranger-{node}"], pods[f"client-{node}"]
+    assert f"mtu {MTU}" in cluster.nodes[node].run("ip", "link", "show", "weave")
+    assert cluster.cni("CHECK", collected) == ""
+    assert cluster.cni("GC", collected) == ""
+    listed = cluster.weave(node, "ps")
+    assert (f" {collected.ip}/" in listed, f" {deleted.ip}/" in listed) == (False, True)
+    cluster.kubectl("delete", "pod", deleted.name)
+    eventually(lambda: f" {deleted.ip}/" not in cluster.weave(node, "ps"), "the pod's interface is removed")
