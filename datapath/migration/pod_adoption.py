@@ -51,10 +51,11 @@ DROP_ALL_BUT_ARP = b"".join(
         (0x61, 0x12, 16, 0),  # r2 = skb->protocol
         (0xB7, 0, 0, -1),  # r0 = TC_ACT_UNSPEC
         (0x15, 2, 1, ARP),  # if r2 == ARP: skip one
-        (0xB7, 0, 0, 2),  # r0 = TC_ACT_SHOT
+        (0xB7, 0, 0, 4),  # r0 = TC_ACT_STOLEN
         (0x95, 0, 0, 0),  # exit
     )
 )
+"""With TC_ACT_SHOT the pod's TCP would see a local failure instead of a loss, and give up after 7.5 s."""
 IPSET_PROTOCOL, IPSET_NAMES_ONLY = 6, 2
 IPSET_PREFIXES = ("weave-", "weaver-no-masq-local")
 

@@ -103,9 +103,10 @@ class ProbeMatrix:
         since_s = time.monotonic()
         with contextlib.suppress(AssertionError):
             eventually(lambda: self.broken or not self._silent(since_s))
-        assert {flow: len(self._arrivals[flow]) for flow in self.denied if self._arrivals[flow]} == {}
-        assert self.broken == {}
-        assert self._silent(since_s) == []
+        passed = {flow: len(self._arrivals[flow]) for flow in self.denied if self._arrivals[flow]}
+        assert not passed, f"denied datagrams have arrived: {passed}"
+        assert not self.broken, f"connections have broken: {self.broken}"
+        assert not self._silent(since_s), f"allowed flows do not work: {self._silent(since_s)}"
 
     def longest_pause(self, since_s: float, node: str, *, is_involved: bool = True) -> float:
         """Return the longest gap between ping replies, among the pairs that have a pod on this node, or the others."""

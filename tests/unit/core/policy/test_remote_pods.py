@@ -19,7 +19,7 @@ def test_selectors_follow_the_labels_of_a_remote_pod() -> None:
     listed(host, RemotePod(ADDRESS, "default", ("app=api",)))
     host.applies(WEB_FROM_API)
     assert host.lets_in("web", ADDRESS, 80)
-    assert host.says(PolicyExplain(ADDRESS, "web", "80")).startswith("allowed")
+    assert host.says(PolicyExplain(ADDRESS, "default/web", "80")).startswith("allowed")
     listed(host, RemotePod(ADDRESS, "other", ("app=api",)))
     assert not host.lets_in("web", ADDRESS, 80)
     listed(host, RemotePod(ADDRESS, "default", ("app=api",)))
