@@ -19,13 +19,14 @@ from adapters.agent.kubernetes.migration.cluster import DONE
 from adapters.agent.kubernetes.migration.state import NodeState
 from adapters.agent.kubernetes.migration.switch import Switch
 from adapters.agent.kubernetes.node_agent import Ask
+from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes.cni.install import InstallError, plugin_directory
 from adapters.shared.command_line import Failure
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net import firewall
 from core.effects import Refusal
-from core.events import ContainerGone, Event
+from core.events import ContainerGone
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord
 from core.kernel.plan import EXPOSED
@@ -47,7 +48,7 @@ class Adoption(AgentPart):
         replica: Replica,
         *,
         ask: Ask,
-        report: Callable[[Event], None],
+        loop: Loop,
         note: WriteLog,
     ) -> None:
         self._state = switch.state
@@ -56,7 +57,7 @@ class Adoption(AgentPart):
         self._cluster = switch.cluster
         self._kernel = switch.kernel
         self._ask = ask
-        self._report = report
+        self._loop = loop
         self._note = note
         self._started_s = time.monotonic()
         self._obstacle = ""
@@ -89,12 +90,13 @@ class Adoption(AgentPart):
         while obstacle := self._why_unprotected():
             self._obstacle = obstacle
             await asyncio.sleep(POLL_S if time.monotonic() < self._started_s + QUIET_S else RETRY_S)
-        await self._persist(lambda: asyncio.to_thread(self._release))
+        # It writes to eBPF maps that the driver changes too.
+        await self._persist(lambda: self._loop.run_on_kernel_thread(self._release))
         self._note(LogLevel.INFO, "the pods of Weave Net are adopted")
         for pod in pods:
             # CNI DEL may have come before its labels were published.
             if self._replica.interfaces.latest((pod.workload.container, pod.interface.ifname)) is None:
-                self._report(ContainerGone(pod.workload.container))
+                self._loop.report(ContainerGone(pod.workload.container))
 
     async def _persist(self, step: Callable[[], Awaitable[None]]) -> None:
         """Repeat a step until it succeeds."""

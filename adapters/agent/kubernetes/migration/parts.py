@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
 
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.migration.adoption import Adoption
@@ -12,12 +11,12 @@ from adapters.agent.kubernetes.migration.kernel import Uplink
 from adapters.agent.kubernetes.migration.remote_pods import RemotePods
 from adapters.agent.kubernetes.migration.switch import Switch
 from adapters.agent.kubernetes.node_agent import Ask, NodeAgent
+from adapters.agent.loop import Loop
 from adapters.agent.migration import POLL_S, gateway_netns
 from adapters.agent.part import AgentPart
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net.api import RouterApi
 from adapters.shared.weave_net.paths import gateway_socket
-from core.events import Event
 from core.log_level import WriteLog
 from core.membership.migration import is_finished
 from core.replica import Replica
@@ -30,19 +29,19 @@ def migration_parts(
     replica: Replica,
     *,
     ask: Ask,
-    report: Callable[[Event], None],
+    loop: Loop,
     note: WriteLog,
 ) -> list[AgentPart]:
     """Return all of them."""
     remote_pods = RemotePods(
         ApiClient(node.access),
         switch.cluster.node,
-        report,
+        loop.report,
         cluster=node.cluster_identity,
         is_finished=lambda: is_finished(replica.facts, replica.allocator.ring),
         listed=switch.pods,
     )
-    parts = [Adoption(switch, settings, replica, ask=ask, report=report, note=note), remote_pods]
+    parts = [Adoption(switch, settings, replica, ask=ask, loop=loop, note=note), remote_pods]
     return [*parts, GatewayUplink(switch.kernel.uplink, settings)] if switch.state.is_gateway else parts
 
 
