@@ -21,10 +21,10 @@ from bench.networks import MTU, PREFIX, Network, compile_c, sh
 from core.kernel.objects import (
     Bridge,
     BroadcastTree,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerVeth,
     Done,
-    Endpoint,
-    EndpointAddress,
-    EndpointUp,
     Identity,
     KernelObject,
     NextHop,
@@ -200,9 +200,9 @@ def _hosts() -> Iterator[tuple[tuple[_Host, _Host], tuple[Network, ...]]]:
             path, container = f"/run/netns/{name}", f"c{number}"
             hosts[number // 2].do(
                 Verb.CREATE,
-                Endpoint(container, "eth0", f"vethwepl{number}", path, f"02:00:00:00:04:{number:02x}", MTU),
-                EndpointAddress(container, "eth0", path, f"{_address(number)}/12"),
-                EndpointUp(container, "eth0", path),
+                ContainerVeth(container, "eth0", f"vethwepl{number}", path, f"02:00:00:00:04:{number:02x}", MTU),
+                ContainerAddress(container, "eth0", path, f"{_address(number)}/12"),
+                ContainerLinkUp(container, "eth0", path),
             )
         ways = (("here", 1), ("elsewhere", 2))
         source = f"/run/netns/{names[0]}"

@@ -17,7 +17,7 @@ from core.config import WEAVE_NET, Config, SeedMode
 from core.events import AttachRequested, CommandReceived, FinishMigration, RemovePeers
 from core.ipam.universe import universe_of
 from core.kernel.desired import host_ifname
-from core.kernel.objects import Bridge, Endpoint, EndpointAddress, EndpointUp
+from core.kernel.objects import Bridge, ContainerAddress, ContainerLinkUp, ContainerVeth
 from core.membership.migration import unclaimed
 from core.protocol.wire import decode, encode
 from core.replica import Replica
@@ -83,8 +83,10 @@ class _Migration:
         name, cidr = f"old{len(self._free)}", f"{address_text(Address(address))}/{PREFIX}"
         netns, mac = netns_of(name), f"0a:00:00:00:00:{len(self._free):02x}"
         host.netns[netns] = None
-        pair = Endpoint(name, IFNAME, host_ifname(name, IFNAME), netns, mac, host.config.mtu, is_whole=False)
-        host.kernel.leave_behind((pair, EndpointAddress(name, IFNAME, netns, cidr), EndpointUp(name, IFNAME, netns)))
+        pair = ContainerVeth(name, IFNAME, host_ifname(name, IFNAME), netns, mac, host.config.mtu, is_whole=False)
+        host.kernel.leave_behind(
+            (pair, ContainerAddress(name, IFNAME, netns, cidr), ContainerLinkUp(name, IFNAME, netns))
+        )
         self._adopted[host.index, name] = cidr
         return True
 
@@ -173,7 +175,7 @@ class _Migration:
         users: dict[str, str] = {}
         for host in self._world.hosts:
             for item in host.kernel.observe():
-                if isinstance(item, EndpointAddress) and users.setdefault(item.cidr, item.container) != item.container:
+                if isinstance(item, ContainerAddress) and users.setdefault(item.cidr, item.container) != item.container:
                     raise Violation(f"{item.cidr} is used by {users[item.cidr]} and by {item.container}")
         for (index, name), cidr in self._adopted.items():
             has = self._world.hosts[index].kernel.addresses_of((name, IFNAME))

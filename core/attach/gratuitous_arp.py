@@ -39,8 +39,8 @@ from core.facts.keys import read_attachment_key, turn_key
 from core.facts.types import AttachmentRecord, LinkRecord, TurnRecord, put
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
-    EndpointAddress,
-    EndpointUp,
+    ContainerAddress,
+    ContainerLinkUp,
     LibnetworkVeth,
     Refused,
     RetryLater,
@@ -76,7 +76,7 @@ CACHED_MS = 60_000
 5 s, and then probes for 3 s."""
 
 FAILED = (RetryLater, Refused)
-ANNOUNCED_BY_DRIVER = (EndpointUp, LibnetworkVeth, BridgeAddress)
+ANNOUNCED_BY_DRIVER = (ContainerLinkUp, LibnetworkVeth, BridgeAddress)
 """When the driver creates one of these, it announces the addresses itself."""
 
 
@@ -109,7 +109,7 @@ class GratuitousArp(Component):
         """Attachments to announce as soon as the limit of a burst allows."""
         self._next_burst_ms = 0
         """The earliest time for the next burst."""
-        self._uncertain: dict[EndpointAddress | EndpointUp, None] = {}
+        self._uncertain: dict[ContainerAddress | ContainerLinkUp, None] = {}
         """Objects whose operation has failed, and may have taken effect all the same."""
         self._repeat_at_ms: dict[AttachmentId, int] = {}
         """When to repeat the announcement of a new address."""
@@ -120,7 +120,7 @@ class GratuitousArp(Component):
         for op, result in event.results:
             if op.verb is not Verb.REMOVE and not isinstance(result, FAILED):
                 done.append(op.object)
-            elif op.verb is not Verb.REMOVE and isinstance(op.object, EndpointAddress | EndpointUp):
+            elif op.verb is not Verb.REMOVE and isinstance(op.object, ContainerAddress | ContainerLinkUp):
                 # A failed operation may have taken effect all the same.
                 self._uncertain[op.object] = None
         announced = {attachment_of(item): None for item in done if isinstance(item, ANNOUNCED_BY_DRIVER)}
@@ -129,7 +129,7 @@ class GratuitousArp(Component):
             attachment = attachment_of(item)
             if attachment is not None and attachment in announced:
                 self._arrived(attachment)
-            elif attachment is not None and isinstance(item, EndpointAddress):
+            elif attachment is not None and isinstance(item, ContainerAddress):
                 added.setdefault(attachment, {})[item.cidr] = None
         for attachment, cidrs in added.items():
             record = self._interfaces.kernel_state(attachment)
@@ -152,7 +152,7 @@ class GratuitousArp(Component):
             record = self._interfaces.kernel_state(attachment)
             if record is None:
                 continue
-            addresses = record.addresses if isinstance(item, EndpointUp) else (item.cidr,)
+            addresses = record.addresses if isinstance(item, ContainerLinkUp) else (item.cidr,)
             if all(text in record.addresses for text in addresses):
                 del self._uncertain[item]
                 self._arrived(attachment)

@@ -16,7 +16,7 @@ from core.defaults import MTU_MIN
 from core.events import AttachRequested
 from core.facts.keys import interface_key
 from core.facts.types import InterfaceRecord, gone, put
-from core.kernel.objects import Endpoint, EndpointRoute, KernelObject
+from core.kernel.objects import ContainerRoute, ContainerVeth, KernelObject
 from core.kernel.plan import AttachmentId
 from core.types import address_of, address_text, cidr_of, is_v4
 
@@ -63,7 +63,7 @@ def settings_problem_of(settings: InterfaceRecord | None) -> str:
     return ""
 
 
-def with_link_settings(pair: Endpoint, record: InterfaceRecord) -> Endpoint:
+def with_link_settings(pair: ContainerVeth, record: InterfaceRecord) -> ContainerVeth:
     """Return a veth pair with the configured MTU and bandwidth limits."""
     mtu = min(record.mtu, pair.mtu) if record.mtu >= MTU_MIN else pair.mtu
     return replace(pair, mtu=mtu, limits=record.limits if are_limits(record.limits) else ())
@@ -84,9 +84,9 @@ class InterfaceSettings:
         """Save the routes and limits that the kernel has for an orphaned interface."""
         routes, limits = list[str](), tuple[int, ...]()
         for item in objects:
-            if isinstance(item, EndpointRoute) and item.gateway:
+            if isinstance(item, ContainerRoute) and item.gateway:
                 routes.append(f"{item.destination} {item.gateway}")
-            elif isinstance(item, Endpoint):
+            elif isinstance(item, ContainerVeth):
                 limits = item.limits
         if routes or limits:
             self._context.write(put(interface_key(*attachment), InterfaceRecord("", tuple(routes), 0, limits)))
@@ -101,8 +101,8 @@ class InterfaceSettings:
         return tuple(chain.from_iterable(map(self._apply, objects)))
 
     def _apply(self, item: KernelObject) -> Iterator[KernelObject]:
-        record = self.of((item.container, item.ifname)) if isinstance(item, Endpoint) else None
-        if record is None or not isinstance(item, Endpoint):
+        record = self.of((item.container, item.ifname)) if isinstance(item, ContainerVeth) else None
+        if record is None or not isinstance(item, ContainerVeth):
             yield item
             return
         yield with_link_settings(item, record)
@@ -115,7 +115,7 @@ class InterfaceSettings:
                 continue
             routes.setdefault(destination, gateway)
         for destination, gateway in routes.items():
-            yield EndpointRoute(item.container, item.ifname, item.netns, destination, gateway)
+            yield ContainerRoute(item.container, item.ifname, item.netns, destination, gateway)
 
     def of(self, attachment: AttachmentId) -> InterfaceRecord | None:
         """Return an interface's settings, or None if it has none, as most do."""

@@ -21,9 +21,17 @@ from core.context import Context
 from core.events import AttachRequested
 from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import AttachmentRecord, gone, parse
-from core.kernel.desired import endpoint_objects, host_side_ifname, mac_of
+from core.kernel.desired import attachment_objects, host_side_ifname, mac_of
 from core.kernel.nat_objects import BridgeAddress
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointUp, KernelObject, LibnetworkVeth, Refused, Verb
+from core.kernel.objects import (
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerVeth,
+    KernelObject,
+    LibnetworkVeth,
+    Refused,
+    Verb,
+)
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
 from core.policy.enforcement import Enforcement
@@ -54,7 +62,7 @@ class Interfaces:
         self._deleted: dict[AttachmentId, FactPosition] = {}
         self.detaching: dict[AttachmentId, PendingDetach] = {}
         """Interfaces whose addresses are being removed. `Attachments` maintains this map."""
-        self._in_progress: dict[AttachmentId, Endpoint] = {}
+        self._in_progress: dict[AttachmentId, ContainerVeth] = {}
         """The veth pairs of new interfaces whose records are not on disk yet."""
 
     # The facts, and the journal.
@@ -111,8 +119,8 @@ class Interfaces:
         # The pair depends on the subnets, and not on the addresses in them.
         mac, cidrs = event.mac or self.mac_of(attachment), tuple(map(str, wanted))
         record = AttachmentRecord(mac, cidrs, event.netns, event.multicast_route, "attach", self._context.at.wall_ms)
-        for item in endpoint_objects(self._context.config, *attachment, record):
-            if isinstance(item, Endpoint):
+        for item in attachment_objects(self._context.config, *attachment, record):
+            if isinstance(item, ContainerVeth):
                 self._in_progress[attachment] = (
                     item if event.settings is None else with_link_settings(item, event.settings)
                 )
@@ -158,9 +166,9 @@ class Interfaces:
         if record is None:
             return None
         lacking = [item for item in self._objects(attachment, record) if not self._reconciler.has(item)]
-        if any(isinstance(item, EndpointUp | LibnetworkVeth) for item in lacking):
+        if any(isinstance(item, ContainerLinkUp | LibnetworkVeth) for item in lacking):
             return None
-        missing = {item.cidr: None for item in lacking if isinstance(item, EndpointAddress | BridgeAddress)}
+        missing = {item.cidr: None for item in lacking if isinstance(item, ContainerAddress | BridgeAddress)}
         return replace(record, addresses=tuple(text for text in record.addresses if text not in missing))
 
     def has_left_kernel(self, attachment: AttachmentId, removal: PendingDetach) -> bool:
@@ -243,7 +251,7 @@ class Interfaces:
     def _objects(self, attachment: AttachmentId, record: AttachmentRecord) -> Iterable[KernelObject]:
         if attachment == EXPOSED:
             return self._exposure.objects(record)
-        objects = endpoint_objects(self._context.config, *attachment, record)
+        objects = attachment_objects(self._context.config, *attachment, record)
         return self._policy.applied(self.settings.applied(objects))
 
     def _find(self, attachment: AttachmentId) -> tuple[FactPosition, AttachmentRecord] | None:

@@ -39,7 +39,7 @@ from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import Callback
 from core.kernel.desired import MULTICAST
 from core.kernel.nat_objects import BridgeAddress, NatRules
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, KernelObject, LibnetworkVeth
+from core.kernel.objects import ContainerAddress, ContainerRoute, ContainerVeth, KernelObject, LibnetworkVeth
 from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.log_level import LogLevel
@@ -54,7 +54,7 @@ WHY = Reason(Cause.ATTACH, (Mark.FOUND,))
 class Orphan:
     """An interface without a record."""
 
-    pair: Endpoint | LibnetworkVeth | None
+    pair: ContainerVeth | LibnetworkVeth | None
     """The veth pair; None for an exposed host."""
     objects: tuple[KernelObject, ...]
     """All its kernel objects, as they were observed."""
@@ -63,7 +63,7 @@ class Orphan:
     def addresses(self) -> tuple[str, ...]:
         if isinstance(self.pair, LibnetworkVeth):
             return self.pair.addresses
-        return tuple(item.cidr for item in self.objects if isinstance(item, EndpointAddress | BridgeAddress))
+        return tuple(item.cidr for item in self.objects if isinstance(item, ContainerAddress | BridgeAddress))
 
     @property
     def netns(self) -> str:
@@ -124,7 +124,7 @@ class Orphans(Component):
         self._orphans = {}
         for attachment, items in parts.items():
             for item in items:
-                if not isinstance(item, Endpoint | LibnetworkVeth) or attachment[0] in self._ended_containers:
+                if not isinstance(item, ContainerVeth | LibnetworkVeth) or attachment[0] in self._ended_containers:
                     continue
                 if (
                     self._is_imported
@@ -206,7 +206,7 @@ class Orphans(Component):
                 text = f"removing unknown interface {what}: {result}; attach the container"
                 self._context.note(LogLevel.WARNING, f"{text} again to get a new address")
                 return
-            has_route = any(isinstance(one, EndpointRoute) and one.destination == MULTICAST for one in orphan.objects)
+            has_route = any(isinstance(one, ContainerRoute) and one.destination == MULTICAST for one in orphan.objects)
             at_ms = self._context.at.wall_ms
             mac = self._interfaces.mac_of(attachment) if orphan.pair is None else orphan.pair.mac
             record = AttachmentRecord(mac, orphan.addresses, orphan.netns, has_route, WHY.stored, at_ms)

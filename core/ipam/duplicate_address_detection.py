@@ -26,7 +26,7 @@ from core.ipam.leases import Leases
 from core.ipam.obstacles import Obstacle
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import AddressesFound, AllocationFailed, Delay, PendingAllocation
-from core.kernel.objects import Endpoint
+from core.kernel.objects import ContainerVeth
 from core.log_level import LogLevel
 from core.types import Address, address_text
 
@@ -175,7 +175,7 @@ class DuplicateAddressDetection:
         """Return whether a container on this host has an interface with this MAC address, or is about to get one."""
         context = self._context
         if any(
-            isinstance(item, Endpoint) and (item.container, item.mac) == (container, mac)
+            isinstance(item, ContainerVeth) and (item.container, item.mac) == (container, mac)
             for item in context.kernel.observed or ()
         ):
             return True

@@ -12,10 +12,10 @@ from core.config import Config
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_SUBNET, NAME_SERVER, NAME_SERVER_IPV6
 from core.facts.types import AttachmentRecord
 from core.kernel.objects import (
-    Endpoint,
-    EndpointAddress,
-    EndpointRoute,
-    EndpointUp,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerRoute,
+    ContainerVeth,
     KernelObject,
     LibnetworkVeth,
 )
@@ -39,7 +39,7 @@ def in_order(objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
     return tuple(sorted(unique.values(), key=lambda item: (item.stage, item.key)))
 
 
-def endpoint_objects(config: Config, container: str, ifname: str, record: AttachmentRecord) -> Iterator[KernelObject]:
+def attachment_objects(config: Config, container: str, ifname: str, record: AttachmentRecord) -> Iterator[KernelObject]:
     """Yield the kernel objects of one attachment.
 
     An interface without addresses has none, unless libnetwork manages it.
@@ -54,16 +54,16 @@ def endpoint_objects(config: Config, container: str, ifname: str, record: Attach
         return
     if not record.addresses:
         return
-    yield Endpoint(container, ifname, outer, netns, record.mac, config.mtu, membership=inside)
+    yield ContainerVeth(container, ifname, outer, netns, record.mac, config.mtu, membership=inside)
     for cidr in record.addresses:
-        yield EndpointAddress(container, ifname, netns, cidr)
-    yield EndpointUp(container, ifname, netns)
+        yield ContainerAddress(container, ifname, netns, cidr)
+    yield ContainerLinkUp(container, ifname, netns)
     for server, route in NAME_SERVER_ROUTES.items():
         if server in config.name_server_addresses and any((":" in cidr) == (":" in route) for cidr in record.addresses):
-            yield EndpointRoute(container, ifname, netns, route)
+            yield ContainerRoute(container, ifname, netns, route)
     # IPv6 needs no multicast route: the kernel adds one to each interface, and senders select the interface.
     if record.multicast_route and any(":" not in cidr for cidr in record.addresses):
-        yield EndpointRoute(container, ifname, netns, MULTICAST)
+        yield ContainerRoute(container, ifname, netns, MULTICAST)
 
 
 def name_server_addresses(*, has_ipv6: bool) -> tuple[str, ...]:

@@ -300,8 +300,8 @@ class EspAssociation:
 
 
 @dataclass(frozen=True, slots=True)
-class Endpoint:
-    """A container's veth pair; `EndpointUp` brings up the container side.
+class ContainerVeth:
+    """A container's veth pair; `ContainerLinkUp` brings up the container side.
 
     Identified by the `ifalias` `weave:<container>@<netns>`.
     """
@@ -368,7 +368,7 @@ class LibnetworkVeth:
 
 
 @dataclass(frozen=True, slots=True)
-class EndpointAddress:
+class ContainerAddress:
     """An address on a container's interface. Identified by the list in that interface's `ifalias`."""
 
     container: str
@@ -389,7 +389,7 @@ class EndpointAddress:
 
 
 @dataclass(frozen=True, slots=True)
-class EndpointRoute:
+class ContainerRoute:
     """A route on a container's interface. The kernel accepts it only once the interface is up."""
 
     container: str
@@ -408,7 +408,7 @@ class EndpointRoute:
 
 
 @dataclass(frozen=True, slots=True)
-class EndpointUp:
+class ContainerLinkUp:
     """The container side is up, and its addresses have been announced."""
 
     container: str
@@ -435,7 +435,7 @@ _HostObject = (
     | NatRules
     | BridgeAddress
 )
-_Attached = Endpoint | LibnetworkVeth | EndpointAddress | PolicyPort | EndpointRoute | EndpointUp
+_Attached = ContainerVeth | LibnetworkVeth | ContainerAddress | PolicyPort | ContainerRoute | ContainerLinkUp
 _Policy = EgressFirewall | PolicyTables | PolicyChange
 _ForContainers = DnsPort | AgentPortFirewall | ReservedMacs
 KernelObject = (

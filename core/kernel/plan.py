@@ -20,10 +20,10 @@ from core.kernel.nat_objects import BridgeAddress, NatRules, Services
 from core.kernel.objects import (
     Bridge,
     BroadcastTree,
-    Endpoint,
-    EndpointAddress,
-    EndpointRoute,
-    EndpointUp,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerRoute,
+    ContainerVeth,
     EspPolicy,
     Identity,
     KernelObject,
@@ -43,7 +43,7 @@ from core.kernel.policy_objects import EgressFirewall, PolicyPort
 
 Key = tuple[str, ...]
 Objects = dict[Key, KernelObject]
-HELD_BACK_MS = 100
+BLOCKED_RETRY_MS = 100
 AttachmentId = tuple[str, str]
 """The container ID and the interface name inside the container."""
 EXPOSED: AttachmentId = (EXPOSED_HOLDER, "weave")
@@ -71,7 +71,7 @@ def plan(desired: Iterable[KernelObject], observed: Iterable[KernelObject], *, m
 def creation_order(item: KernelObject) -> tuple[int, bool, Key]:
     """Return the sort key for creation. Removal uses the reverse order."""
     # The kernel accepts a link route only on an interface that is up.
-    return (item.stage, isinstance(item, EndpointRoute), item.key)
+    return (item.stage, isinstance(item, ContainerRoute), item.key)
 
 
 def blocked_by_failure(op: Op, results: Iterable[tuple[Op, OpResult]]) -> RetryLater | None:
@@ -90,7 +90,7 @@ def blocked_by_failure(op: Op, results: Iterable[tuple[Op, OpResult]]) -> RetryL
         )
         if isinstance(result, RetryLater | Refused) and is_it:
             name = " ".join(earlier.object.key)
-            return RetryLater(HELD_BACK_MS, f"waits for {earlier.verb.value} {name}, which failed: {result.why}")
+            return RetryLater(BLOCKED_RETRY_MS, f"waits for {earlier.verb.value} {name}, which failed: {result.why}")
     return None
 
 
@@ -109,7 +109,9 @@ def needs_overlay_firewall(op: Op) -> bool:
 
 def attachment_of(item: KernelObject) -> AttachmentId | None:
     """Return the attachment that an object belongs to; None for the host's own objects."""
-    if isinstance(item, Endpoint | LibnetworkVeth | EndpointAddress | PolicyPort | EndpointRoute | EndpointUp):
+    if isinstance(
+        item, ContainerVeth | LibnetworkVeth | ContainerAddress | PolicyPort | ContainerRoute | ContainerLinkUp
+    ):
         return (item.container, item.ifname)
     if isinstance(item, NatRules | BridgeAddress):
         return EXPOSED
@@ -118,15 +120,15 @@ def attachment_of(item: KernelObject) -> AttachmentId | None:
 
 def removed_together_with(item: KernelObject, objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
     """Return those of `objects` that the kernel deletes implicitly when `item` is removed."""
-    if isinstance(item, Endpoint):
+    if isinstance(item, ContainerVeth):
         return tuple(other for other in objects if attachment_of(other) == attachment_of(item) and other != item)
     if isinstance(item, Bridge):
         return tuple(other for other in objects if isinstance(other, BridgeAddress) and other.bridge == item.name)
-    if isinstance(item, EndpointUp):
+    if isinstance(item, ContainerLinkUp):
         return tuple(
             other
             for other in objects
-            if isinstance(other, EndpointRoute) and attachment_of(other) == attachment_of(item)
+            if isinstance(other, ContainerRoute) and attachment_of(other) == attachment_of(item)
         )
     return ()
 
@@ -141,18 +143,18 @@ def _removals(want: Objects, have: Objects, may_remove: bool) -> Objects:
         attachment = attachment_of(item)
         if attachment is not None:
             parts.setdefault(attachment, []).append(item)
-    wanted_addresses = {attachment_of(item): True for item in want.values() if isinstance(item, EndpointAddress)}
+    wanted_addresses = {attachment_of(item): True for item in want.values() if isinstance(item, ContainerAddress)}
     for attachment, members in parts.items():
         for item in members:
-            if isinstance(item, Endpoint) and item.key in to_remove:
+            if isinstance(item, ContainerVeth) and item.key in to_remove:
                 to_remove.update((other.key, other) for other in removed_together_with(item, members))
-        guarded = any(isinstance(item, EndpointAddress) and item.key not in to_remove for item in members)
-        ipv4 = [item.key in to_remove for item in members if isinstance(item, EndpointAddress) and item.is_ipv4]
+        guarded = any(isinstance(item, ContainerAddress) and item.key not in to_remove for item in members)
+        ipv4 = [item.key in to_remove for item in members if isinstance(item, ContainerAddress) and item.is_ipv4]
         if ipv4 and all(ipv4):
             # The kernel deletes these routes with the last IPv4 address, even if IPv6 addresses remain.
-            to_remove.update((item.key, item) for item in members if isinstance(item, EndpointRoute))
+            to_remove.update((item.key, item) for item in members if isinstance(item, ContainerRoute))
         for item in members:
-            if not isinstance(item, EndpointUp):
+            if not isinstance(item, ContainerLinkUp):
                 continue
             if not guarded and attachment in wanted_addresses:
                 # Between its last old address and its first new one, an interface must be down.
@@ -170,7 +172,7 @@ def _precedes_repair(item: KernelObject, kept: Objects) -> bool:
     if not isinstance(item, PolicyPort) or item.key in kept:
         return False
     pairs = (kept.get((kind, item.container, item.ifname)) for kind in ("endpoint", "pair"))
-    return any(isinstance(pair, Endpoint | LibnetworkVeth) and not pair.is_whole for pair in pairs)
+    return any(isinstance(pair, ContainerVeth | LibnetworkVeth) and not pair.is_whole for pair in pairs)
 
 
 def _fits_in_place(before: KernelObject, after: KernelObject) -> bool:
@@ -179,7 +181,7 @@ def _fits_in_place(before: KernelObject, after: KernelObject) -> bool:
         return True
     if isinstance(before, VxlanPort) and isinstance(after, VxlanPort):
         return before.port == after.port
-    if isinstance(before, Endpoint) and isinstance(after, Endpoint):
+    if isinstance(before, ContainerVeth) and isinstance(after, ContainerVeth):
         # It is repaired in place, so the container keeps its interface and its open connections.
         return replace(before, is_whole=True, mtu=after.mtu, membership=after.membership, limits=after.limits) == after
     if isinstance(before, LibnetworkVeth) and isinstance(after, LibnetworkVeth):

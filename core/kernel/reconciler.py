@@ -39,7 +39,7 @@ from core.kernel.anti_spoofing import AgentPortFirewall
 from core.kernel.desired import host_ifname
 from core.kernel.nat_objects import NatRules, Services
 from core.kernel.objects import (
-    Endpoint,
+    ContainerVeth,
     KernelObject,
     LibnetworkVeth,
     Op,
@@ -478,7 +478,7 @@ class KnownObjects:
         """Store an object; it replaces the one with the same key."""
         self._all[item.key] = item
         self._of.setdefault(owner_of(item), {})[item.key] = item
-        if isinstance(item, Endpoint | LibnetworkVeth):
+        if isinstance(item, ContainerVeth | LibnetworkVeth):
             self._names[item.host_ifname] = (item.container, item.ifname)
         elif isinstance(item, PolicyPort):
             self.policy_ports[item.key] = item
@@ -492,7 +492,7 @@ class KnownObjects:
         del self._of[owner][key]
         if not self._of[owner]:
             del self._of[owner]
-        if isinstance(item, Endpoint | LibnetworkVeth):
+        if isinstance(item, ContainerVeth | LibnetworkVeth):
             self._names.pop(item.host_ifname, None)
         elif isinstance(item, PolicyPort):
             del self.policy_ports[key]

@@ -32,7 +32,7 @@ from core.events import (
 )
 from core.facts.keys import attachment_key, enforced_key, node_key
 from core.facts.types import AttachmentRecord, EnforcedRecord, NodeRecord, gone, put
-from core.kernel.objects import Endpoint, KernelObject, LibnetworkVeth
+from core.kernel.objects import ContainerVeth, KernelObject, LibnetworkVeth
 from core.kernel.plan import EXPOSED
 from core.kernel.policy_objects import NO_SET, EgressFirewall, PolicyChange, PolicyPort, PolicyTables
 from core.kernel.reconciler import Reconciler
@@ -134,7 +134,7 @@ class Enforcement(Component):
         """Yield the objects of interfaces, and the `PolicyPort` of each that has one."""
         for item in objects:
             yield item
-            if isinstance(item, Endpoint | LibnetworkVeth) and self.is_active:
+            if isinstance(item, ContainerVeth | LibnetworkVeth) and self.is_active:
                 port = self._port_of(item)
                 if port is not None:
                     yield port
@@ -154,7 +154,7 @@ class Enforcement(Component):
 
     def ops_done(self, event: OpsDone) -> None:
         """Release the sets to which interfaces no longer refer."""
-        if any(isinstance(op.object, PolicyPort | Endpoint | LibnetworkVeth) for op, _ in event.results):
+        if any(isinstance(op.object, PolicyPort | ContainerVeth | LibnetworkVeth) for op, _ in event.results):
             self._settle()
 
     def perform(self, request: RequestId, command: PolicyCommand) -> None:
@@ -238,7 +238,7 @@ class Enforcement(Component):
         if ports is not None:
             self.tables.hold(each for port in ports for each in (port.into, port.out_of) if each != NO_SET)
 
-    def _port_of(self, item: Endpoint | LibnetworkVeth) -> PolicyPort | None:
+    def _port_of(self, item: ContainerVeth | LibnetworkVeth) -> PolicyPort | None:
         """Return an interface's `PolicyPort`.
 
         If its container is unknown, the observed one is kept, which may be None.

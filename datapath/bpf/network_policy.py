@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from core.kernel.objects import Endpoint, KernelObject, LibnetworkVeth
+from core.kernel.objects import ContainerVeth, KernelObject, LibnetworkVeth
 from core.kernel.policy_objects import (
     NO_SET,
     EgressFirewall,
@@ -32,7 +32,7 @@ def observe_port(pair: tuple[KernelObject, ...], ifindex: int, maps: PolicyMaps)
     """Yield the policy state of a veth pair, if it has any, given its objects and its host-side ifindex."""
     policy = maps.port(ifindex)
     for item in pair[:1]:
-        if policy is not None and isinstance(item, Endpoint | LibnetworkVeth):
+        if policy is not None and isinstance(item, ContainerVeth | LibnetworkVeth):
             sets = (policy.into, policy.out_of)
             yield PolicyPort(item.container, item.ifname, item.host_ifname, *sets, policy.addresses)
 

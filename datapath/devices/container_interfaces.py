@@ -22,7 +22,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, EndpointUp, KernelObject
+from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRoute, ContainerVeth, KernelObject
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import address_list, ipv6
@@ -97,18 +97,18 @@ def observe(link: Interface, bridge_index: int | None, programs: Programs) -> It
     is_set_up = inner.has_address_list and link.mtu == inner.mtu
     is_whole = is_on_bridge and is_set_up and tc_filters.has_container_programs(index, programs.fds)
     membership = programs.membership(index)
-    yield Endpoint(container, ifname, link.name, netns, inner.mac, inner.mtu, is_whole, membership, inner.limits)
+    yield ContainerVeth(container, ifname, link.name, netns, inner.mac, inner.mtu, is_whole, membership, inner.limits)
     for cidr in inner.addresses:
-        yield EndpointAddress(container, ifname, netns, cidr)
+        yield ContainerAddress(container, ifname, netns, cidr)
     if inner.is_up:
-        yield EndpointUp(container, ifname, netns)
+        yield ContainerLinkUp(container, ifname, netns)
     if inner.has_multicast_route:
-        yield EndpointRoute(container, ifname, netns, str(MULTICAST))
+        yield ContainerRoute(container, ifname, netns, str(MULTICAST))
     for destination, gateway in inner.gateways:
-        yield EndpointRoute(container, ifname, netns, destination, gateway)
+        yield ContainerRoute(container, ifname, netns, destination, gateway)
 
 
-def ensure(wanted: Endpoint, bridge: str, programs: Programs) -> None:
+def ensure(wanted: ContainerVeth, bridge: str, programs: Programs) -> None:
     """Create or repair a pair; its container end stays down. Raises: ObjectConflict, OSError."""
     alias = alias_of(wanted.container, wanted.ifname, wanted.netns)
     master = find_bridge(bridge)
@@ -157,7 +157,7 @@ def remove(host_ifname: str, programs: Programs) -> bool:
     return True
 
 
-def add_address(item: EndpointAddress) -> bool:
+def add_address(item: ContainerAddress) -> bool:
     """Add an address to the container end; return whether it was missing. Raises: OSError."""
 
     def add() -> bool:
@@ -170,7 +170,7 @@ def add_address(item: EndpointAddress) -> bool:
     return run_in(item.netns, add)
 
 
-def remove_address(item: EndpointAddress) -> bool:
+def remove_address(item: ContainerAddress) -> bool:
     """Remove an address from the container end; return whether it existed. Raises: OSError."""
 
     def remove_inside() -> bool:
@@ -187,7 +187,7 @@ def remove_address(item: EndpointAddress) -> bool:
     return _in_namespace_if_there(item.netns, remove_inside)
 
 
-def bring_up(item: EndpointUp) -> bool:
+def bring_up(item: ContainerLinkUp) -> bool:
     """Bring the container end up and announce its addresses; return whether it was down. Raises: OSError."""
 
     def bring() -> Interface:
@@ -215,7 +215,7 @@ def wait_for_forwarding(index: int) -> None:
         time.sleep(PORT_POLL_S)
 
 
-def bring_down(item: EndpointUp) -> bool:
+def bring_down(item: ContainerLinkUp) -> bool:
     """Bring the container end down; return whether it was up. Raises: OSError."""
 
     def bring() -> bool:
@@ -228,7 +228,7 @@ def bring_down(item: EndpointUp) -> bool:
     return _in_namespace_if_there(item.netns, bring)
 
 
-def add_route(item: EndpointRoute) -> bool:
+def add_route(item: ContainerRoute) -> bool:
     """Add a route through the container end; return whether it was missing. Raises: OSError."""
 
     def add() -> bool:
@@ -241,7 +241,7 @@ def add_route(item: EndpointRoute) -> bool:
     return run_in(item.netns, add)
 
 
-def remove_route(item: EndpointRoute) -> bool:
+def remove_route(item: ContainerRoute) -> bool:
     """Remove a route; return whether it existed. Raises: OSError."""
 
     def remove_inside() -> bool:
@@ -253,7 +253,7 @@ def remove_route(item: EndpointRoute) -> bool:
     return _in_namespace_if_there(item.netns, remove_inside)
 
 
-def _create_pair(wanted: Endpoint) -> None:
+def _create_pair(wanted: ContainerVeth) -> None:
     with opened(wanted.netns) as fd:
         if is_own(fd):
             # Never attach the host's own namespace, regardless of where the request came from.
@@ -263,7 +263,7 @@ def _create_pair(wanted: Endpoint) -> None:
         )
 
 
-def _configure_container_end(wanted: Endpoint) -> None:
+def _configure_container_end(wanted: ContainerVeth) -> None:
     """Configure the container end, except for addresses and routes. Runs in its namespace."""
     link = find_created(wanted.ifname)
     address_list.write(link, address_list.ours(link))

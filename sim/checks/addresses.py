@@ -19,7 +19,7 @@ from core.facts.causes import Cause, Mark
 from core.facts.index import FactIndex
 from core.facts.keys import read_address_key, read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord, parse
-from core.kernel.objects import EndpointAddress
+from core.kernel.objects import ContainerAddress
 from core.replica import Replica
 from core.types import Address, address_text
 from crdt.fact import Origin
@@ -87,7 +87,7 @@ def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterato
             f"{item.container} at {host.name}"
             for host in members
             for item in host.kernel.using(address)
-            if isinstance(item, EndpointAddress)
+            if isinstance(item, ContainerAddress)
         ]
         if len(places) != 1:
             yield f"I12: {address} is on {' and '.join(places) or 'no interface'}"

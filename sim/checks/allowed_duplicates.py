@@ -17,7 +17,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import read_retired_key, retired_key
 from core.facts.types import AddressRecord, RetiredRecord, RingClaim, parse
 from core.kernel.nat_objects import BridgeAddress
-from core.kernel.objects import EndpointAddress, Verb
+from core.kernel.objects import ContainerAddress, Verb
 from core.replica import Replica
 from core.types import Address, PeerName, address_text
 from sim.expected.state import ExpectedState
@@ -59,7 +59,7 @@ class AllowedDuplicates:
                 for _, lease in host.replica.facts.of(host.config.peer, AddressRecord):
                     self._allow(lease.address, lease.address + 1)
             for item in host.kernel.observe():
-                if isinstance(item, EndpointAddress):
+                if isinstance(item, ContainerAddress):
                     self._expected.allowed_duplicates[item.cidr.partition("/")[0]] = None
 
     def note_decisions(self, host: Host, effects: Sequence[Effect]) -> None:
@@ -77,7 +77,7 @@ class AllowedDuplicates:
             for effect in effects
             if isinstance(effect, Execute)
             for op in effect.ops
-            if isinstance(op.object, EndpointAddress | BridgeAddress) and op.verb is not Verb.REMOVE
+            if isinstance(op.object, ContainerAddress | BridgeAddress) and op.verb is not Verb.REMOVE
         ]
         is_unaware = bool(own or configured_ips) and self.is_unaware(host)
         if is_unaware:

@@ -42,7 +42,7 @@ from core.facts.index import FactIndex
 from core.facts.keys import RETIRED_PREFIX
 from core.ipam.obstacles import Obstacle
 from core.kernel.nat_objects import BridgeAddress
-from core.kernel.objects import Endpoint, EndpointAddress, KernelObject, Op, OpResult, Verb
+from core.kernel.objects import ContainerAddress, ContainerVeth, KernelObject, Op, OpResult, Verb
 from core.kernel.plan import EXPOSED
 from core.protocol.messages import Deltas, Have, Message
 from core.replica import Replica
@@ -135,11 +135,11 @@ class Checks:
         self._reachability.operated(host, op, result)
         self._policies.operated(host, op, result)
         item = op.object
-        if not isinstance(item, EndpointAddress | BridgeAddress) or op.verb is Verb.REMOVE:
+        if not isinstance(item, ContainerAddress | BridgeAddress) or op.verb is Verb.REMOVE:
             return
         user = _user(item)
         ip = _ip(item)
-        if isinstance(item, EndpointAddress) and not is_managed(host, ip):
+        if isinstance(item, ContainerAddress) and not is_managed(host, ip):
             return
         if self._duplicates.is_unaware(host):
             self._expected.allowed_duplicates[ip] = None
@@ -273,7 +273,7 @@ class Checks:
                         f"I8: {user.name} on {host.name} was allocated {lost}, but the allocator has no lease"
                     )
                 is_up = any(
-                    isinstance(item, Endpoint) and item.container == user.name for item in host.kernel.observe()
+                    isinstance(item, ContainerVeth) and item.container == user.name for item in host.kernel.observe()
                 )
                 if user.is_attached and any(is_managed(host, text) for text in user.addresses) and not is_up:
                     raise Violation(f"I8: {user.name} on {host.name} was attached, but has no interface")
@@ -373,10 +373,10 @@ def _reaches(replica: Replica, other: Host) -> bool:
     return other.config.peer in replica.mesh.next_hops
 
 
-def _ip(item: EndpointAddress | BridgeAddress) -> str:
+def _ip(item: ContainerAddress | BridgeAddress) -> str:
     return item.cidr.partition("/")[0]
 
 
-def _user(item: EndpointAddress | BridgeAddress) -> str:
+def _user(item: ContainerAddress | BridgeAddress) -> str:
     """Return the user of an address: a container, or the exposed host."""
     return EXPOSED[0] if isinstance(item, BridgeAddress) else item.container

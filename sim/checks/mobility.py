@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.kernel.objects import EndpointAddress
+from core.kernel.objects import ContainerAddress
 from core.replica import Replica
 from sim.expected.state import Violation
 from sim.simulation import Simulation
@@ -104,7 +104,7 @@ class MobilityChecks:
         if self._arrived.get(ip, ((), False))[1]:
             return None
         other, item = holders[0] if len(holders) == 1 else (host, None)
-        if not isinstance(item, EndpointAddress):
+        if not isinstance(item, ContainerAddress):
             return None
         target = other.kernel.tables().plug_of((item.container, item.ifname))
         if target is None or target == plug:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.kernel.objects import EndpointAddress, EndpointUp, Op, OpResult, Refused, RetryLater, Verb
+from core.kernel.objects import ContainerAddress, ContainerLinkUp, Op, OpResult, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
     ANYBODY,
     NO_SET,
@@ -56,7 +56,7 @@ class PolicyChecks:
     def operated(self, host: Host, op: Op, result: OpResult) -> None:
         """Check that an interface has its policies when it comes up."""
         item = op.object
-        if not isinstance(item, EndpointUp) or op.verb is Verb.REMOVE or isinstance(result, RetryLater | Refused):
+        if not isinstance(item, ContainerLinkUp) or op.verb is Verb.REMOVE or isinstance(result, RetryLater | Refused):
             return
         replica, (_, since_us) = host.replica, self._revisions.get(host.index, (0, self._world.now_us))
         if not isinstance(replica, Replica) or self._world.now_us - since_us < SETTLED_US:
@@ -99,7 +99,7 @@ def _wrong_holders(host: Host, replica: Replica, members: list[Host]) -> Iterato
                 (other.config.peer, item.container)
                 for other in members
                 for item in other.kernel.using(text)
-                if isinstance(item, EndpointAddress)
+                if isinstance(item, ContainerAddress)
             ]
             if tables.holder(address) == each and holders and each not in holders:
                 yield f"{host.name} attributes {text} to {each[1]} in its policies, but {holders[0][1]} has it"
@@ -112,7 +112,7 @@ def leaks(host: Host, replica: Replica) -> Iterator[str]:
     known, me = replica.policy.tables.classes.workloads, host.config.peer
     objects = host.kernel.observe()
     ports = {item.container: item for item in objects if isinstance(item, PolicyPort)}
-    up = dict.fromkeys(item.container for item in objects if isinstance(item, EndpointUp))
+    up = dict.fromkeys(item.container for item in objects if isinstance(item, ContainerLinkUp))
     rules = {key: item for key, item in host.kernel.policy.items() if isinstance(item, PolicyRule)}
     holder = replica.policy.tables.holder
     given = ((address, each) for each, one in known.items() for address in one.addresses)

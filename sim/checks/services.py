@@ -12,7 +12,7 @@ from core.facts.causes import Cause
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord, NameRecord
 from core.kernel.nat_objects import Services
-from core.kernel.objects import EndpointAddress
+from core.kernel.objects import ContainerAddress
 from core.replica import Replica
 from core.services.listeners import TARGETS_MAX
 from core.types import Address, address_text
@@ -81,7 +81,7 @@ def _healthy_endpoints(host: Host, replica: Replica, container: str) -> Iterator
         places = [(record.container, address_text(Address(record.address))) for record in names]
     for holder, address in places:
         # Another local container may have taken over the address.
-        holders = {item.container: None for item in host.kernel.using(address) if isinstance(item, EndpointAddress)}
+        holders = {item.container: None for item in host.kernel.using(address) if isinstance(item, ContainerAddress)}
         if holder not in host.sick and holder in holders:
             yield address, 80
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from core.dns.registry import port_of
 from core.events import AttachRequested, ContainerGone, DetachRequested, NameAdd, NameRemove, SetWorkload
-from core.kernel.objects import EndpointAddress
+from core.kernel.objects import ContainerAddress
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation
@@ -105,13 +105,15 @@ class Move(HostAction):
         holders = [(other, item) for other in simulation.world.hosts for item in other.kernel.using(ip)]
         for other, item in holders:
             # Skip the move if the current holder cannot be detached.
-            if not isinstance(item, EndpointAddress) or not simulation.is_idle(other, item.container, is_attached=True):
+            if not isinstance(item, ContainerAddress) or not simulation.is_idle(
+                other, item.container, is_attached=True
+            ):
                 return False
             if (other, item.container) == (host, name):
                 return False
         simulation.moving[ip] = None
         for other, item in holders:
-            assert isinstance(item, EndpointAddress), "checked above"
+            assert isinstance(item, ContainerAddress), "checked above"
             request = simulation.new_request(other, item.container, "move-out")
             simulation.world.apply(other, DetachRequested(request, item.container, item.ifname, (self.address,)))
         request = simulation.new_request(host, name, "move-in")

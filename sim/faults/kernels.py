@@ -9,9 +9,9 @@ from core.kernel.desired import host_ifname
 from core.kernel.objects import (
     Bridge,
     BroadcastTree,
-    Endpoint,
-    EndpointAddress,
-    EndpointUp,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerVeth,
     KernelObject,
     NextHop,
     OverlayFirewall,
@@ -122,7 +122,7 @@ class Unplug(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
         item = _find(host, self.key)
-        if not isinstance(item, Endpoint):
+        if not isinstance(item, ContainerVeth):
             return False
         host.kernel.unplug(item)
         simulation.world.tell(host, item)
@@ -143,7 +143,7 @@ class Squat(HostAction):
     def apply(self, simulation: Simulation) -> bool:
         host = simulation.world.hosts[self.host]
         item = _find(host, self.key)
-        if not isinstance(item, Bridge | VxlanPort | Endpoint) or host.kernel.foreign:
+        if not isinstance(item, Bridge | VxlanPort | ContainerVeth) or host.kernel.foreign:
             return False
         host.kernel.squat(item)
         simulation.world.tell(host, item)
@@ -190,15 +190,15 @@ class LeaveBehind(HostAction):
         simulation.leftovers[host.index, name] = None
         netns, number = netns_of(name), ShortId(self.number)
         host.netns[netns] = None
-        pair = Endpoint(name, "ethwe", host_ifname(name, "ethwe"), netns, "02:77:00:00:00:01", host.config.mtu)
+        pair = ContainerVeth(name, "ethwe", host_ifname(name, "ethwe"), netns, "02:77:00:00:00:01", host.config.mtu)
         host.kernel.leave_behind(
             (
                 Bridge(host.config.bridge, "02:77:00:00:00:02", 1500),
                 NextHop(number, number, NOWHERE, host.config.port + 1),
                 BroadcastTree(number, NOWHERE, ((number, NOWHERE),)),
                 pair,
-                EndpointAddress(name, "ethwe", netns, LEFT_ADDRESS),
-                EndpointUp(name, "ethwe", netns),
+                ContainerAddress(name, "ethwe", netns, LEFT_ADDRESS),
+                ContainerLinkUp(name, "ethwe", netns),
             )
         )
         if self.is_apart:
@@ -279,7 +279,7 @@ def deleted_objects(context: GeneratorContext) -> Iterator[Action]:
     if host is None or not objects:
         return
     item, index = context.entropy.choice(objects), HostIndex(host.index)
-    if isinstance(item, Endpoint) and context.entropy.random() < 0.5:
+    if isinstance(item, ContainerVeth) and context.entropy.random() < 0.5:
         yield Unplug(index, " ".join(item.key))
     else:
         yield LoseObject(index, " ".join(item.key))
@@ -314,7 +314,7 @@ def foreign_devices(context: GeneratorContext) -> Iterator[Action]:
     """Replace a managed device with a foreign one for a while."""
     host = context.host()
     objects = () if host is None else host.kernel.observe()
-    named = [item for item in objects if isinstance(item, Bridge | VxlanPort | Endpoint)]
+    named = [item for item in objects if isinstance(item, Bridge | VxlanPort | ContainerVeth)]
     if host is not None and named and not host.kernel.foreign:
         index = HostIndex(host.index)
         yield Squat(index, " ".join(context.entropy.choice(named).key))
@@ -342,7 +342,7 @@ def strangers(context: GeneratorContext) -> Iterator[Action]:
         return
     index = HostIndex(host.index)
     part = entropy.choice(universe.parts)
-    used = [item.cidr.partition("/")[0] for item in host.kernel.observe() if isinstance(item, EndpointAddress)]
+    used = [item.cidr.partition("/")[0] for item in host.kernel.observe() if isinstance(item, ContainerAddress)]
     start = address_of(entropy.choice(used)) if used else part.lo
     for offset in range(1, entropy.randint(2, STRANGERS_MAX)):
         yield Intrude(index, address_text(Address(min(start + offset, part.hi - 1))))

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from core.effects import CheckEndpoints
 from core.events import EndpointsChecked, Event
-from core.kernel.objects import EndpointAddress
+from core.kernel.objects import ContainerAddress
 from core.services.health_checks import Check, CheckResult
 from sim.world.host import Host
 
@@ -49,6 +49,6 @@ class EndpointChecks:
 
 
 def _result(host: Host, check: Check) -> CheckResult:
-    users = [item.container for item in host.kernel.using(check.host) if isinstance(item, EndpointAddress)]
+    users = [item.container for item in host.kernel.using(check.host) if isinstance(item, ContainerAddress)]
     is_healthy = any(user not in host.sick for user in users)
     return CheckResult(check, (check.host,) if is_healthy else (), "" if is_healthy else "connection refused")

@@ -15,13 +15,13 @@ from core.kernel.objects import (
     SLEEVE,
     Bridge,
     BroadcastTree,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerRoute,
+    ContainerVeth,
     DirectedArp,
     DnsPort,
     Done,
-    Endpoint,
-    EndpointAddress,
-    EndpointRoute,
-    EndpointUp,
     EspAssociation,
     Identity,
     KernelObject,
@@ -107,9 +107,9 @@ class FakeKernel:
         """Return the exposed addresses of the host."""
         return tuple(item for item in self._objects.values() if isinstance(item, BridgeAddress))
 
-    def using(self, ip: str) -> tuple[EndpointAddress | BridgeAddress, ...]:
+    def using(self, ip: str) -> tuple[ContainerAddress | BridgeAddress, ...]:
         """Return the addresses of containers and of the host that match an IP address, with any prefix length."""
-        items = (item for item in self._objects.values() if isinstance(item, EndpointAddress | BridgeAddress))
+        items = (item for item in self._objects.values() if isinstance(item, ContainerAddress | BridgeAddress))
         return tuple(item for item in items if item.cidr.partition("/")[0] == ip)
 
     def dump(self, part: Part = EVERYTHING) -> tuple[KernelObject, ...]:
@@ -124,7 +124,7 @@ class FakeKernel:
 
     def addresses_of(self, endpoint: EndpointId) -> tuple[str, ...]:
         """Return the addresses on an interface, as CIDRs."""
-        items = (item for item in self._objects.values() if isinstance(item, EndpointAddress))
+        items = (item for item in self._objects.values() if isinstance(item, ContainerAddress))
         return tuple(item.cidr for item in items if (item.container, item.ifname) == endpoint)
 
     def execute(self, op: Op) -> OpResult:
@@ -152,7 +152,9 @@ class FakeKernel:
 
     def _is_bare(self, place: EndpointId) -> bool:
         """Return whether an endpoint is up without an address."""
-        is_up = any(isinstance(item, EndpointUp) and attachment_of(item) == place for item in self._objects.values())
+        is_up = any(
+            isinstance(item, ContainerLinkUp) and attachment_of(item) == place for item in self._objects.values()
+        )
         return is_up and not self.addresses_of(place)
 
     def locks(self) -> VxlanRules:
@@ -198,7 +200,7 @@ class FakeKernel:
             for other in tuple(self._objects.values()):
                 if isinstance(other, Identity | NextHop | BroadcastTree | DirectedArp | IsolatedSubnet | PolicyPort):
                     self._drop(other.key)
-                elif isinstance(other, Endpoint):
+                elif isinstance(other, ContainerVeth):
                     # Its programs now use maps that the next agent cannot find.
                     self._degrade(replace(other, membership=FREE), self._without_program)
 
@@ -215,7 +217,7 @@ class FakeKernel:
         self._tables = None
         return self._forget_tunnels()
 
-    def unplug(self, endpoint: Endpoint) -> None:
+    def unplug(self, endpoint: ContainerVeth) -> None:
         """Remove the host end of a veth pair from the bridge, out of band."""
         self._tables = None
         self._degrade(endpoint, self._off_bridge)
@@ -232,7 +234,7 @@ class FakeKernel:
         self.lose(item)
         self.foreign = (*self.foreign, item)
 
-    def create_partially(self, item: Endpoint) -> None:
+    def create_partially(self, item: ContainerVeth) -> None:
         """Create a veth pair that is not on the bridge and has no eBPF program, as a failed operation would."""
         if item.key not in self._objects and not self._missing(item) and not self.is_foreign(item):
             self._ensure(item)
@@ -244,7 +246,11 @@ class FakeKernel:
         for other in self.foreign:
             if other.key == item.key:
                 return True
-            if isinstance(item, Endpoint) and isinstance(other, Endpoint) and item.host_ifname == other.host_ifname:
+            if (
+                isinstance(item, ContainerVeth)
+                and isinstance(other, ContainerVeth)
+                and item.host_ifname == other.host_ifname
+            ):
                 return True
         return False
 
@@ -259,7 +265,7 @@ class FakeKernel:
             return RetryLater(RETRY_MS, f"{' '.join(item.key)}: no {missing}")
         if isinstance(present, VxlanPort) and isinstance(item, VxlanPort) and present.port != item.port:
             return Refused(f"{item.name} exists and is not our overlay device", "remove or rename it")
-        if isinstance(item, Endpoint):
+        if isinstance(item, ContainerVeth):
             self._ensure_pair(item, present)
         if isinstance(item, Tunnel) and isinstance(present, Tunnel) and item.session != present.session:
             is_proved = present.session in self.answered
@@ -269,10 +275,10 @@ class FakeKernel:
         self._objects[item.key] = item
         return Done()
 
-    def _ensure_pair(self, item: Endpoint, present: KernelObject | None) -> None:
+    def _ensure_pair(self, item: ContainerVeth, present: KernelObject | None) -> None:
         self._without_program.pop(item.key, None)
         self._off_bridge.pop(item.key, None)
-        if isinstance(present, Endpoint) and (present.netns, present.mac) == (item.netns, item.mac):
+        if isinstance(present, ContainerVeth) and (present.netns, present.mac) == (item.netns, item.mac):
             return
         if present is not None:
             self._remove(present)
@@ -280,7 +286,7 @@ class FakeKernel:
         self._interfaces[item.key] = self._last_interface
 
     def _remove(self, item: KernelObject) -> OpResult:
-        if isinstance(item, Endpoint):
+        if isinstance(item, ContainerVeth):
             # A redirect to the deleted interface would drop the frame.
             gone = self._interfaces.get(item.key, 0)
             for mac in [mac for mac, place in self.macs.items() if not place.peer and place.ifindex == gone]:
@@ -302,10 +308,10 @@ class FakeKernel:
         if isinstance(present, Tap):
             # Without its TAP device, the sleeve process exits and loses its tunnels.
             self._forget_tunnels()
-        if isinstance(present, EndpointAddress) and present.is_ipv4 and not self._has_ipv4(present):
+        if isinstance(present, ContainerAddress) and present.is_ipv4 and not self._has_ipv4(present):
             # The kernel deletes the routes with the last IPv4 address.
             for other in tuple(self._objects.values()):
-                if isinstance(other, EndpointRoute) and attachment_of(other) == attachment_of(present):
+                if isinstance(other, ContainerRoute) and attachment_of(other) == attachment_of(present):
                     del self._objects[other.key]
         if isinstance(present, Bridge):
             for other in tuple(self._objects.values()):
@@ -313,7 +319,7 @@ class FakeKernel:
                     self._objects[other.key] = replace(other, bridge="")
                 elif isinstance(other, DnsPort):
                     del self._objects[other.key]
-                elif isinstance(other, Endpoint):
+                elif isinstance(other, ContainerVeth):
                     self._degrade(other, self._off_bridge)
         return True
 
@@ -324,13 +330,13 @@ class FakeKernel:
         self._former.clear()
         return gone
 
-    def _has_ipv4(self, lost: EndpointAddress) -> bool:
+    def _has_ipv4(self, lost: ContainerAddress) -> bool:
         return any(
-            isinstance(other, EndpointAddress) and other.is_ipv4 and attachment_of(other) == attachment_of(lost)
+            isinstance(other, ContainerAddress) and other.is_ipv4 and attachment_of(other) == attachment_of(lost)
             for other in self._objects.values()
         )
 
-    def _degrade(self, pair: Endpoint, lack: dict[Key, None]) -> None:
+    def _degrade(self, pair: ContainerVeth, lack: dict[Key, None]) -> None:
         if pair.key in self._objects:
             lack[pair.key] = None
             self._objects[pair.key] = replace(pair, is_whole=False)
@@ -341,16 +347,16 @@ class FakeKernel:
             return "" if ("bridge", item.bridge) in self._objects else f"bridge {item.bridge}"
         if isinstance(item, Tunnel):
             return "" if any(isinstance(other, Tap) for other in self._objects.values()) else "way to the sleeve"
-        if isinstance(item, Endpoint | LibnetworkVeth):
+        if isinstance(item, ContainerVeth | LibnetworkVeth):
             return "" if any(isinstance(other, Bridge) for other in self._objects.values()) else "bridge"
         if isinstance(item, PolicyPort):
             places = [(kind, item.container, item.ifname) for kind in ("endpoint", "pair")]
             return "" if any(place in self._objects for place in places) else f"interface {item.host_ifname}"
-        if isinstance(item, EndpointAddress | EndpointRoute | EndpointUp):
+        if isinstance(item, ContainerAddress | ContainerRoute | ContainerLinkUp):
             pair = self._objects.get(("endpoint", item.container, item.ifname))
-            if not isinstance(pair, Endpoint) or pair.netns != item.netns:
+            if not isinstance(pair, ContainerVeth) or pair.netns != item.netns:
                 return f"interface {item.ifname} in {item.netns}"
-        if isinstance(item, EndpointRoute) and ("up", item.container, item.ifname) not in self._objects:
+        if isinstance(item, ContainerRoute) and ("up", item.container, item.ifname) not in self._objects:
             return f"interface {item.ifname} that is up"
         return ""
 
@@ -372,7 +378,7 @@ class FakeKernel:
                 case BroadcastTree():
                     exits = tuple(Exit(place, child, child in item.sleeved) for child, place in item.children)
                     trees[item.source] = Branch(item.parent, exits, item.parent_number or 0)
-                case Endpoint():
+                case ContainerVeth():
                     place = (item.container, item.ifname)
                     ifindex = self._interfaces[key]
                     is_up = ("up", *place) in self._objects

@@ -14,8 +14,8 @@ from core.kernel.desired import host_ifname
 from core.kernel.nat_objects import BridgeAddress, NatRules, Services
 from core.kernel.objects import (
     Bridge,
-    Endpoint,
-    EndpointUp,
+    ContainerLinkUp,
+    ContainerVeth,
     KernelObject,
     Op,
     OpResult,
@@ -84,7 +84,7 @@ class Netlink:
             return RetryLater(RETRY_MS, f"{name}: device or resource busy")
         if self._strikes("refused"):
             return Refused(f"{name}: operation not permitted", "run the agent as root")
-        if self._strikes("half") and isinstance(op.object, Endpoint) and op.verb is Verb.CREATE:
+        if self._strikes("half") and isinstance(op.object, ContainerVeth) and op.verb is Verb.CREATE:
             kernel.create_partially(op.object)
             return RetryLater(RETRY_MS, f"{name}: cannot allocate memory")
         result = kernel.execute(op)
@@ -115,5 +115,5 @@ def triggers_notification(item: KernelObject) -> bool:
     notices when the sleeve process exits.
     """
     return isinstance(
-        item, Bridge | BridgeAddress | NatRules | Services | VxlanPort | Tap | Tunnel | Endpoint | EndpointUp
+        item, Bridge | BridgeAddress | NatRules | Services | VxlanPort | Tap | Tunnel | ContainerVeth | ContainerLinkUp
     )

@@ -54,10 +54,10 @@ from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerVeth,
     Done,
-    Endpoint,
-    EndpointAddress,
-    EndpointUp,
     EspAssociation,
     EspPolicy,
     KernelObject,
@@ -264,7 +264,7 @@ class World:
         """Destroy a container's network namespace, and the kernel objects in it."""
         host.netns.pop(netns_of(container), None)
         for item in host.kernel.observe():
-            if isinstance(item, Endpoint) and item.container == container:
+            if isinstance(item, ContainerVeth) and item.container == container:
                 host.kernel.lose(item)
                 self.tell(host, item)
 
@@ -470,7 +470,7 @@ class World:
                 result = host.netlink.execute(host.kernel, ops[0])
                 if isinstance(ops[0].object, DECIDE_TRANSPORTS):
                     self.tunnels.look()
-                if isinstance(ops[0].object, EndpointUp) and ops[0].verb is not Verb.REMOVE:
+                if isinstance(ops[0].object, ContainerLinkUp) and ops[0].verb is not Verb.REMOVE:
                     self.traffic.announce(host, ops[0].object.container, ops[0].object.ifname)
                 elif isinstance(ops[0].object, BridgeAddress) and ops[0].verb is not Verb.REMOVE:
                     self.traffic.announce(host, *EXPOSED, (ops[0].object.cidr,))
@@ -484,7 +484,7 @@ class World:
         def fail(op: Op) -> OpResult | None:
             item = op.object
             if (
-                isinstance(item, Endpoint | EndpointAddress)
+                isinstance(item, ContainerVeth | ContainerAddress)
                 and item.netns not in host.netns
                 and op.verb is not Verb.REMOVE
             ):

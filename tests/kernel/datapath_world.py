@@ -14,11 +14,11 @@ from typing import TypeVar
 from core.kernel.objects import (
     Bridge,
     BroadcastTree,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerRoute,
+    ContainerVeth,
     Done,
-    Endpoint,
-    EndpointAddress,
-    EndpointRoute,
-    EndpointUp,
     Identity,
     KernelObject,
     NextHop,
@@ -136,10 +136,12 @@ def endpoint(container: Namespace, number: int, address: str) -> tuple[KernelObj
     """Return what attaches a container."""
     name, path = container.name, container.path
     return (
-        Endpoint(name, "ethwe", f"vethwepl{number:07x}", path, f"02:00:00:00:02:{number:02x}", MTU, membership=INSIDE),
-        EndpointAddress(name, "ethwe", path, address),
-        EndpointUp(name, "ethwe", path),
-        EndpointRoute(name, "ethwe", path, "224.0.0.0/4"),
+        ContainerVeth(
+            name, "ethwe", f"vethwepl{number:07x}", path, f"02:00:00:00:02:{number:02x}", MTU, membership=INSIDE
+        ),
+        ContainerAddress(name, "ethwe", path, address),
+        ContainerLinkUp(name, "ethwe", path),
+        ContainerRoute(name, "ethwe", path, "224.0.0.0/4"),
     )
 
 

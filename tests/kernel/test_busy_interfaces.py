@@ -14,7 +14,7 @@ import pytest
 from adapters.agent import main as agent
 from adapters.shared.options.settings import parse
 from core.health.diagnostic import WRONG
-from core.kernel.objects import Endpoint
+from core.kernel.objects import ContainerVeth
 from core.kernel.part import EVERYTHING, Part
 from datapath import netns
 from datapath.devices import container_interfaces
@@ -65,7 +65,7 @@ def coming_and_going(host: Namespace, others: int) -> Iterator[None]:
 
 def test_a_list_that_changes_all_the_time_shows_all_that_is_ours(host: Host) -> None:
     expected = host.observe()
-    assert sum(isinstance(item, Endpoint) for item in expected) == CONTAINERS
+    assert sum(isinstance(item, ContainerVeth) for item in expected) == CONTAINERS
     with coming_and_going(host, others=200):
         for _ in range(20):
             assert host.observe() == expected
@@ -80,7 +80,7 @@ def test_only_the_namespace_of_what_has_changed_is_looked_into(host: Host, monke
         return run_in(path, action)  # type: ignore[arg-type]  # passed on as it came
 
     monkeypatch.setattr(container_interfaces, "run_in", counted)
-    pair = next(item for item in host.observe() if isinstance(item, Endpoint))
+    pair = next(item for item in host.observe() if isinstance(item, ContainerVeth))
     assert sorted(entered) == sorted(container.path for container in host.containers)
     entered.clear()
     part = host.run(lambda: host.driver.observe_scope(Part((pair.host_ifname,))))

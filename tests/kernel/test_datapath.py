@@ -19,7 +19,17 @@ from typing import Any
 
 import pytest
 
-from core.kernel.objects import Bridge, DirectedArp, Endpoint, EndpointUp, Op, Refused, RetryLater, Verb, VxlanPort
+from core.kernel.objects import (
+    Bridge,
+    ContainerLinkUp,
+    ContainerVeth,
+    DirectedArp,
+    Op,
+    Refused,
+    RetryLater,
+    Verb,
+    VxlanPort,
+)
 from core.kernel.plan import creation_order
 from datapath.checks import kernel_features
 from datapath.devices import host_devices
@@ -198,7 +208,7 @@ def test_what_was_created_is_observed_as_it_was_asked_for(host: Host) -> None:
 
 def test_an_interface_that_is_down_carries_nothing(line: tuple[Host, Host, Host]) -> None:
     container = line[2].containers[0]
-    up = EndpointUp(container.name, "ethwe", container.path)
+    up = ContainerLinkUp(container.name, "ethwe", container.path)
     assert line[2].execute(Verb.REMOVE, up) is not None
     assert "3 received" not in ping(line[0].containers[0], "10.32.0.3")
     line[2].create(*[item for item in endpoint(container, 3, "10.32.0.3/12") if item.stage == up.stage])
@@ -214,7 +224,7 @@ def test_a_namespace_that_does_not_exist_is_refused_with_what_to_do(
     if is_a_file_left:
         # As Docker does for a while.
         path.touch()
-    item = Endpoint("gone", "ethwe", "vethwepl0000001", str(path), "02:00:00:00:02:01", MTU)
+    item = ContainerVeth("gone", "ethwe", "vethwepl0000001", str(path), "02:00:00:00:02:01", MTU)
     result = host.execute(Verb.CREATE, item)
     assert isinstance(result, Refused)
     assert "start the container" in result.hint
@@ -222,7 +232,7 @@ def test_a_namespace_that_does_not_exist_is_refused_with_what_to_do(
 
 def test_no_interface_is_put_into_the_namespace_of_the_host_itself(host: Host) -> None:
     host.create(*devices(9))
-    item = Endpoint("self", "ethwe", "vethwepl0000002", "/proc/thread-self/ns/net", "02:00:00:00:02:02", MTU)
+    item = ContainerVeth("self", "ethwe", "vethwepl0000002", "/proc/thread-self/ns/net", "02:00:00:00:02:02", MTU)
     result = host.execute(Verb.CREATE, item)
     assert isinstance(result, Refused)
     assert "is the host's own network namespace" in result.why
@@ -260,7 +270,7 @@ def test_nothing_of_ours_remains_after_remove_all(host: Host) -> None:
     host.containers.append(container)
     host.create(*devices(9), *endpoint(container, 9, "10.32.0.9/12"))
     host.run(host.driver.remove_all)
-    assert not any(isinstance(item, Bridge | VxlanPort | Endpoint) for item in host.observe())
+    assert not any(isinstance(item, Bridge | VxlanPort | ContainerVeth) for item in host.observe())
     names = host.sh("ip", "-brief", "link").stdout
     assert "weave" not in names
     assert "vxlan" not in names
@@ -271,7 +281,7 @@ def test_the_driver_does_not_touch_what_is_not_ours(host: Host) -> None:
     host.create(devices(9)[0])
     assert host.sh("ip", "link", "add", "vethwepl0000009", "type", "veth", "peer", "name", "y").returncode == 0
     assert host.sh("ip", "link", "set", "vethwepl0000009", "alias", "somebody else").returncode == 0
-    item = Endpoint("c", "ethwe", "vethwepl0000009", host.path, "02:00:00:00:02:01", MTU)
+    item = ContainerVeth("c", "ethwe", "vethwepl0000009", host.path, "02:00:00:00:02:01", MTU)
     for verb in (Verb.CREATE, Verb.REMOVE):
         result = host.run(lambda verb=verb: KernelDriver().execute(Op(verb, item)))  # type: ignore[misc]  # bound now
         assert isinstance(result, Refused), verb

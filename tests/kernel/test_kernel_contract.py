@@ -13,11 +13,11 @@ from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import (
     Bridge,
     BroadcastTree,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerRoute,
+    ContainerVeth,
     Done,
-    Endpoint,
-    EndpointAddress,
-    EndpointRoute,
-    EndpointUp,
     Identity,
     KernelObject,
     NextHop,
@@ -93,10 +93,10 @@ class Meddler(Protocol):
     def lose(self, item: KernelObject) -> None:
         """Delete an object of ours."""
 
-    def unplug(self, pair: Endpoint) -> None:
+    def unplug(self, pair: ContainerVeth) -> None:
         """Take a pair out of the bridge."""
 
-    def squat(self, item: Bridge | VxlanPort | Endpoint) -> None:
+    def squat(self, item: Bridge | VxlanPort | ContainerVeth) -> None:
         """Delete an object of ours, if it is there, and make another device of its name."""
 
     def clear_away(self) -> None:
@@ -140,22 +140,22 @@ class RealMeddler:
         match item:
             case Bridge(name) | VxlanPort(name):
                 self._ip("link", "del", name)
-            case Endpoint():
+            case ContainerVeth():
                 self._ip("link", "del", item.host_ifname)
-            case EndpointAddress():
+            case ContainerAddress():
                 self._ip("addr", "del", item.cidr, "dev", item.ifname, inside=item.netns)
-            case EndpointUp():
+            case ContainerLinkUp():
                 self._ip("link", "set", item.ifname, "down", inside=item.netns)
-            case EndpointRoute():
+            case ContainerRoute():
                 self._ip("route", "del", item.destination, "dev", item.ifname, inside=item.netns)
             case _:
                 self._host.execute(Verb.REMOVE, item)
 
-    def unplug(self, pair: Endpoint) -> None:
+    def unplug(self, pair: ContainerVeth) -> None:
         self._ip("link", "set", pair.host_ifname, "nomaster")
 
-    def squat(self, item: Bridge | VxlanPort | Endpoint) -> None:
-        self._name = item.host_ifname if isinstance(item, Endpoint) else item.name
+    def squat(self, item: Bridge | VxlanPort | ContainerVeth) -> None:
+        self._name = item.host_ifname if isinstance(item, ContainerVeth) else item.name
         self._host.sh("ip", "link", "del", self._name)
         self._ip("link", "add", self._name, "type", "veth", "peer", "name", "other")
         self._ip("link", "set", self._name, "alias", "somebody else")
@@ -231,7 +231,7 @@ def test_what_needs_something_else_first_is_tried_again_later(subject: Subject) 
 def test_with_a_pair_all_its_parts_go(subject: Subject) -> None:
     for item in subject.whole():
         subject.create(item)
-    pair = next(item for item in subject.parts(0) if isinstance(item, Endpoint))
+    pair = next(item for item in subject.parts(0) if isinstance(item, ContainerVeth))
     assert subject.remove(pair) == Done()
     assert subject.observe() == tuple(item for item in subject.whole() if item not in subject.parts(0))
 
@@ -255,7 +255,7 @@ def test_plans_lead_from_one_state_to_another(subject: Subject) -> None:
 
 def test_what_a_container_is_in_changes_in_place(subject: Subject) -> None:
     pair, *parts = subject.parts(0)
-    assert isinstance(pair, Endpoint)
+    assert isinstance(pair, ContainerVeth)
     for subnets, is_open in ((("10.2.1.0/24",), False), (("fd00:7::/64", "10.2.1.128/25", "10.32.0.0/12"), True)):
         other = replace(pair, membership=Membership(subnets, is_open))
         ops = plan((*devices(NUMBER), other, *parts), subject.observe(), may_remove=True)
@@ -278,7 +278,7 @@ def test_with_the_bridge_all_that_was_in_it_is_taken_apart_and_made_whole_again_
     subject.meddler.lose(devices(NUMBER)[0])
     expected = [
         replace(item, is_whole=False)
-        if isinstance(item, Endpoint)
+        if isinstance(item, ContainerVeth)
         else replace(item, bridge="")
         if isinstance(item, VxlanPort)
         else item
@@ -295,7 +295,7 @@ def test_with_the_bridge_all_that_was_in_it_is_taken_apart_and_made_whole_again_
 def test_a_pair_that_is_not_whole_and_not_wanted_any_more_goes(subject: Subject) -> None:
     subject.run(*subject.whole())
     pair = subject.parts(0)[0]
-    assert isinstance(pair, Endpoint)
+    assert isinstance(pair, ContainerVeth)
     subject.meddler.unplug(pair)
     assert replace(pair, is_whole=False) in subject.observe()
     subject.run(*(item for item in subject.whole() if item not in subject.parts(0)))
@@ -304,8 +304,8 @@ def test_a_pair_that_is_not_whole_and_not_wanted_any_more_goes(subject: Subject)
 def test_a_pair_that_is_not_whole_is_made_so_with_other_addresses(subject: Subject) -> None:
     subject.run(*subject.whole())
     pair, address, up, route = subject.parts(0)
-    assert isinstance(pair, Endpoint)
-    assert isinstance(address, EndpointAddress)
+    assert isinstance(pair, ContainerVeth)
+    assert isinstance(address, ContainerAddress)
     subject.meddler.unplug(pair)
     subject.run(*devices(NUMBER), pair, replace(address, cidr="10.32.0.99/12"), up, route)
 
@@ -324,7 +324,7 @@ def test_the_maps_go_with_the_port_while_no_agent_runs_and_pairs_get_programs_on
     subject.run(*subject.whole())
     subject.meddler.replace_agent()
     expected = [
-        replace(item, is_whole=False, membership=FREE) if isinstance(item, Endpoint) else item
+        replace(item, is_whole=False, membership=FREE) if isinstance(item, ContainerVeth) else item
         for item in subject.whole()
         if not isinstance(item, VxlanPort | Identity | NextHop | BroadcastTree | IsolatedSubnet)
     ]
@@ -338,7 +338,7 @@ def test_the_maps_go_with_the_port_while_no_agent_runs_and_pairs_get_programs_on
 def test_who_took_a_name_of_ours_is_refused_left_alone_and_made_up_for_once_gone(subject: Subject, index: int) -> None:
     wanted = (*devices(NUMBER), *subject.parts(0))
     item = wanted[index]
-    assert isinstance(item, Bridge | VxlanPort | Endpoint)
+    assert isinstance(item, Bridge | VxlanPort | ContainerVeth)
     subject.run(*wanted)
     subject.meddler.squat(item)
     assert item.key not in {found.key for found in subject.observe()}
@@ -369,7 +369,7 @@ def test_creating_and_changing_bring_about_the_form_asked_for_whatever_was_there
     assert subject.create(replace(bridge, mtu=1400)) == Done()
     subject.run(*subject.whole())
     pair = subject.parts(0)[0]
-    assert isinstance(pair, Endpoint)
+    assert isinstance(pair, ContainerVeth)
     other = replace(pair, mac="02:00:00:00:02:99")
     assert subject.create(other) == Done()
     assert [item for item in subject.observe() if item.key[1:] == other.key[1:]] == [other]
@@ -378,7 +378,7 @@ def test_creating_and_changing_bring_about_the_form_asked_for_whatever_was_there
 @pytest.mark.parametrize("number", [7, 101, 102])
 def test_of_several_addresses_one_may_go_without_the_others(subject: Subject, number: int) -> None:
     pair, first, up, route = subject.parts(0)
-    assert isinstance(first, EndpointAddress)
+    assert isinstance(first, ContainerAddress)
     addresses = {host: replace(first, cidr=f"10.32.0.{host}/12") for host in (7, 101, 102)}
     whole = (*devices(NUMBER), pair, *addresses.values(), up, route)
     subject.run(*whole)
@@ -391,7 +391,7 @@ def test_only_the_last_address_of_ipv4_takes_the_route_along_and_ipv6_outlives_a
     subject: Subject,
 ) -> None:
     pair, four, up, route = subject.parts(0)
-    assert isinstance(four, EndpointAddress)
+    assert isinstance(four, ContainerAddress)
     six = replace(four, cidr="fd00:10:32::7/64")
     whole = tuple(sorted((*devices(NUMBER), pair, four, six, up, route), key=creation_order))
     for lost, goes in ((six, (six,)), (four, (four, route)), (up, (up, route))):

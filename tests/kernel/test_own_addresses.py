@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from core.kernel.objects import Done, EndpointAddress, KernelObject, Op, Verb
+from core.kernel.objects import ContainerAddress, Done, KernelObject, Op, Verb
 from core.kernel.plan import plan
 from tests.kernel.datapath_world import Host, Namespace, devices, endpoint, sh
 
@@ -37,7 +37,7 @@ def to_do(host: Host) -> tuple[Op, ...]:
 @pytest.mark.parametrize("cidr", ["10.32.0.9/12", "192.0.2.9/32", "fd00::9/64"])
 def test_an_address_is_removed_only_if_we_have_added_it(host: Host, cidr: str) -> None:
     (inside,) = host.containers
-    address = EndpointAddress(inside.name, "ethwe", inside.path, cidr)
+    address = ContainerAddress(inside.name, "ethwe", inside.path, cidr)
     host.create(address)
     host.restart()
     assert to_do(host) == (Op(Verb.REMOVE, address),)
@@ -58,5 +58,5 @@ def test_an_interface_of_an_older_version_gets_its_list_in_place(host: Host) -> 
 
 def test_more_addresses_than_the_list_holds_are_all_ours(host: Host) -> None:
     (inside,) = host.containers
-    host.create(*(EndpointAddress(inside.name, "ethwe", inside.path, f"10.33.0.{last}/12") for last in range(60)))
+    host.create(*(ContainerAddress(inside.name, "ethwe", inside.path, f"10.33.0.{last}/12") for last in range(60)))
     assert len(to_do(host)) == 60

@@ -13,9 +13,9 @@ from core.kernel.objects import (
     FASTDP,
     SLEEVE,
     BroadcastTree,
+    ContainerLinkUp,
+    ContainerVeth,
     DirectedArp,
-    Endpoint,
-    EndpointUp,
     Identity,
     NextHop,
     Op,
@@ -118,11 +118,11 @@ def test_a_missing_hop_or_tree_stops_one_direction_only(twins: Twins) -> None:
 def test_an_endpoint_that_is_down_or_taken_apart_gets_no_more_than_the_model_says(twins: Twins) -> None:
     pairs = twins.pairs()
     host, pair = pairs[-1]
-    twins.execute(host, Op(Verb.REMOVE, EndpointUp(pair.container, pair.ifname, pair.netns)))
+    twins.execute(host, Op(Verb.REMOVE, ContainerLinkUp(pair.container, pair.ifname, pair.netns)))
     for other, item in pairs:
         twins.send(other, item, pair.mac)
         twins.send(other, item, EVERYBODY)
-    twins.execute(host, Op(Verb.CREATE, EndpointUp(pair.container, pair.ifname, pair.netns)))
+    twins.execute(host, Op(Verb.CREATE, ContainerLinkUp(pair.container, pair.ifname, pair.netns)))
     twins.unplug(host, pair)
     for other, item in pairs:
         twins.send(other, item, pair.mac)
@@ -183,9 +183,9 @@ def disturb(twins: Twins, entropy: random.Random) -> None:
         meddle(twins, entropy, host, entropy.choice(pairs))
 
 
-def meddle(twins: Twins, entropy: random.Random, host: int, pair: Endpoint) -> None:
+def meddle(twins: Twins, entropy: random.Random, host: int, pair: ContainerVeth) -> None:
     """Do something to an endpoint or a device."""
-    up = EndpointUp(pair.container, pair.ifname, pair.netns)
+    up = ContainerLinkUp(pair.container, pair.ifname, pair.netns)
     port = next((item for item in twins.fakes[host].observe() if isinstance(item, VxlanPort)), None)
     draw = entropy.randrange(6)
     if draw == 0 and pair.is_whole:

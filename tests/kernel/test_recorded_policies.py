@@ -14,7 +14,16 @@ from typing import Any
 
 import pytest
 
-from core.kernel.objects import BroadcastTree, Done, Endpoint, EndpointUp, KernelObject, NextHop, Unchanged, Verb
+from core.kernel.objects import (
+    BroadcastTree,
+    ContainerLinkUp,
+    ContainerVeth,
+    Done,
+    KernelObject,
+    NextHop,
+    Unchanged,
+    Verb,
+)
 from core.kernel.policy_objects import PolicyPort
 from core.policy.model import PROTOCOLS
 from core.policy.tables import Tables
@@ -42,7 +51,8 @@ class Pod:
         self.mac, self.outer = f"02:00:00:00:02:{number:02x}", f"vethwepl{number:07x}"
         name, path = self.place.name, self.place.path
         host.create(
-            Endpoint(name, "ethwe", self.outer, path, self.mac, MTU, membership=INSIDE), EndpointUp(name, "ethwe", path)
+            ContainerVeth(name, "ethwe", self.outer, path, self.mac, MTU, membership=INSIDE),
+            ContainerLinkUp(name, "ethwe", path),
         )
         self.ear = run_in(path, _ear)
         self.packed_mac = bytes.fromhex(self.mac.replace(":", ""))

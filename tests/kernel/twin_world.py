@@ -16,8 +16,18 @@ from dataclasses import dataclass
 
 from core.config import Config
 from core.facts.types import AttachmentRecord
-from core.kernel.desired import endpoint_objects, in_order
-from core.kernel.objects import FASTDP, SLEEVE, Endpoint, EndpointUp, KernelObject, Op, Refused, RetryLater, Verb
+from core.kernel.desired import attachment_objects, in_order
+from core.kernel.objects import (
+    FASTDP,
+    SLEEVE,
+    ContainerLinkUp,
+    ContainerVeth,
+    KernelObject,
+    Op,
+    Refused,
+    RetryLater,
+    Verb,
+)
 from core.kernel.plan import plan
 from core.mesh.overlay import overlay_objects
 from core.mesh.routing import Graph, next_hops, trees
@@ -101,7 +111,7 @@ class Twins:
             self._relay = TapRelay(self.hosts)
         for host in range(HOSTS):
             for item in self.fakes[host].observe():
-                if isinstance(item, EndpointUp):
+                if isinstance(item, ContainerLinkUp):
                     self._announce(host, item)
 
     def desired(self, edges: Edges, sleeved: Edges) -> list[tuple[KernelObject, ...]]:
@@ -133,7 +143,7 @@ class Twins:
             config = Config(peer=name, nickname=name, mtu=MTU)
             hops, branches = next_hops(graph, name), trees(graph, name)
             overlay = overlay_objects(config, ids[name], ids, hops, neighbours, branches, transports=transports)
-            interfaces = (item for one in attachments for item in endpoint_objects(config, *one))
+            interfaces = (item for one in attachments for item in attachment_objects(config, *one))
             wanted.append(in_order((*overlay, *interfaces)))
         return wanted
 
@@ -142,17 +152,17 @@ class Twins:
         real, fake = self.hosts[host].execute(op.verb, op.object), self.fakes[host].execute(op)
         failures = [isinstance(result, RetryLater | Refused) for result in (real, fake)]
         assert failures[0] == failures[1], f"{op} on host {host}: really {real}, symbolically {fake}"
-        if isinstance(op.object, EndpointUp) and op.verb is not Verb.REMOVE and not failures[0]:
+        if isinstance(op.object, ContainerLinkUp) and op.verb is not Verb.REMOVE and not failures[0]:
             self._listen(host, op.object)
             self._announce(host, op.object)
 
     def lose(self, host: int, item: KernelObject) -> None:
         """Delete a device behind the agent's back."""
-        name = item.host_ifname if isinstance(item, Endpoint) else item.key[1]
+        name = item.host_ifname if isinstance(item, ContainerVeth) else item.key[1]
         assert self.hosts[host].sh("ip", "link", "del", name).returncode == 0
         self.fakes[host].lose(item)
 
-    def unplug(self, host: int, pair: Endpoint) -> None:
+    def unplug(self, host: int, pair: ContainerVeth) -> None:
         """Take a pair out of the bridge."""
         assert self.hosts[host].sh("ip", "link", "set", pair.host_ifname, "nomaster").returncode == 0
         self.fakes[host].unplug(pair)
@@ -169,16 +179,16 @@ class Twins:
 
     # Frames.
 
-    def pairs(self) -> list[tuple[int, Endpoint]]:
+    def pairs(self) -> list[tuple[int, ContainerVeth]]:
         """Return all veth pairs."""
         return [
             (host, item)
             for host, fake in enumerate(self.fakes)
             for item in fake.observe()
-            if isinstance(item, Endpoint)
+            if isinstance(item, ContainerVeth)
         ]
 
-    def send(self, host: int, pair: Endpoint | None, target: str, arp: Arp | None = None) -> PacketTrace:
+    def send(self, host: int, pair: ContainerVeth | None, target: str, arp: Arp | None = None) -> PacketTrace:
         """Send a frame through both, from an endpoint or with None from a host itself; they must agree."""
         source = mac_of(host, 99) if pair is None else pair.mac
         frame = Frame(source, target, arp)
@@ -193,7 +203,7 @@ class Twins:
             assert self._learnt(index) == self._symbolic_learnt(index), f"learnt on host {index}; {story}"
         return journey
 
-    def _send_symbolic(self, host: int, pair: Endpoint | None, frame: Frame) -> PacketTrace:
+    def _send_symbolic(self, host: int, pair: ContainerVeth | None, frame: Frame) -> PacketTrace:
         tables = [fake.tables() for fake in self.fakes]
         ifindex = 0
         if pair is not None:
@@ -206,7 +216,7 @@ class Twins:
         return journey
 
     def _send_real(
-        self, host: int, pair: Endpoint | None, frame: Frame, journey: PacketTrace, before: list[dict[str, int]]
+        self, host: int, pair: ContainerVeth | None, frame: Frame, journey: PacketTrace, before: list[dict[str, int]]
     ) -> dict[tuple[int, tuple[str, str]], int]:
         place: Namespace = self.hosts[host]
         if pair is not None:
@@ -258,7 +268,7 @@ class Twins:
 
     # How.
 
-    def _listen(self, host: int, item: EndpointUp) -> None:
+    def _listen(self, host: int, item: ContainerLinkUp) -> None:
         where = (host, (item.container, item.ifname))
         container = next(c for c in self.hosts[host].containers if c.name == item.container)
 
@@ -271,7 +281,7 @@ class Twins:
             self._ears[where].socket.close()
         self._ears[where] = Ear(where, container.run(open_ear))
 
-    def _announce(self, host: int, item: EndpointUp) -> None:
+    def _announce(self, host: int, item: ContainerLinkUp) -> None:
         """Announce an endpoint on both, once the bridge lets frames pass."""
         fake = self.fakes[host]
         pair = next(p for h, p in self.pairs() if h == host and p.container == item.container)

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from core.config import Config
 from core.facts.types import AttachmentRecord
 from core.ipam.universe import universe_of
-from core.kernel.desired import endpoint_objects, in_order
+from core.kernel.desired import attachment_objects, in_order
 from core.kernel.objects import (
     Bridge,
-    Endpoint,
-    EndpointAddress,
-    EndpointUp,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerVeth,
     KernelObject,
     Op,
     OpResult,
@@ -59,7 +59,7 @@ def desires(draw: st.DrawFn) -> tuple[KernelObject, ...]:
     trees = {ME: (None, tuple(near)), **{peer: (peer, ()) for peer in near}}
     wanted = [(name, "ethwe", record) for name, record in sorted(draw(attachments).items())]
     overlay = overlay_objects(CONFIG, ShortId(1), ids, hops, places, trees)
-    interfaces = (item for one in wanted for item in endpoint_objects(CONFIG, *one))
+    interfaces = (item for one in wanted for item in attachment_objects(CONFIG, *one))
     return in_order((*overlay, *interfaces))
 
 
@@ -84,15 +84,15 @@ def check_closed(kernel: FakeKernel) -> None:
     for item in objects:
         if isinstance(item, VxlanPort):
             assert has_bridge
-        if isinstance(item, EndpointUp):
+        if isinstance(item, ContainerLinkUp):
             mine = [
                 other
                 for other in objects
-                if isinstance(other, Endpoint | EndpointAddress)
+                if isinstance(other, ContainerVeth | ContainerAddress)
                 and (other.container, other.ifname) == (item.container, item.ifname)
             ]
-            assert any(isinstance(other, Endpoint) for other in mine), f"{item} without its pair"
-            assert any(isinstance(other, EndpointAddress) for other in mine), f"{item} without an address"
+            assert any(isinstance(other, ContainerVeth) for other in mine), f"{item} without its pair"
+            assert any(isinstance(other, ContainerAddress) for other in mine), f"{item} without an address"
 
 
 @given(desires(), desires())
@@ -116,7 +116,7 @@ def test_without_leave_nothing_goes_that_was_not_asked_for_in_another_form(
 ) -> None:
     kernel = kernel_with(before)
     strangers = {item.key for item in before} - {item.key for item in after}
-    wanted_containers = {item.container for item in after if isinstance(item, Endpoint)}
+    wanted_containers = {item.container for item in after if isinstance(item, ContainerVeth)}
     run(kernel, plan(after, kernel.observe(), may_remove=False))
     left = {item.key for item in kernel.observe()}
     for key in strangers:
@@ -161,7 +161,7 @@ def test_what_others_have_deleted_or_taken_apart_is_made_up_for(
 ) -> None:
     kernel = kernel_with(before)
     for item in data.draw(st.lists(st.sampled_from(before), max_size=4)):
-        if isinstance(item, Endpoint) and data.draw(st.booleans()):
+        if isinstance(item, ContainerVeth) and data.draw(st.booleans()):
             kernel.unplug(item)
         else:
             kernel.lose(item, is_held=data.draw(st.booleans()))
@@ -178,4 +178,4 @@ def test_what_is_foreign_is_never_touched(may_remove: bool, objects: tuple[Kerne
     for op in plan(objects, kernel.observe(), may_remove=may_remove):
         kernel.execute(op)
     assert kernel.foreign == (foreign,)
-    assert not any(isinstance(item, Bridge | VxlanPort | Endpoint) for item in kernel.observe())
+    assert not any(isinstance(item, Bridge | VxlanPort | ContainerVeth) for item in kernel.observe())

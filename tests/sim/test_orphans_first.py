@@ -6,7 +6,7 @@ import pytest
 
 from core.events import AttachRequested
 from core.kernel.desired import host_ifname, mac_of
-from core.kernel.objects import Bridge, Endpoint, EndpointAddress, EndpointUp
+from core.kernel.objects import Bridge, ContainerAddress, ContainerLinkUp, ContainerVeth
 from core.replica import Replica
 from sim.action import HostIndex
 from sim.scenario import HostSpec, Scenario
@@ -27,8 +27,10 @@ def test_a_request_waits_for_the_claim_of_an_orphan(ring: str, seed: int) -> Non
     for name, cidr in FOUND.items():
         place = (name, "ethwe", netns_of(name))
         finder.netns[place[2]] = None
-        pair = Endpoint(*place[:2], host_ifname(*place[:2]), place[2], mac_of(finder.config.peer, *place[:2]), 1376)
-        finder.kernel.leave_behind((pair, EndpointAddress(*place, cidr), EndpointUp(*place)))
+        pair = ContainerVeth(
+            *place[:2], host_ifname(*place[:2]), place[2], mac_of(finder.config.peer, *place[:2]), 1376
+        )
+        finder.kernel.leave_behind((pair, ContainerAddress(*place, cidr), ContainerLinkUp(*place)))
     for host in world.hosts:
         world.start(host)
     for name in FOUND:

@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from core.kernel.objects import Bridge, Endpoint, KernelObject, Op, OpResult, Refused, RetryLater, Verb
+from core.kernel.objects import Bridge, ContainerVeth, KernelObject, Op, OpResult, Refused, RetryLater, Verb
 from datapath.driver import KernelDriver, Operations
 from datapath.kernel_errors import HINT, HINTS, TRANSIENT
 
@@ -67,7 +67,7 @@ def test_bugs_are_not_caught(error: Exception) -> None:
 
 
 def test_a_container_that_has_ended_is_not_an_error() -> None:
-    pair = Endpoint("c1", "ethwe", "vethwepl0000001", "/no/such/netns", "02:00:00:00:02:01", 1376)
+    pair = ContainerVeth("c1", "ethwe", "vethwepl0000001", "/no/such/netns", "02:00:00:00:02:01", 1376)
     result = result_of(FileNotFoundError(errno.ENOENT, "no such file"), pair)
     assert isinstance(result, Refused)
     assert result.is_over

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from core.events import UnderlayChanged
-from core.kernel.objects import Endpoint
+from core.kernel.objects import ContainerVeth
 from core.mesh.underlay import MTU_RAISE_DELAY_MS
 from sim.actions import Attach, Kill, Start
 from tests.unit.sim.watched import THREE, A, B, C, Watched
@@ -17,7 +17,7 @@ def test_all_hosts_follow_the_narrowest_link() -> None:
 
     def mtus_after(for_ms: int) -> list[int]:
         watched.wait(for_ms)
-        return [item.mtu for host in hosts for item in host.kernel.observe() if isinstance(item, Endpoint)]
+        return [item.mtu for host in hosts for item in host.kernel.observe() if isinstance(item, ContainerVeth)]
 
     watched.perform(Attach(A, "web"), Attach(B, "db"))
     assert mtus_after(10_000) == [1376, 1376]

@@ -24,7 +24,16 @@ from core.events import (
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord
 from core.kernel.desired import host_ifname
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointUp, KernelObject, Op, Refused, RetryLater, Verb
+from core.kernel.objects import (
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerVeth,
+    KernelObject,
+    Op,
+    Refused,
+    RetryLater,
+    Verb,
+)
 from core.kernel.plan import attachment_of
 from core.types import Instant, RequestId, address_of
 from sim.world.kernel import FakeKernel
@@ -87,7 +96,7 @@ def test_a_request_is_answered_once_its_interface_is_up_with_an_address() -> Non
     bench = Bench()
     bench.attach()
     assert replies(bench) == ["10.32.0.1/24"]
-    assert any(isinstance(item, EndpointUp) for item in bench.kernel.observe())
+    assert any(isinstance(item, ContainerLinkUp) for item in bench.kernel.observe())
     assert bench.held() == ["10.32.0.1/24"]
 
 
@@ -116,9 +125,9 @@ def test_a_pair_is_made_while_its_address_is_saved_and_the_rest_follows_without_
     bench = Bench()
     effects = bench.book.happens(AttachRequested(RequestId(1), "c1", "ethwe", NETNS, (), multicast_route=True))
     (execute,) = of(effects, Execute)
-    assert [type(op.object) for op in execute.ops] == [Endpoint], "it has no address, and stays down"
+    assert [type(op.object) for op in execute.ops] == [ContainerVeth], "it has no address, and stays down"
     bench.take(effects)
-    assert EndpointUp("c1", "ethwe", NETNS) in bench.kernel.observe()
+    assert ContainerLinkUp("c1", "ethwe", NETNS) in bench.kernel.observe()
     assert replies(bench) == ["10.32.0.1/24"]
 
 
@@ -166,7 +175,7 @@ def test_detaching_the_last_address_removes_the_interface() -> None:
     bench.detach("ip:192.168.7.7/24", number=3)
     assert replies(bench)[2:] == ["192.168.7.7/24"]
     assert bench.record is None
-    assert not any(isinstance(item, Endpoint) for item in bench.kernel.observe())
+    assert not any(isinstance(item, ContainerVeth) for item in bench.kernel.observe())
 
 
 def test_an_address_is_freed_only_when_the_kernel_has_removed_it() -> None:
@@ -181,7 +190,7 @@ def test_an_address_is_freed_only_when_the_kernel_has_removed_it() -> None:
 def test_a_request_that_the_kernel_refuses_is_undone_and_answered_with_advice() -> None:
     bench = Bench()
     refusal = Refused("endpoint: no such file or directory", "start the container first")
-    bench.kernel.fail = lambda op: refusal if isinstance(op.object, Endpoint) else None
+    bench.kernel.fail = lambda op: refusal if isinstance(op.object, ContainerVeth) else None
     bench.attach()
     bench.settle()
     assert replies(bench) == ["no: endpoint: no such file or directory; start the container first"]
@@ -295,8 +304,8 @@ def stray(bench: Bench, *cidrs: str) -> None:
     """Start on a host whose journal is lost: its kernel has an interface of c1."""
     bench.book = Playbook(config(datapath=True))
     mac = bench.book.replica.interfaces.mac_of(("c1", "ethwe"))
-    items = (Endpoint("c1", "ethwe", host_ifname("c1", "ethwe"), NETNS, mac, config().mtu),)
-    for item in (*items, *(EndpointAddress("c1", "ethwe", NETNS, cidr) for cidr in cidrs)):
+    items = (ContainerVeth("c1", "ethwe", host_ifname("c1", "ethwe"), NETNS, mac, config().mtu),)
+    for item in (*items, *(ContainerAddress("c1", "ethwe", NETNS, cidr) for cidr in cidrs)):
         bench.kernel.execute(Op(Verb.CREATE, item))
 
 
@@ -304,7 +313,7 @@ def test_an_orphan_of_the_first_dump_is_not_removed_while_it_is_claimed() -> Non
     bench = Bench()
     stray(bench, "10.32.0.7/24")
     bench.take(bench.book.start())
-    assert any(isinstance(item, Endpoint) for item in bench.kernel.observe())
+    assert any(isinstance(item, ContainerVeth) for item in bench.kernel.observe())
     bench.settle()
     assert bench.held() == ["10.32.0.7/24"]
     assert not any(op.verb is Verb.REMOVE for op in bench.ops)
@@ -338,7 +347,7 @@ def test_the_addresses_of_a_removed_container_are_freed_when_the_kernel_has_remo
     assert bench.held() == ["10.32.0.1/24"], "the interface is still there"
     bench.take(effects)
     bench.settle()
-    assert not any(isinstance(item, Endpoint) for item in bench.kernel.observe())
+    assert not any(isinstance(item, ContainerVeth) for item in bench.kernel.observe())
     assert bench.held() == []
 
 
@@ -393,12 +402,14 @@ def test_a_container_that_restarts_at_once_waits_for_its_new_record() -> None:
     assert len(persists) == 2, "first it is forgotten, then written anew"
     bench.settle()
     for persist, expected in zip(persists, (1, 2), strict=True):
-        assert not any(isinstance(item, EndpointUp) for item in bench.kernel.observe()), "with the record of before"
+        assert not any(isinstance(item, ContainerLinkUp) for item in bench.kernel.observe()), (
+            "with the record of before"
+        )
         bench.take(bench.book.happens(Persisted(persist.ticket)))
         bench.settle()
         assert len(replies(bench)) == expected
     assert replies(bench) == ["10.32.0.1/24", "10.32.0.1/24"]
-    assert any(isinstance(item, EndpointUp) for item in bench.kernel.observe())
+    assert any(isinstance(item, ContainerLinkUp) for item in bench.kernel.observe())
 
 
 def test_a_detached_address_does_not_come_back_while_the_disk_is_slow() -> None:
@@ -407,7 +418,7 @@ def test_a_detached_address_does_not_come_back_while_the_disk_is_slow() -> None:
     bench.book.is_disk_well = False
     bench.detach()
     bench.settle()
-    shown = [item.cidr for item in bench.kernel.observe() if isinstance(item, EndpointAddress)]
+    shown = [item.cidr for item in bench.kernel.observe() if isinstance(item, ContainerAddress)]
     assert shown == ["192.168.7.7/24"], "what the journal still says is no longer wanted"
 
 
@@ -428,7 +439,7 @@ def test_a_reset_removes_all_interfaces_before_it_frees_their_addresses() -> Non
     assert bench.record is not None, "the kernel has not let go yet"
     assert bench.held() == ["10.32.0.1/24"]
     bench.settle()
-    assert not any(isinstance(item, Endpoint) for item in bench.kernel.observe())
+    assert not any(isinstance(item, ContainerVeth) for item in bench.kernel.observe())
     assert bench.record is None
     assert bench.held() == []
     farewell(bench)

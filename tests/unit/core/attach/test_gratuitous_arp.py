@@ -11,7 +11,7 @@ from core.events import AttachRequested, DetachRequested, OpsDone, PathUp, Timer
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key, link_key
 from core.facts.types import AttachmentRecord, LinkRecord, put
-from core.kernel.objects import Done, EndpointAddress, Op, OpResult, RetryLater, Verb, VxlanPort
+from core.kernel.objects import ContainerAddress, Done, Op, OpResult, RetryLater, Verb, VxlanPort
 from core.kernel.plan import AttachmentId
 from core.types import Instant, PeerName
 from crdt.fact import Fact, Origin
@@ -99,7 +99,7 @@ class Alone:
         place = (container, "ethwe")
         self.held[place] = AttachmentRecord("", addresses, "/n", True, "attach", 0)
         self.context.write(put(attachment_key(*place), self.held[place]))
-        done = [(Op(Verb.CREATE, EndpointAddress(*place, "/n", cidr)), Done()) for cidr in addresses]
+        done = [(Op(Verb.CREATE, ContainerAddress(*place, "/n", cidr)), Done()) for cidr in addresses]
         self.gratuitous_arp.ops_done(OpsDone(tuple(done)))
 
     def fails_or_comes_back(self, one: PeerName, other: PeerName) -> None:
@@ -238,7 +238,7 @@ def test_an_address_that_came_despite_a_reported_failure_is_announced_once_it_is
 
     def deny(op: Op) -> OpResult:
         result = execute(op)
-        return RetryLater(100, "no buffer space available") if isinstance(op.object, EndpointAddress) else result
+        return RetryLater(100, "no buffer space available") if isinstance(op.object, ContainerAddress) else result
 
     host.kernel.execute = deny  # type: ignore[method-assign]  # for this test
     host.attach("web", *BOTH)

@@ -12,7 +12,7 @@ from core.events import AttachRequested, DetachRequested
 from core.facts.keys import interface_key
 from core.facts.types import InterfaceRecord
 from core.ipam.delayed_release import RELEASE_DELAY_MS, TIMER
-from core.kernel.objects import Endpoint, EndpointRoute
+from core.kernel.objects import ContainerRoute, ContainerVeth
 from core.types import RequestId
 from tests.unit.core.attach.test_attachments import NETNS, Bench
 from tests.unit.core.playbook import ME
@@ -36,16 +36,16 @@ def fact(bench: Bench) -> InterfaceRecord | None:
 def test_an_interface_gets_routes_and_mtu_before_the_answer() -> None:
     bench = Bench()
     assert isinstance(asks(bench, ASKED), Ok)
-    there = [item for item in bench.kernel.observe() if isinstance(item, Endpoint | EndpointRoute)]
-    assert EndpointRoute("c1", "eth0", NETNS, "0.0.0.0/0", "10.32.0.1") in there
-    assert [item.mtu for item in there if isinstance(item, Endpoint)] == [1300]
+    there = [item for item in bench.kernel.observe() if isinstance(item, ContainerVeth | ContainerRoute)]
+    assert ContainerRoute("c1", "eth0", NETNS, "0.0.0.0/0", "10.32.0.1") in there
+    assert [item.mtu for item in there if isinstance(item, ContainerVeth)] == [1300]
     assert fact(bench) == SETTINGS
 
 
 def test_the_mtu_of_the_network_is_the_largest() -> None:
     bench = Bench()
     asks(bench, replace(ASKED, settings=replace(SETTINGS, mtu=9000)))
-    (mtu,) = (item.mtu for item in bench.kernel.observe() if isinstance(item, Endpoint))
+    (mtu,) = (item.mtu for item in bench.kernel.observe() if isinstance(item, ContainerVeth))
     assert mtu == bench.book.replica._context.config.mtu
 
 

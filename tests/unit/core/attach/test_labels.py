@@ -10,7 +10,7 @@ from core.effects import Persist
 from core.events import AttachRequested, CommandReceived, Event, RequestCancelled, SetWorkload
 from core.facts.keys import attachment_key, workload_key
 from core.facts.types import WorkloadRecord
-from core.kernel.objects import EndpointAddress, EndpointUp, Op, OpResult, Refused, Verb
+from core.kernel.objects import ContainerAddress, ContainerLinkUp, Op, OpResult, Refused, Verb
 from core.types import RequestId
 from tests.unit.core.attach.test_attachments import NETNS, Bench, replies
 from tests.unit.core.playbook import ME, of
@@ -77,9 +77,9 @@ def test_labels_stay_until_the_kernel_has_removed_the_address() -> None:
     there: list[bool] = []
 
     def fail(op: Op) -> OpResult | None:
-        if op.verb is Verb.REMOVE and isinstance(op.object, EndpointAddress):
+        if op.verb is Verb.REMOVE and isinstance(op.object, ContainerAddress):
             there.append(labels(bench) is not None)
-        return Refused("no such device", "look") if isinstance(op.object, EndpointUp) else None
+        return Refused("no such device", "look") if isinstance(op.object, ContainerLinkUp) else None
 
     bench.kernel.fail = fail
     happens(bench, ASKED)

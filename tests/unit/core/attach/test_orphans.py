@@ -14,7 +14,14 @@ from core.events import ContainerGone, KernelDumped, Persisted
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key, interface_key
 from core.facts.types import AttachmentRecord, InterfaceRecord
-from core.kernel.objects import Endpoint, EndpointAddress, EndpointRoute, EndpointUp, KernelObject, LibnetworkVeth
+from core.kernel.objects import (
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerRoute,
+    ContainerVeth,
+    KernelObject,
+    LibnetworkVeth,
+)
 from core.kernel.plan import AttachmentId
 from core.types import Cidr, PeerName, Ticket, cidr_of
 from crdt.fact import Origin
@@ -26,11 +33,11 @@ ME = PeerName("02:00:00:00:00:aa")
 
 def interface(container: str, *cidrs: str, mac: str = MAC, is_multicast: bool = False) -> tuple[KernelObject, ...]:
     place = (container, "ethwe", f"/run/netns/{container}")
-    route = (EndpointRoute(*place, "224.0.0.0/4"),) if is_multicast else ()
+    route = (ContainerRoute(*place, "224.0.0.0/4"),) if is_multicast else ()
     return (
-        Endpoint(container, "ethwe", f"vethwepl{container}", place[2], mac, 1376),
-        *(EndpointAddress(*place, cidr) for cidr in cidrs),
-        EndpointUp(*place),
+        ContainerVeth(container, "ethwe", f"vethwepl{container}", place[2], mac, 1376),
+        *(ContainerAddress(*place, cidr) for cidr in cidrs),
+        ContainerLinkUp(*place),
         *route,
     )
 
@@ -106,9 +113,9 @@ def test_an_orphan_is_claimed_and_becomes_an_attachment() -> None:
 
 def test_an_orphan_keeps_its_routes_and_limits() -> None:
     story, (pair, *rest) = Story(), interface("a", "10.32.0.1/12")
-    assert isinstance(pair, Endpoint)
+    assert isinstance(pair, ContainerVeth)
     limits = (8_000_000, 524_288, 0, 0)
-    route = EndpointRoute("a", "ethwe", "/run/netns/a", "0.0.0.0/0", "10.32.0.9")
+    route = ContainerRoute("a", "ethwe", "/run/netns/a", "0.0.0.0/0", "10.32.0.9")
     story.dumped((replace(pair, limits=limits), *rest, route))
     story.orphans.facts_changed()
     story.answer("stray/a/ethwe")

@@ -9,7 +9,7 @@ import pytest
 from core.effects import Effect, Execute, LookAtKernel
 from core.events import AttachRequested, DetachRequested, KernelChanged, KernelDumped, OpsDone
 from core.kernel.desired import host_ifname
-from core.kernel.objects import Bridge, Endpoint, KernelObject, Op, Refused
+from core.kernel.objects import Bridge, ContainerVeth, KernelObject, Op, Refused
 from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.reconciler import DUMP_TIMER, SWEEP_TIMER, KnownObjects, owner_of
@@ -46,8 +46,10 @@ class Looked(Driven):
             lambda request: AttachRequested(request, name, "ethwe", f"/run/netns/{name}", (), multicast_route=True)
         )
 
-    def pair_of(self, name: str) -> Endpoint:
-        (found,) = (item for item in self.kernel.observe() if isinstance(item, Endpoint) and item.container == name)
+    def pair_of(self, name: str) -> ContainerVeth:
+        (found,) = (
+            item for item in self.kernel.observe() if isinstance(item, ContainerVeth) and item.container == name
+        )
         return found
 
     def told(self, part: Part | None) -> None:

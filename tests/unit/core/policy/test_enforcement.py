@@ -22,7 +22,7 @@ from core.events import (
 )
 from core.facts.keys import attachment_key, node_key, policy_key, underlay_key, workload_key
 from core.facts.types import AttachmentRecord, NodeRecord, PolicyRecord, UnderlayRecord, WorkloadRecord, gone, put
-from core.kernel.objects import Endpoint, Op, Refused, RetryLater, Verb
+from core.kernel.objects import ContainerVeth, Op, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
     ANYBODY,
     NO_SET,
@@ -305,9 +305,9 @@ def test_a_running_interface_that_cannot_be_repaired_gets_its_new_policies():
     town.runs_as("c2", "app=web")
     town.applies(WEB_FROM_API)
     before = town.port("c2").into
-    (pair,) = (one for one in town.kernel.observe() if isinstance(one, Endpoint) and one.container == "c2")
+    (pair,) = (one for one in town.kernel.observe() if isinstance(one, ContainerVeth) and one.container == "c2")
     town.kernel.unplug(pair)
-    town.kernel.fail = lambda op: Refused("no bridge", "make one") if isinstance(op.object, Endpoint) else None
+    town.kernel.fail = lambda op: Refused("no bridge", "make one") if isinstance(op.object, ContainerVeth) else None
     town.take(town.book.fires(SWEEP_TIMER))
     town.applies(CLOSED)
     assert town.port("c2").into not in (NO_SET, before)
@@ -316,7 +316,7 @@ def test_a_running_interface_that_cannot_be_repaired_gets_its_new_policies():
 def test_an_interface_gets_its_policy_before_new_programs_and_stays_up():
     town, done = Town(), list[Op]()
     town.applies(CLOSED)
-    (pair,) = (one for one in town.kernel.observe() if isinstance(one, Endpoint))
+    (pair,) = (one for one in town.kernel.observe() if isinstance(one, ContainerVeth))
     town.kernel.unplug(pair)
     town.kernel.lose(port := town.port("c1"))
     town.kernel.fail = done.append

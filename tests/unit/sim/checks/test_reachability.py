@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from core.kernel.objects import BroadcastTree, Endpoint, EndpointAddress, EndpointUp, NextHop, Op, Verb
+from core.kernel.objects import BroadcastTree, ContainerAddress, ContainerLinkUp, ContainerVeth, NextHop, Op, Verb
 from sim.actions import Attach, HostIndex, LoseObject, Squat
 from sim.expected.state import Violation
 from sim.scenario import HostSpec
@@ -102,25 +102,25 @@ def open_up(watched: Watched, verb: Verb, kind: type) -> None:
 
 def test_an_endpoint_that_is_up_without_an_address_is_a_violation(line: Watched) -> None:
     with pytest.raises(Violation, match="I5: web/ethwe on a is up without an address"):
-        open_up(line, Verb.REMOVE, EndpointAddress)
+        open_up(line, Verb.REMOVE, ContainerAddress)
 
 
 def test_an_address_that_was_not_granted_is_a_violation(line: Watched) -> None:
     host = line.world.hosts[A]
-    pair = own(host, Endpoint)
-    op = Op(Verb.CREATE, EndpointAddress("web", "ethwe", pair.netns, "10.32.0.200/24"))
+    pair = own(host, ContainerVeth)
+    op = Op(Verb.CREATE, ContainerAddress("web", "ethwe", pair.netns, "10.32.0.200/24"))
     with pytest.raises(Violation, match=r"is up with 10.32.0.200/24, which it was not granted; it was granted \('10"):
         line.run.checks.operated(host, op, host.kernel.execute(op))
 
 
 def test_what_others_do_is_excused_until_the_agent_has_seen_it_and_makes_something(line: Watched) -> None:
     host = line.world.hosts[A]
-    host.kernel.lose(own(host, EndpointAddress))
+    host.kernel.lose(own(host, ContainerAddress))
     line.run.checks.snapshot()
     host.kernel.dump()
     line.run.checks.snapshot()
     with pytest.raises(Violation, match="up without an address"):
-        open_up(line, Verb.CREATE, EndpointUp)
+        open_up(line, Verb.CREATE, ContainerLinkUp)
 
 
 def test_a_usurper_that_status_does_not_name_is_a_violation(line: Watched, monkeypatch: pytest.MonkeyPatch) -> None:

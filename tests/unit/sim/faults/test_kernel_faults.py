@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from core.kernel.objects import Bridge, Endpoint
+from core.kernel.objects import Bridge, ContainerVeth
 from sim.actions import (
     Action,
     Attach,
@@ -116,7 +116,7 @@ def test_containers_get_attached_through_every_kind_of_trouble(watched: Watched,
     for index in range(5):
         watched.perform(Attach(A, f"c{index}"))
     watched.settle()
-    pairs = [item for item in watched.world.hosts[A].kernel.observe() if isinstance(item, Endpoint)]
+    pairs = [item for item in watched.world.hosts[A].kernel.observe() if isinstance(item, ContainerVeth)]
     assert len(pairs) == 6 or kind == "refused"
 
 

@@ -8,10 +8,10 @@ import pytest
 
 from core.kernel.objects import (
     Bridge,
+    ContainerAddress,
+    ContainerLinkUp,
+    ContainerVeth,
     Done,
-    Endpoint,
-    EndpointAddress,
-    EndpointUp,
     NextHop,
     Op,
     Refused,
@@ -24,7 +24,7 @@ from sim.world.kernel import FakeKernel
 from sim.world.netlink import SLOW_US, Netlink, triggers_notification
 
 BRIDGE = Bridge("weave", "02:00:00:00:00:01", 1376)
-PAIR = Endpoint("c", "ethwe", "vethwepl0000001", "/run/netns/c", "02:00:00:00:01:01", 1376)
+PAIR = ContainerVeth("c", "ethwe", "vethwepl0000001", "/run/netns/c", "02:00:00:00:01:01", 1376)
 
 
 def netlink(kind: str) -> Netlink:
@@ -34,7 +34,7 @@ def netlink(kind: str) -> Netlink:
     return made
 
 
-def create(kind: str, kernel: FakeKernel, item: Bridge | Endpoint) -> object:
+def create(kind: str, kernel: FakeKernel, item: Bridge | ContainerVeth) -> object:
     return netlink(kind).execute(kernel, Op(Verb.CREATE, item))
 
 
@@ -55,7 +55,7 @@ def test_a_half_made_pair_carries_nothing_and_is_made_whole_by_trying_again() ->
     kernel = FakeKernel()
     kernel.execute(Op(Verb.CREATE, BRIDGE))
     assert isinstance(create("half", kernel, PAIR), RetryLater)
-    (found,) = (item for item in kernel.observe() if isinstance(item, Endpoint))
+    (found,) = (item for item in kernel.observe() if isinstance(item, ContainerVeth))
     assert not found.is_whole
     (plug,) = kernel.tables().plugs.values()
     assert (plug.is_up, plug.is_plugged, plug.has_program) == (False, False, False)
@@ -94,8 +94,8 @@ def test_faults_end() -> None:
     [
         (BRIDGE, True),
         (PAIR, True),
-        (EndpointUp("c", "ethwe", "/run/netns/c"), True),
-        (EndpointAddress("c", "ethwe", "/run/netns/c", "10.32.0.1/12"), False),
+        (ContainerLinkUp("c", "ethwe", "/run/netns/c"), True),
+        (ContainerAddress("c", "ethwe", "/run/netns/c", "10.32.0.1/12"), False),
         (NextHop(ShortId(1), ShortId(1), "10.0.0.1", 6784), False),
     ],
 )
