@@ -1,0 +1,26 @@
+"""A scenario file that quotes a message of an earlier version still matches it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from sim.checks import former_wording
+from sim.checks.former_wording import former_wordings
+
+TABLE = json.loads(Path(former_wording.__file__).with_suffix(".json").read_text("utf-8"))
+
+
+def test_values_are_carried_over() -> None:
+    line = "too many hosts: 70 (limit 64); use 'all'"
+    assert former_wordings(line)[0] == "70 hosts are more than the 64 that can be named; say 'all'"
+
+
+def test_a_message_within_another_one_is_translated() -> None:
+    assert former_wordings("bob established (fastdp: disabled on the peer)")[0].endswith("(fastdp: switched off there)")
+
+
+def test_every_entry_translates_its_own_message() -> None:
+    values = [f"<{number}>" for number in range(9)]
+    wrong = [new for new, old in TABLE.items() if former_wordings(new.format(*values))[0] != old.format(*values)]
+    assert wrong == []
