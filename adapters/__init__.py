@@ -1,1 +1,1 @@
-"""The program around the replica: network connections, files, processes, Docker, and the `weave` command."""
+"""The I/O layer around the decision logic in `core`: sockets, files, processes, Docker, and the `weave` command."""

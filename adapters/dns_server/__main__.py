@@ -1,7 +1,7 @@
 """Entry point of the DNS server: `python -m adapters.dns_server OPTIONS [SETUP]`.
 
-`adapters/agent/dns/process.py` runs this command, with the connection to the agent as standard input. With a
-setup, the process keeps running when the agent ends; without one, as in tests, it ends when the connection is closed.
+`adapters/agent/dns/process.py` runs this command, with the connection to the agent as standard input. With SETUP, the
+process outlives the agent. Without it, as in tests, the process exits when the connection is closed.
 """
 
 from __future__ import annotations

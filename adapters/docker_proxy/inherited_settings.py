@@ -1,7 +1,7 @@
 """Reads the settings that a new container inherits from its host and from its image.
 
 From the host come the search domains, the DNS server, and whether the daemon uses user namespaces. The DNS settings go
-into the create request only if the daemon's files are inaccessible, so that `resolver.py` cannot rewrite them.
+into the create request only if the daemon's files are inaccessible, so that `dns_resolver.py` cannot rewrite them.
 
 Image inspection is not always reliable. With the containerd image store, Docker 28 and 29 return an empty configuration
 if any content is missing, even an unneeded compressed layer. Older daemons ignore the requested platform. Containers

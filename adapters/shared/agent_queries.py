@@ -1,7 +1,7 @@
-"""The agent's small routes for programs, and the types of their responses.
+"""The paths and response types of the agent's HTTP routes that return a single section of its report.
 
 The whole report takes more than a second in a large network. Each response here is an excerpt of it with the same
-structure, so the report can stand in when an older agent lacks the route.
+structure, so the report can be used instead when an older agent lacks the route.
 """
 
 from __future__ import annotations

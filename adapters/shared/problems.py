@@ -1,4 +1,4 @@
-"""Fetches the problems that the agent has detected (`core/views/troubles.py`), and formats findings for display."""
+"""Fetches the problems that the agent has detected (`core/views/problem_list.py`), and formats findings for display."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Sessions with neighbours: who is at the other end of each connection, and whether it is still there.
+"""Manages sessions with neighbours: identifies the peer on each control connection, and detects dead peers.
 
-A session is up once both sides have said Hello and neither objects. What happens to a connection in each state
-(`SessionState`):
+A session is up once both sides have sent a Hello and neither has rejected it. The table shows the transitions of each
+state (`SessionState`):
 
 | State | Hello arrives | Another message arrives | Something else happens |
 |---|---|---|---|
@@ -19,7 +19,7 @@ routes nor kernels change when agents restart. If the connection had been silent
 kernels may keep using it (`core.mesh.silent_links`). Time during which this agent did not run is not counted as a
 neighbour's silence.
 
-An agent may say Hello under the name of a neighbour that has a session. Why it has to wait then: see `duplicate_peers`.
+A Hello with the name of a neighbour that already has a session must wait; `duplicate_peers` explains why.
 
 The replica reports connections, messages and timers here. `Gossip` and `Dialler` are told when a session comes up or
 ends.

@@ -1,4 +1,4 @@
-"""What to do about a connection or a transport that does not work, by problem code."""
+"""Troubleshooting advice for failed connections and transports, by problem code."""
 
 from __future__ import annotations
 

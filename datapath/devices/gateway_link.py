@@ -1,6 +1,6 @@
 """The veth pair between our bridge and the bridge inside the migration gateway, a router of Weave Net.
 
-The pair disappears with the gateway's network namespace, so the agent calls `ensure` again and again. It has the alias
+The pair disappears with the gateway's network namespace, so the agent calls `ensure` periodically. It has the alias
 of `datapath.devices.bridge_link`: loop detection watches it, and `weave reset` removes it.
 """
 

@@ -1,4 +1,4 @@
-"""Liveness of one transport to one neighbour: finds out by probes whether frames get through in both directions.
+"""Bidirectional liveness detection for one transport to one neighbour, using probes as in BFD.
 
 `Neighbour` has one `Liveness` for each transport. It calls `heard` for each probe received and `tick` as time passes,
 and sends a probe when `is_due`. Time is always an argument.
@@ -8,10 +8,10 @@ at the latest. A transport is up while we receive the neighbour's probes and it 
 silence of ten intervals beyond the announced time it is down, and comes up only after several new probes. So the state
 does not flap even at 30 % packet loss.
 
-The pace says how often to probe. An end that needs a transport watches it with four probes a second. If the neighbour
-probes less often, each of these probes asks for an answer, and then only answers count. So one end can watch a path
-that the other end does not need, and a path that nobody uses costs almost nothing. An end that misses probes asks for
-answers as well, at twice the pace.
+The pace is the probe rate. An end that needs a transport watches it with four probes a second. If the neighbour probes
+less often, each of these probes requests a reply, and then only replies count. So one end can watch a path that the
+other end does not need, and a path that nobody uses costs almost nothing. An end that misses probes requests replies as
+well, at twice the pace.
 
 Time during which this process did not run does not count as silence (`excuse`).
 

@@ -1,4 +1,4 @@
-"""Format of the probes by which two workers find out which transports work.
+"""The wire format of the liveness probes that the sleeve processes of two hosts exchange over each transport.
 
 Probes of the sleeve and of the TCP stream are messages in encrypted datagrams. Probes of the fast datapath are Ethernet
 frames of their own, which the kernel sends by VXLAN. Nothing else authenticates those, so each contains a keyed hash:

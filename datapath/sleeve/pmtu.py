@@ -1,7 +1,7 @@
 """Path MTU discovery: finds the largest datagram that gets through to a neighbour.
 
 `Neighbour` calls `tick`, sends a probe of the size that it returns, and calls `acked` when the neighbour has confirmed
-it. The size in use is checked again and again, because paths change. ICMP messages play no role, since networks may
+it. The size in use is checked periodically, because paths change. ICMP messages play no role, since networks may
 drop or forge them. While no frames take the path, `rest` stops the checks as soon as a search is over.
 
 Sizes are bytes of UDP payload, and multiples of 8. Time is always an argument. Source: RFC 8899 (packetization layer

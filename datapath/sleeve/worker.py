@@ -1,15 +1,15 @@
-"""The sleeve's worker: the main loop of the process that carries frames between the TAP device and neighbours.
+"""The main loop of the sleeve process (the worker), which forwards frames between the TAP device and neighbours.
 
 - A frame read from the TAP goes to the neighbour that its outermost VLAN tag names.
 - A frame from a neighbour is written to the TAP, with the neighbour's number in that tag.
-- The agent says through the control socket which tunnels to have (`control`). The worker reports back which transports
+- The agent configures the tunnels through the control socket (`control`). The worker reports back which transports
   work, and its counters.
 
 The worker decides nothing else: the eBPF programs choose the next hop of each frame, and the agent chooses the tunnels.
 There is one thread with one loop, and nothing in it ever blocks.
 
-The worker outlives its agent: it goes on for `ORPHAN_MS`, and the worker of the next agent takes over its TAP, sockets
-and tunnels (`handover`).
+The worker outlives its agent: it keeps running for `ORPHAN_MS`, and the worker of the next agent takes over its TAP,
+sockets and tunnels (`handover`).
 """
 
 from __future__ import annotations

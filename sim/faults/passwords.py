@@ -1,4 +1,4 @@
-"""An operator changes the password of a host."""
+"""The operator action that changes a host's password."""
 
 from __future__ import annotations
 

@@ -1,19 +1,20 @@
-"""Which transports get through between two neighbours, as the sleeve's processes of the hosts find out by probes.
+"""A model of the liveness probes that determine which transports work between two neighbours.
 
 A tunnel exists when the kernels of two hosts hold one of the same session. Each end probes both transports; one is up
-only if both ends hear each other, so the simulator looks whether both directions are open just now. It reports a change
-after the time that real probes take: silence after some 2.5 seconds, recovery after 1.5, in the sleeve after 1. Nothing
-happens in between, so an unchanged path costs nothing.
+only if both ends hear each other, so the simulator checks whether both directions are currently open. It reports a
+change after the time that real probes take: silence after some 2.5 seconds, recovery after 1.5, in the sleeve after 1.
+Nothing happens in between, so an unchanged path costs nothing.
 
-VXLAN never passes a NAT: its port has sent nothing out. The sleeve does if the inner end has dialled: its probes keep
-the NAT's entry alive. When the entry is lost, packets come out of another port, which the other end follows.
+VXLAN never traverses a NAT, because there is no mapping for its port. The sleeve does if the host behind the NAT has
+dialled: its probes keep the mapping alive. When the mapping is lost, packets get a new source port, which the other end
+adopts.
 
-While neither gets through, the dialler asks for a stream over TCP, which gets through where connections do. It stays
-for a while after it is needed.
+While neither works, the dialler opens a TCP stream, which works wherever control connections do. It stays open for a
+while after it is no longer needed.
 
 A stalled sleeve process sends no probes and carries no frames. It reports nothing about the time of the stall.
 
-Not here: loss, which probes are made to bear, and the format of probes.
+Not modelled: packet loss, which probes tolerate, and the probe format.
 """
 
 from __future__ import annotations

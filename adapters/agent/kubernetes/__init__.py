@@ -1,1 +1,1 @@
-"""Makes an agent the network of a Kubernetes node: reads nodes and pods from the API server."""
+"""Kubernetes support: the agent watches the API server and provides the pod network of its node."""

@@ -1,7 +1,7 @@
-"""Finds the API server of the cluster, and how this agent proves who it is.
+"""Finds the cluster's API server and the credentials for it.
 
-In a pod that is the service account that kubelet mounts there; outside of pods a kubeconfig, as kubectl has it. Tokens
-and certificates are replaced while the agent runs, so their files are read again for every request.
+In a pod, the credentials are those of the mounted service account; elsewhere they come from a kubeconfig file. Tokens
+and certificates are rotated while the agent runs, so their files are read again for every request.
 """
 
 from __future__ import annotations

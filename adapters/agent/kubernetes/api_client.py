@@ -1,7 +1,7 @@
-"""Asks the API server of a Kubernetes cluster: lists, watches and patches.
+"""A minimal client for the Kubernetes API: list, watch and patch requests.
 
-What the server answers is not trusted: every answer has a limit of time and size, and whatever is wrong with one raises
-`ApiError`. A watch also notices when the other end of its connection has vanished.
+Responses are untrusted: each has a timeout and a size limit, and any invalid one raises `ApiError`. A watch also
+detects a dead connection.
 
 Source: kubernetes.io/docs/reference/using-api/api-concepts.
 """

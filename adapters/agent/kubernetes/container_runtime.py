@@ -1,7 +1,7 @@
-"""Finds out where the container runtime of a node looks for CNI plugins and network configurations.
+"""Finds the directories in which the node's container runtime looks for CNI plugins and network configurations.
 
-A file in `/etc` proves nothing: k3s, k0s and Docker each run a containerd with a configuration of their own. So this
-module looks for the process that has started the agent's pod, and reads the files that it was given.
+The files in `/etc` may not apply, because k3s, k0s and Docker each run containerd with their own configuration. This
+module therefore finds the process that started the agent's pod, and reads that process's configuration files.
 
 Source: containerd-config.toml(5), docs/cri/config.md of containerd, crio.conf(5).
 """

@@ -1,9 +1,9 @@
-"""Tells the container runtime of a node that pods can come.
+"""Writes the CNI network configuration once the node is ready for pods.
 
-A runtime without a network configuration says that its network is not ready, and so the node is not. That is why the
-agent writes the configuration only when it can give addresses, and when the node itself has one: without it, ports of
-services do not lead through a node that has no pods yet, and an API server there reaches none. From then on the file
-stays: an agent that restarts finds its runtime waiting.
+Without that file, the container runtime reports that its network is not ready, and the node stays NotReady. The agent
+writes it only when it can allocate addresses and the node has an overlay address. Without that address, a node that has
+no pods yet cannot forward service traffic, and an API server on it cannot reach any pod. The file is then kept, so the
+runtime waits for an agent that is restarting.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""What an agent does as a node of a Kubernetes cluster, with the API server of that cluster.
+"""Connects the agent on a Kubernetes node to the cluster's API server.
 
 - It reports all nodes to the replica (`NodesListed`), which connects to them (`core/membership/kubernetes_nodes.py`).
-- It follows the pods of this node, publishes their labels and named ports, and tells the CNI plugin of a new pod.
-- It follows all policies and namespaces (`adapters/agent/kubernetes/policies.py`).
-- It has the server keep how the range of addresses is first divided (`adapters/agent/kubernetes/range_division.py`).
-- It says in the node's status that the network is available.
+- It watches this node's pods, publishes their labels and named ports, and looks up new pods for the CNI plugin.
+- It watches all policies and namespaces (`adapters/agent/kubernetes/policies.py`).
+- It stores the initial division of the address range in the API server (`adapters/agent/kubernetes/range_division.py`).
+- It sets the node's `NetworkUnavailable` condition to `False`.
 
-While the server does not answer, all goes on as it is. Pods that are known can restart: those of this run are kept in
-memory, and those with a container in the journal.
+While the API server is unavailable, the last known state stays in effect. Known pods can restart: pods seen since the
+agent started are cached in memory, and those with a container are in the journal.
 """
 
 from __future__ import annotations

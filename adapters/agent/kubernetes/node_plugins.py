@@ -1,9 +1,9 @@
-"""Keeps the CNI plugin where the node's container runtime finds it, and the network configuration true to the node.
+"""Keeps the CNI plugin installed where the container runtime finds it, and the network configuration up to date.
 
-Folders of plugins and the standard plugin `portmap` come and go with packages, so the agent looks every few seconds. A
-configuration that names a missing `portmap` lets no pod start; one without it ignores `hostPort`.
+Packages can add or remove plugin directories and the standard `portmap` plugin, so the agent checks every few seconds.
+If the configuration refers to a missing `portmap`, no pod starts; if it omits `portmap`, `hostPort` is ignored.
 
-An agent outside of a pod leaves the plugin to `weave setup-cni`.
+An agent that does not run in a pod leaves the installation to `weave setup-cni`.
 """
 
 from __future__ import annotations

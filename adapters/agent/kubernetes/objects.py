@@ -1,4 +1,4 @@
-"""Reads nodes, pods and other objects from what the API server sends. Pure; a wrong field counts as missing."""
+"""Parses nodes, pods and other objects in API server responses. Pure; an invalid field is treated as missing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Makes the parts that an agent has on a node of Kubernetes, beside its `NodeAgent`."""
+"""Creates the additional components that an agent runs on a Kubernetes node, besides its `NodeAgent`."""
 
 from __future__ import annotations
 

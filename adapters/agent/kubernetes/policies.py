@@ -1,13 +1,13 @@
-"""Follows the policies and namespaces of a Kubernetes cluster, and reports them to the replica as `PoliciesListed`.
+"""Watches the policies and namespaces of a Kubernetes cluster, and reports them to the replica as `PoliciesListed`.
 
-Nothing is reported before all kinds have been listed: half of the policies would be another policy. A cluster without
-ClusterNetworkPolicy, which is an extension, has none of that kind; its API server is polled until it has.
+Nothing is reported until all kinds have been listed, because a partial set of policies would give different verdicts.
+ClusterNetworkPolicy is a CRD and may not be installed; the API server is then polled until it is.
 
-The total rate of these requests does not grow with the cluster. Only the node that copies policies into facts polls
-every few seconds. The others poll less often the more nodes there are, and at once when such a copy appears.
+The total polling rate does not grow with the cluster. Only the node that copies policies into facts polls every few
+seconds. The others poll less often as the number of nodes grows, and immediately when such a copy appears.
 
-A cluster may serve that kind only in a version that is unknown here. Then an alarm says so, and its policies are read
-as those of the known versions. One that cannot be read so stays as it was last known, or else becomes stricter.
+If the cluster serves that CRD only in an unknown version, an alarm is raised and the policies are parsed like those of
+the known versions. A policy that cannot be parsed keeps its last known revision, or is replaced by a stricter one.
 """
 
 from __future__ import annotations

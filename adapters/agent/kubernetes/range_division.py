@@ -1,12 +1,13 @@
-"""Keeps in the API server among which peers the range of addresses is first divided.
+"""Stores in the API server the peers among which the address range is initially divided.
 
-All nodes must divide it in one way, or two pods get one address. So the first division that a node writes counts: the
-server refuses to replace an object that has changed since it was read. It is in the ConfigMap `kube-system/weave-net`,
-which comes with the manifest and goes with it.
+All nodes must use the same division, or two pods could get the same address. The first write wins, because the server
+rejects an update of an object that has changed since it was read. The division is stored in the ConfigMap
+`kube-system/weave-net`, which is created and deleted with the manifest.
 
-`node_agent` runs a `RangeDivision`, which asks until it has an answer. It asks again after every new list of nodes: a
-server that was restored from a backup may have lost the division, and nodes that have one give it back.
-`core.membership.kubernetes_nodes.ClusterNodes` says what to propose, and `core.ipam.bootstrap` why nodes do not vote.
+`node_agent` runs a `RangeDivision`, which retries until it gets a response. It checks again after every new node list:
+a server that was restored from a backup may have lost the division, and the nodes then write it back.
+`core.membership.kubernetes_nodes.ClusterNodes` computes the proposal, and `core.ipam.bootstrap` explains why nodes do
+not vote.
 
 Source: kubernetes.io/docs/reference/using-api/api-concepts, "Resource versions"; `kube-utils` of Weave Net.
 """

@@ -1,7 +1,7 @@
-"""Raises an alarm if pods may get the addresses of services, as with the default ranges of k3s and weavenet.
+"""Raises an alarm if the pod CIDR overlaps a service CIDR, as it does with the defaults of k3s and weavenet.
 
-Kubernetes lists the ranges of services since 1.33. Before that, the address of the API server's own service stands for
-them: it is the first one.
+Kubernetes lists its service CIDRs since version 1.33. With earlier versions, the check uses the cluster IP of the API
+server's own service, which is the first address of the service CIDR.
 """
 
 from __future__ import annotations

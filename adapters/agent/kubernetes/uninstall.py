@@ -1,10 +1,11 @@
-"""Cleans a node when weavenet is removed from the cluster.
+"""Cleans up a node when weavenet is removed from the cluster.
 
-`kubectl delete -f weavenet.yaml` deletes the DaemonSet and the rights of its agents. A node is cleaned only if its
-agent sees both, because cleaning cuts off running pods, and tools delete a DaemonSet for a moment to replace it.
+`kubectl delete -f weavenet.yaml` deletes the DaemonSet and the agents' RBAC permissions. A node is cleaned up only if
+its agent sees both deletions, because the cleanup disconnects running pods, and some tools briefly delete a DaemonSet
+to replace it.
 
-The agent follows its DaemonSet until its very end. A watch that has begun goes on without the rights for it. So it also
-tells of the new DaemonSet after `kubectl replace --force`, which makes the agent's token worthless.
+The agent watches its DaemonSet until it exits. An established watch keeps working after its permissions are revoked, so
+it also reports the new DaemonSet after `kubectl replace --force`, which invalidates the agent's token.
 """
 
 from __future__ import annotations

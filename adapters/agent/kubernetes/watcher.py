@@ -1,9 +1,8 @@
-"""Keeps the agent informed of one kind of objects at the API server: lists them, then follows their changes.
+"""Lists and then watches one kind of Kubernetes resource, like a reflector in client-go.
 
-A list is repeated when the server does not know its version any more, and when somebody asks for it (`relist`). All
-else goes on from the last version. An answer may be of yesterday: a server may have been restored from a backup, or a
-second one may lag behind. So a list that is older than what is known is not used, unless the server gives no newer one
-for `STALE_MAX_S`.
+The list is repeated when its resource version has expired, and on request (`relist`). Otherwise the watch resumes from
+the last version. A response may be stale, because the server was restored from a backup or is a lagging replica. A list
+that is older than the known state is therefore ignored, unless the server returns no newer one for `STALE_MAX_S`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The handshake on a new connection: both ends exchange versions and prove that they know the password.
 
-This is a state machine without input and output: it takes received bytes and returns the bytes to send.
+This is a state machine without I/O: it takes received bytes and returns the bytes to send.
 `authenticator.py` runs it on a connection, before the first frame.
 
     dialler                                        acceptor
@@ -15,11 +15,11 @@ that it knows the password.
 
 With a password, the handshake is SPAKE2 (RFC 9382; the dialler is A). The shares reveal nothing about the password.
 Each end can test one guess per connection: the one from which it made its share. Whoever sends its proof first lets the
-other end test its guess unnoticed. The dialler sends first. Strangers can connect to us at any time, but they learn
-nothing until their own proof is right, so each wrong guess is a failure that we see and count. Which hosts we dial, and
-how often, is our own decision.
+other end test its guess unnoticed. The dialler sends first. Unauthenticated clients can connect to us at any time, but
+they learn nothing until their own proof is right, so each wrong guess is a failure that we see and count. Which hosts
+we dial, and how often, is our own decision.
 
-Proofs and secrets depend on both preambles and both shares. So if an attacker changes any byte on the way, for example
+Proofs and secrets depend on both preambles and both shares. So if an attacker changes any byte in transit, for example
 a flag or a version to get weaker protection, the proofs fail. The secret scalars of the shares are deleted after the
 handshake. So an attacker who learns the password later cannot decrypt earlier traffic.
 
@@ -36,8 +36,8 @@ An end with two passwords uses one of them in each handshake; two flags help to 
 `wants` is the number of bytes that the state machine needs next. It must get exactly as many, so the caller needs no
 larger buffer.
 
-A connection that begins with another word of five letters asks to carry frames as a TCP stream. Then only the tag of
-its tunnel is read here (`datapath/sleeve/stream.py`).
+A connection that begins with `frame` instead of `weave` belongs to the `stream` transport. Only its tunnel tag is read
+here (`datapath/sleeve/stream.py`).
 
 Source: SPAKE2 by Abdalla and Pointcheval, as implemented by the package `spake2`; proofs as in RFC 9382, section 4.
 """

@@ -1,4 +1,4 @@
-"""Checks before a launch that the proxy will be able to talk to a Docker daemon on TCP."""
+"""Checks before a launch that the proxy has the TLS settings that it needs to connect to a Docker daemon on TCP."""
 
 from __future__ import annotations
 

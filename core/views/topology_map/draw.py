@@ -1,4 +1,4 @@
-"""Turns a status, and the facts that it was made from, into a picture. Pure, so it works for any time.
+"""Builds a snapshot of the topology map from a status and its facts. Pure, so it also works for past states.
 
 | Section | Id | Fields |
 |---|---|---|
@@ -17,10 +17,10 @@ A container has `peer container name namespace ports workload ifname mac address
 `name` is what users call it, or empty; `workload` is the same for a pod, with its namespace, or empty. The host
 itself, if it has an address in the network, is among them as `weave:expose`.
 
-The `state` of a link is `established` (packets take it), `half` (only one end says so) or `pending` (a connection
-without a transport). `encrypted`, `mtu` and `why` are known only of our own links, `is_up` only of our own containers
-at present; otherwise they are null. `start` and `end` of a range are fractions of its `part`. Numbers beyond 2^53 are
-text, because many JSON readers turn all numbers into floating point.
+The `state` of a link is `established` (it carries traffic), `half` (only one end reports it) or `pending` (a connection
+without a transport). `encrypted`, `mtu` and `why` are known only for local links, and `is_up` only for the current
+state of local containers; otherwise they are null. `start` and `end` of a range are fractions of its `part`. Numbers
+beyond 2^53 are strings, because many JSON readers turn all numbers into floating point.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The type in which the history passes facts to `weave why`."""
+"""The data type of the past facts that `weave why` reads from the history file."""
 
 from __future__ import annotations
 
