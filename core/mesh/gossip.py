@@ -230,7 +230,9 @@ class Gossip(Component):
         is_armed = self._announce_due_ms is not None
         if not self._neighbours or (is_armed and self._is_announcement_urgent):
             return
-        self._is_announcement_urgent = context.store.count <= TINY_MAX or not _is_routine(delta)
+        # Only discovery makes many hosts write link facts for one join.
+        backs_off = context.config.discovery and context.store.count > TINY_MAX
+        self._is_announcement_urgent = not (backs_off and _is_routine(delta))
         if is_armed and not self._is_announcement_urgent:
             return
         due_ms = context.at.mono_ms + self._announce_in_ms()
