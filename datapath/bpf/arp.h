@@ -1,11 +1,11 @@
-// Directed ARP: in a large network, an ARP request goes only to the host where its address was last seen.
+// Directed ARP: in a large network, an ARP request goes only to the host where its target address was last seen.
 //
-// The programs learn that from the sender of every ARP frame. Nobody answers in the holder's place, and the frame stays as it
-// is. A request uses its entry up, and the answer makes it anew. So if the address has moved without a word, the request that
-// the asker repeats a second later goes to everybody.
+// The programs learn locations from the sender field of every ARP frame. There is no proxy ARP, and frames are not
+// modified. A request consumes its entry and the reply recreates it, so if an address has moved silently, the
+// retransmitted request is flooded a second later.
 //
-// These always go to everybody: announcements, probes for duplicates (RFC 5227), and a request from an address that is new on
-// this host, because others may have to correct their caches by it.
+// These are always flooded: gratuitous ARP, duplicate address probes (RFC 5227), and requests from an address that is
+// new on this host, because other hosts may need them to update their caches.
 
 #define EVERYBODY PEERS_MAX
 #define HOLDERS_MAX 65536
@@ -16,17 +16,18 @@ MAP(arp_holders, BPF_MAP_TYPE_LRU_HASH, __be32, __u32, HOLDERS_MAX, 0);
 // The agent writes 1 here in a large network.
 MAP(arp_directed, BPF_MAP_TYPE_ARRAY, __u32, __u32, 1, 0);
 
-// A packet of ARP from its operation on.
+// An ARP packet, starting at its operation field.
 struct arp { __be16 operation; __u8 from_mac[ETH_ALEN]; __be32 from; __u8 to_mac[ETH_ALEN]; __be32 to; } __attribute__((packed));
 
-// Read a frame, and say whether it is ARP with a sender. Addresses in a VLAN are not those of the network.
+// Parse a frame; return whether it is ARP with a sender address. VLAN-tagged ARP does not concern the overlay's
+// addresses.
 static __always_inline int read_arp(struct __sk_buff *skb, struct arp *arp)
 {
 	return skb->protocol == bpf_htons(ETH_P_ARP) && !skb->vlan_present
 	       && bpf_skb_load_bytes(skb, ETH_HLEN + 6, arp, sizeof(*arp)) == 0 && arp->from;
 }
 
-// Note where an address is; say whether that is news.
+// Record the location of an address; return whether it has changed.
 static __always_inline int set_holder(__be32 ip, __u32 peer)
 {
 	__u32 *known = bpf_map_lookup_elem(&arp_holders, &ip);

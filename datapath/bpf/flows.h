@@ -1,43 +1,45 @@
 // SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
-// Connections between containers that the host's own IP stack translates, and the way of their answers.
+// Tracks connections between containers that the host's IP stack translates (DNAT), and steers their replies back
+// through it.
 //
-// A container calls the address of a service. Its packets go to the host's stack, where kube-proxy, Docker or a rule of the
-// administrator writes the address of another container in place of the service's. That container answers directly to the
-// caller, which expects answers from the service's address. So they must pass the stack of the same host, which translates
-// them back.
+// A client container connects to a service address. Its packets go to the host's stack, where kube-proxy, Docker or an
+// administrator's rule rewrites the destination to another container. That server replies directly to the client, which
+// expects replies from the service address. The replies must therefore pass through the same host's stack for the
+// reverse translation.
 //
-//   caller ── from_container ── stack ──┬── to_container ── called container here       `follow` notes the connection
-//                                       └── vxlan_out ───── called container elsewhere
-//   caller ── to_container ──── stack ──┬── from_container ── called container here     `is_answer` finds it
-//                                       └── vxlan_in, tap_in ── called container elsewhere
+//   client ── from_container ── stack ──┬── to_container ── local server            `follow` records the connection
+//                                       └── vxlan_out ───── remote server
+//   client ── to_container ──── stack ──┬── from_container ── local server          `is_answer` looks it up
+//                                       └── vxlan_in, tap_in ── remote server
 //
-// An answer goes back by the way on which the last packet in the other direction came. So nothing has to be known about the
-// states of TCP, and a connection that is forgotten is known again after the next packet of its caller.
+// A reply takes the reverse path of the last packet in the other direction. No TCP state is needed, and an evicted
+// connection is relearned from the client's next packet.
 //
 // Included by weave.bpf.c, whose types it uses.
 
 #define FLOWS_MAX 131072
-// Tags a frame that a container here has sent to the host's stack, until the frame leaves the stack again. The tag survives
-// translation, forwarding and bridging, and no other program uses it. It also survives the way to another host that shares the
-// kernel, as those of kind do. So it counts only beside `FOLLOWED`: the kernel clears marks on that way.
+// The tc_index of a frame that a local container has sent to the host's stack, until it leaves the stack again. The tag
+// survives NAT, forwarding and bridging, and no other program uses it. It also survives the path to another host that
+// shares the kernel, as in kind, so it is valid only together with `FOLLOWED`: the kernel clears marks on that path.
 #define ROUTED 0x7767
 // Containers with policies have tags of their own below this one.
 #define TAGS_MAX 0x7000
-// Bit in the mark of these packets: the tag is this host's. It tells rules of nftables that this host sees the answers. See
-// `datapath/firewall/nat.py`.
+// The mark bit of these packets, which means that the tag was set on this host. It also tells nftables rules that this
+// host will see the replies; see `datapath/firewall/nat.py`.
 #define FOLLOWED 0x01000000
 #define IP_FRAGMENT 0x3fff
 #define IP_OFFSET 0x1fff
 #define IPPROTO_FRAGMENT 44
 #define IPPROTO_ICMP6 58
-// Set in the protocol of a key that stands for one datagram in fragments. Only the first fragment has ports.
+// Set in the protocol of a key that identifies a fragmented datagram. Only the first fragment has ports.
 #define IN_FRAGMENTS 0x100
 // The fragments of a datagram arrive within this time, in units of `seconds`.
 #define FRAGMENTS_AGE_MAX 2
 
-// The bridge's index and MAC address, written by the agent; and whether the host has ever translated connections between
-// containers. While it has not, no packet costs a look-up in `flows` here. `has_policy` and `epoch` are for policy.h. An agent
-// that is upgraded takes a map over only if its size is the same. `names` is the index of the name server's port.
+// Per-host state. The agent writes the bridge's ifindex and MAC address, and `names`, the ifindex of the DNS server's
+// port. `has_flows` is set once the host has translated a connection between containers; until then, packets skip the
+// lookup in `flows`. `has_policy` and `epoch` are for policy.h. An upgraded agent reuses a map only if its size is
+// unchanged.
 struct home { __u32 bridge; __u32 has_flows; struct mac mac; __u32 has_policy; __u32 epoch; __u32 names; __u32 zero; };
 // Both ends of a connection, the lower address first. `ports` are in the same order; or this is the id of a datagram.
 struct flow_key { struct address a; struct address b; __u32 ports; __u32 protocol; };
@@ -53,13 +55,13 @@ enum part { WHOLE, FIRST_FRAGMENT, LATER_FRAGMENT, QUOTED };
 struct packet { struct flow_key key; __u32 sender; __u32 part; __u32 id; __u32 end; };
 struct header { struct address from; struct address to; __u32 end; __u32 protocol; __u32 part; __u32 id; };
 
-// A little more than a second each.
+// The time in units of 2^30 ns, a little more than a second.
 static __always_inline __u32 seconds(void)
 {
 	return bpf_ktime_get_ns() >> 30;
 }
 
-// Return for how long a connection was idle. Another processor may have noted a later second than ours: that is -1.
+// Return how long a connection has been idle. This is -1 if another CPU has just recorded a later second.
 static __always_inline int idle_for(const struct flow *flow, __u32 now)
 {
 	return now - flow->seen;
@@ -79,15 +81,15 @@ static __always_inline int is_for_host(const struct home *host, const struct mac
 	return host->bridge && !differs;
 }
 
-// Return the tag of a frame that comes from a container here, by way of the host's stack; 0 for all others.
+// Return the tag of a frame that comes from a local container through the host's stack; 0 for all others.
 static __always_inline __u32 tag_of(const struct __sk_buff *skb)
 {
 	__u32 tag = skb->mark & FOLLOWED ? skb->tc_index : 0;
 	return tag == ROUTED || tag < TAGS_MAX ? tag : 0;
 }
 
-// Pass a frame for the host to its stack, past the bridge. Where the host filters bridged packets (`bridge-nf-call-iptables`),
-// the bridge would keep translated packets to itself, and would not send them back to the port from which they came.
+// Redirect a frame for the host to its stack, bypassing the bridge. With `bridge-nf-call-iptables`, the bridge would
+// forward translated packets itself, and would not send them back out of the port on which they arrived.
 static __always_inline int enter_stack(struct __sk_buff *skb, const struct home *host, __u32 tag)
 {
 	if (tag)
@@ -96,8 +98,9 @@ static __always_inline int enter_stack(struct __sk_buff *skb, const struct home 
 	return bpf_redirect(host->bridge, BPF_F_INGRESS);
 }
 
-// Read the IP header at an offset, of the family that `protocol` names. Returns less than 0 if there is none. Of the extension headers of IPv6 only that of
-// fragments is read, which Linux puts first; behind others there are no ports for us.
+// Parse the IP header of family `protocol` at an offset; return a negative value if there is none. The only IPv6
+// extension header that is parsed is the fragment header, which Linux puts first. Packets with others are treated as
+// having no ports.
 static __always_inline int read_header(struct __sk_buff *skb, __be16 protocol, __u32 at, struct header *header)
 {
 	if (protocol == bpf_htons(ETH_P_IP)) {
@@ -156,8 +159,8 @@ static __always_inline int read_ports(struct __sk_buff *skb, const struct header
 	return 0;
 }
 
-// Find out to which connection a packet belongs, and which end has sent it. An ICMP error belongs to the connection of the
-// packet that it quotes, and counts as sent by the end that did not get that one. Returns less than 0 if that is unknown.
+// Determine a packet's connection and which end sent it; return a negative value if that is unknown. An ICMP error
+// belongs to the connection of the packet that it quotes, and counts as sent by that packet's destination.
 static __always_inline int read_packet(struct __sk_buff *skb, struct packet *packet)
 {
 	struct header header = {};
@@ -192,7 +195,7 @@ static __always_inline int read_packet(struct __sk_buff *skb, struct packet *pac
 	return 0;
 }
 
-// Note that a packet of a container here came through the stack, on its way to another container.
+// Record that a packet from a local container came through the stack on its way to another container.
 static __always_inline void follow(struct __sk_buff *skb)
 {
 	struct packet packet = {};
@@ -211,7 +214,7 @@ static __always_inline void follow(struct __sk_buff *skb)
 		host->has_flows = 1;
 }
 
-// Say whether a packet that is on the direct way to a container answers one that came through the stack.
+// Return whether a packet on the direct path to a container is a reply to one that came through the stack.
 static __always_inline int is_answer(struct __sk_buff *skb)
 {
 	struct packet packet = {};
@@ -224,7 +227,7 @@ static __always_inline int is_answer(struct __sk_buff *skb)
 	if (packet.part == LATER_FRAGMENT && idle_for(flow, now) > FRAGMENTS_AGE_MAX)
 		return 0;
 	if (flow->caller == packet.sender) {
-		// The caller has found the direct way, so answers have to take it as well.
+		// The client now uses the direct path, so replies must take it as well.
 		if (packet.part != QUOTED)
 			flow->caller = NEITHER;
 		return 0;
@@ -240,7 +243,8 @@ static __always_inline int is_answer(struct __sk_buff *skb)
 	return 1;
 }
 
-// Say whether a packet for a container has to pass the stack, and address it to the host if so.
+// Return whether a packet for a container has to pass through the stack, and if so, set its destination MAC to the
+// host's.
 static __always_inline int turn_to_host(struct __sk_buff *skb, const struct home *host, const struct talk *talk)
 {
 	return host->has_flows && talk->kind == PACKET && is_answer(skb)

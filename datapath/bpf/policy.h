@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: Apache-2.0 OR GPL-2.0-only
-// Network policy: which connections containers of this host may open and accept.
+// Network policy enforcement: which connections this host's containers may open and accept.
 //
-// Each packet is judged where both of its addresses are real, so never before the host's own stack has translated it:
+// Each packet is checked where both of its addresses are final, so never before the host's stack has translated it:
 //
-//   container ── from_container ──┬── container here, or elsewhere      judged here
-//                                 └── the host's stack                  not yet. It is tagged, and marked if it needs leave
-//   stack ──┬── to_container, vxlan_out                                 judged here, by the tag
-//           └── outside                                                 table `weave-policy`, see `datapath/firewall/policy_gate.py`
-//   container elsewhere ── vxlan_in, tap_in                             judged here
+//   container ── from_container ──┬── local or remote container      checked here
+//                                 └── the host's stack               deferred: tagged, and marked if it has an egress policy
+//   stack ──┬── to_container, vxlan_out                              checked here, using the tag
+//           └── outside the overlay                                  table `weave-policy`, see `datapath/firewall/policy_gate.py`
+//   remote container ── vxlan_in, tap_in                             checked here
 //
-// `judge` asks the policies of every container here whose address the packet has, so its answer is the same at each of these
-// places. It notes in `flows` who has opened the connection. Answers pass, and so does each packet for which this was decided
-// since the last change of policy (`epoch`). A first segment of TCP is always judged, so no states of TCP have to be known.
+// `judge` evaluates the policies of every local container whose address is in the packet, so its verdict is the same at
+// each of these points. It records the initiator of the connection in `flows`. Replies are allowed, and so is every
+// packet of a connection that was allowed since the last policy change (`epoch`). A TCP SYN is always evaluated, so no
+// TCP state is needed.
 //
-// The agent writes all tables but `flows` and `refusals`. `core/kernel/policy_objects.py` says what sets and classes are.
-// While `has_policy` is 0, no packet costs more than a look at it.
+// The agent writes all maps except `flows` and `refusals`. `core/kernel/policy_objects.py` defines sets and classes.
+// While `has_policy` is 0, the only cost per packet is reading that flag.
 //
 // Included by weave.bpf.c after flows.h, whose types it uses.
 
@@ -25,23 +26,23 @@
 #define RULES_MAX 262144
 #define REFUSALS_MAX 4096
 #define ANYBODY 0
-// Bits in the mark. The first one: this packet needs leave from the table `weave-policy`; a routing rule drops what keeps the
-// bit. The second one: the host's connection tracking says that this is an answer.
+// Bits of the packet mark. PENDING: the table `weave-policy` has yet to allow this packet, and a routing rule drops it
+// if the bit is still set. VOUCHED: the host's conntrack has identified this packet as a reply.
 #define PENDING 0x02000000
 #define VOUCHED 0x04000000
-// In units of `seconds`. A connection that was idle for longer is forgotten.
+// In units of `seconds`. A connection that has been idle for longer expires.
 #define TCP_IDLE_MAX 86400
 #define IDLE_MAX 180
 #define TCP_FLAGS_AT 13
 #define TCP_SYN_ACK 0x12
 #define TCP_SYN 0x02
-// `passed` in `struct flow`: the epoch in which the connection was allowed, and in the lowest bits the end that has opened it.
+// `passed` in `struct flow`: the epoch in which the connection was allowed, with its initiator in the lowest bits.
 #define END_BITS 2
 #define END_MASK 3
 
-// A container's interface by its outer end, with the sets that decide what it receives and sends.
+// A container's interface, by host-side ifindex, with its ingress and egress policy sets.
 struct side { __u32 ifindex; __u32 into; __u32 out_of; __u32 tag; };
-// One address of each family stands for a container whose packets the host has masqueraded.
+// One address of each family, which represents the container if the host has masqueraded its packets.
 struct door { struct side side; struct address ip4; struct address ip6; };
 // Protocol and port are the last part of the prefix, so that one rule may cover several ports, or all protocols.
 struct rule_key { __u32 bits; __u32 set; __u32 class; __u8 protocol; __u8 zero; __be16 port; };
@@ -51,12 +52,12 @@ struct refused { __u64 packets; __u64 last_ns; };
 MAP(doors, BPF_MAP_TYPE_HASH, __u32, struct door, DOORS_MAX, BPF_F_NO_PREALLOC);
 // The interface that a tag stands for.
 MAP(tags, BPF_MAP_TYPE_HASH, __u32, __u32, DOORS_MAX, BPF_F_NO_PREALLOC);
-// Whose an address is, of containers here.
+// The local container that owns each address.
 MAP(owners, BPF_MAP_TYPE_HASH, struct address, struct side, OWNERS_MAX, BPF_F_NO_PREALLOC);
 MAP(classes, BPF_MAP_TYPE_HASH, struct address, __u32, CLASSES_MAX, BPF_F_NO_PREALLOC);
 MAP(blocks, BPF_MAP_TYPE_LPM_TRIE, struct prefix, __u32, BLOCKS_MAX, BPF_F_NO_PREALLOC);
 MAP(rules, BPF_MAP_TYPE_LPM_TRIE, struct rule_key, __u32, RULES_MAX, BPF_F_NO_PREALLOC);
-// What was dropped lately, for people.
+// The log of recent drops.
 MAP(refusals, BPF_MAP_TYPE_LRU_HASH, struct refusal, struct refused, REFUSALS_MAX, 0);
 
 static __always_inline struct door *door_at(__u32 ifindex)
@@ -82,7 +83,7 @@ static __always_inline int is_owned_by(__u32 ifindex, const struct address *addr
 	return owner && owner->ifindex == ifindex;
 }
 
-// Containers speak in their own name only. Otherwise policies by address would mean nothing.
+// Anti-spoofing: a container may send only from its own addresses, or address-based policies would be meaningless.
 static __always_inline int is_forged(struct __sk_buff *skb, const struct home *host, const struct mac *from,
 				     const struct talk *talk)
 {
@@ -96,7 +97,7 @@ static __always_inline int is_forged(struct __sk_buff *skb, const struct home *h
 	return (talk->from.high | talk->from.low) && !is_link_scope(&talk->from) && door_at(skb->ifindex);
 }
 
-// Policies cannot judge frames that are neither IP nor ARP, nor those with a VLAN tag. So these pass no closed interface.
+// Policies cannot evaluate VLAN-tagged frames or frames other than IP and ARP, so interfaces with a policy drop them.
 static __always_inline int evades_policy(const struct home *host, __u32 ifindex, const struct talk *talk)
 {
 	struct door *door = talk->kind == SILENT && host && host->has_policy ? door_at(ifindex) : 0;
@@ -139,8 +140,8 @@ static __always_inline void note_refusal(const struct refusal *refusal)
 	}
 }
 
-// Say whether a packet opens a connection for certain: a first segment of TCP, or a ping. A fragment that ends before the
-// flags of TCP counts as one, because they may follow in the next fragment (RFC 1858, section 3).
+// Return whether a packet certainly opens a connection: a TCP SYN or an echo request. A fragment that ends before the
+// TCP flags counts as one, because they may follow in the next fragment (RFC 1858, section 3).
 static __always_inline int is_opening(struct __sk_buff *skb, const struct packet *packet)
 {
 	__u8 byte = 0;
@@ -151,8 +152,8 @@ static __always_inline int is_opening(struct __sk_buff *skb, const struct packet
 	return byte == (packet->key.protocol == IPPROTO_ICMP ? 8 : 128);
 }
 
-// Who is asked about a packet: the containers here that have its addresses. `from` is the sender's address, or that of the
-// container whose packet the host has masqueraded.
+// The local containers whose policies apply to a packet, by its addresses. `from` is the source address, or the
+// original one if the host has masqueraded the packet.
 struct parties { struct side sender; struct side receiver; struct address from; __u32 out_of; };
 
 static __always_inline void find_side(const struct address *address, struct side *side)
@@ -162,7 +163,7 @@ static __always_inline void find_side(const struct address *address, struct side
 		*side = *owner;
 }
 
-// Name the container that has sent a packet to the host's stack, where that has put its own address in place of the sender's.
+// Attribute a packet to the container that sent it to the host's stack, if the stack has masqueraded it.
 static __always_inline void set_caller(struct __sk_buff *skb, struct parties *of, const struct door *by)
 {
 	of->out_of = of->sender.out_of;
@@ -172,8 +173,8 @@ static __always_inline void set_caller(struct __sk_buff *skb, struct parties *of
 	of->from = skb->protocol == bpf_htons(ETH_P_IP) ? by->ip4 : by->ip6;
 }
 
-// Say whether a packet may pass. `is_alone` is for packets without answers, which belong to no connection. With `is_only_noted`,
-// the packet goes on in any case, to be judged later.
+// Return whether a packet is allowed. `is_alone` is for packets that get no replies and belong to no connection. With
+// `is_only_noted`, the packet is forwarded regardless and checked again later, so a drop is not logged.
 static __always_inline int judge(struct __sk_buff *skb, const struct home *host, const struct talk *talk,
 				 const struct parties *of, int is_alone, int is_only_noted)
 {
@@ -196,7 +197,7 @@ static __always_inline int judge(struct __sk_buff *skb, const struct home *host,
 	if (is_first)
 		first = packet.sender;
 	else if (!first)
-		// A connection that is older than the first policy here. The called end usually has the lower port.
+		// The connection predates the first policy on this host. Assume that the server has the lower port.
 		first = packet.key.protocol == IPPROTO_TCP && bpf_ntohs(from_port) < bpf_ntohs(port) ? END_A + END_B - packet.sender
 												     : packet.sender;
 	__u32 passed = host->epoch << END_BITS | first;
@@ -237,7 +238,8 @@ static __always_inline int judge(struct __sk_buff *skb, const struct home *host,
 	return 1;
 }
 
-// Say whether a container here may send a packet. One for the host's stack passes, and is marked if it needs leave there.
+// Return whether a local container may send a packet. One for the host's stack is allowed, and marked if it needs an
+// egress check there.
 static __always_inline int may_send(struct __sk_buff *skb, const struct home *host, const struct mac *to, const struct talk *talk)
 {
 	struct door *door = door_at(skb->ifindex);
@@ -255,7 +257,8 @@ static __always_inline int may_send(struct __sk_buff *skb, const struct home *ho
 	return judge(skb, host, talk, &of, is_alone, is_to_host) || is_to_host;
 }
 
-// Say whether a packet may pass that goes on from the host's stack to a container elsewhere, or from there to one here.
+// Return whether a packet may pass from the host's stack to a remote container, or from a remote container to a local
+// one.
 static __always_inline int may_go_on(struct __sk_buff *skb, const struct home *host, const struct talk *talk,
 				     const struct door *by)
 {
@@ -266,7 +269,8 @@ static __always_inline int may_go_on(struct __sk_buff *skb, const struct home *h
 	return judge(skb, host, talk, &of, 0, 0);
 }
 
-// Say whether a container here may receive a packet from the bridge: from the host's stack, or on the way of broadcasts.
+// Return whether a local container may receive a packet from the bridge, which is either from the host's stack or
+// flooded.
 static __always_inline int may_receive(struct __sk_buff *skb, const struct home *host, const struct talk *talk)
 {
 	struct door *door = door_at(skb->ifindex), *by = door_of_tag(tag_of(skb));
@@ -275,8 +279,8 @@ static __always_inline int may_receive(struct __sk_buff *skb, const struct home 
 		return 1;
 	if (bpf_skb_load_bytes(skb, ETH_ALEN, from.octets, ETH_ALEN) < 0)
 		return 0;
-	// What the host itself sends has a socket, and no tag of any host. What comes by the bridge may have a socket too, but has
-	// another MAC address.
+	// A packet that the host itself originates has a socket and no tag. A bridged packet may also have a socket, but has a
+ // different source MAC address.
 	if (!skb->tc_index && skb->sk && is_for_host(host, &from))
 		return 1;
 	int is_alone = !is_owned_by(skb->ifindex, &talk->to);

@@ -5,8 +5,8 @@
 - The agent configures the tunnels through the control socket (`control`). The worker reports back which transports
   work, and its counters.
 
-The worker decides nothing else: the eBPF programs choose the next hop of each frame, and the agent chooses the tunnels.
-There is one thread with one loop, and nothing in it ever blocks.
+The worker makes no routing decisions: the eBPF programs choose each frame's next hop, and the agent chooses the
+tunnels. It is single-threaded, and nothing in its loop blocks.
 
 The worker outlives its agent: it keeps running for `ORPHAN_MS`, and the worker of the next agent takes over its TAP,
 sockets and tunnels (`handover`).
@@ -57,9 +57,9 @@ from datapath.sleeve.tap import open_tap, restrict_to_root
 from datapath.sleeve.tunnels import Tunnels
 
 TICK_MS = 25
-"""Shortest time between two checks of what is due."""
+"""The minimum interval between two timer ticks."""
 IDLE_MS = 5_000
-"""Longest time between two checks."""
+"""The maximum interval between two timer ticks."""
 STALL_MS = 250
 """A check that is later than this shows that the process was stopped, or starved of CPU time."""
 COUNTERS_MS = 2_000
@@ -68,8 +68,8 @@ TUNNELS_MAX = 4_095  # as many as there are short ids
 FD = struct.Struct("i")
 """A descriptor that comes with a message."""
 ORPHAN_MS = 300_000
-"""How long a worker goes on without an agent. Neighbours whose agents run keep the link for a minute only. Neighbours
-whose agents are gone as well have no such limit."""
+"""How long a worker keeps running without an agent. A neighbour with a running agent holds the link for only a minute,
+but one whose agent is also down has no such limit."""
 
 
 class Worker:
@@ -90,12 +90,12 @@ class Worker:
             previous = None
         self._tap = open_tap(config.tap) if previous is None else previous.tap
         if previous is not None:
-            # Earlier versions left it to everybody.
+            # Earlier versions let any user attach to the device.
             restrict_to_root(self._tap)
         self._unconnected = open_unconnected(config.host, config.port) if previous is None else previous.unconnected
         self._listener = handover.open_listener(directory) if previous is None else previous.listener
         self._orphan_ms: int | None = None
-        self._must_end = False
+        self._must_exit = False
         self._encoder = Encoder()
         self._tunnels = Tunnels()
         self._sockets: dict[int, tuple[socket.socket, Neighbour | None]] = {}
@@ -126,9 +126,10 @@ class Worker:
             self._resume_tunnel(each)
 
     def run(self) -> None:
-        """Serve until the agent ends this worker or another takes over. Raises: OSError, also when the TAP is gone."""
+        """Serve until the agent stops this worker or another takes over. Raises: OSError, also if the TAP device is
+        gone."""
         tap, control, listener = self._tap, self._control.fileno(), self._listener.fileno()
-        while not self._must_end:
+        while not self._must_exit:
             for fd, size, spacing, at in self._wait():
                 if fd == tap and size:
                     self._sender.send(size)
@@ -142,7 +143,7 @@ class Worker:
                     self._receiver.read(*self._sockets[fd], (at, size, spacing) if size else None)
                 elif fd in self._streams:
                     self._streams.ready(fd, self.now_ms())
-                if self._must_end:
+                if self._must_exit:
                     return
             now_ms = self.now_ms()
             if now_ms >= self._next_ms:
@@ -211,13 +212,13 @@ class Worker:
         self._schedule(neighbour)
 
     def take_untagged(self, view: memoryview) -> None:
-        found = probe.parse_frame(view)
-        if found is None:
+        parsed = probe.parse_frame(view)
+        if parsed is None:
             self._drop_counters.count("frames without tags")
             return
-        tag = probe.tag_of(found[1])
+        tag = probe.tag_of(parsed[1])
         neighbour = None if tag is None else self._tunnels.by_tag.get(tag)
-        if neighbour is None or not neighbour.take_fast_probe(*found, self.now_ms()):
+        if neighbour is None or not neighbour.take_fast_probe(*parsed, self.now_ms()):
             self._drop_counters.count("false probes")
             return
         self._schedule(neighbour)
@@ -243,7 +244,7 @@ class Worker:
         for neighbour in self._tunnels.settle(now_ms):
             self._drop_tunnel(neighbour)
         if self._orphan_ms is not None and now_ms - self._orphan_ms >= ORPHAN_MS:
-            self._must_end = True
+            self._must_exit = True
         self._decoder.pieces.expire(now_ms)
         self._streams.tick(now_ms)
         self._next_ms = self._planned_ms = max(next_ms, now_ms + TICK_MS)
@@ -256,12 +257,13 @@ class Worker:
         self._next_ms = min(self._next_ms, max(neighbour.due_ms, self.now_ms() + TICK_MS))
 
     def _report_counters(self) -> None:
-        values = self._drop_counters.values(self._decoder, self._tunnels, (held for held, _ in self._sockets.values()))
+        values = self._drop_counters.values(self._decoder, self._tunnels, (sock for sock, _ in self._sockets.values()))
         if values != self._reported_counters and self.report(Counters(values)):
             self._reported_counters = values
 
     def _read_control(self) -> None:
-        """Carry out a message of the agent. Raises: ControlError, because a wrong message of the agent is a bug."""
+        """Execute a message from the agent. Raises: ControlError, because an invalid message from the agent is a
+        bug."""
         try:
             size, ancillary, _, _ = self._control.recvmsg_into([self._control_packet], socket.CMSG_SPACE(FD.size))
         except BlockingIOError:
@@ -281,7 +283,7 @@ class Worker:
             self._take_stream(bytes.fromhex(message.tag), socket.socket(fileno=FD.unpack(ancillary[0][2])[0]))
         elif isinstance(message, Spare):
             if not ancillary:
-                # This process may open no more descriptors. It asks again with the next heartbeat.
+                # This process has reached its open file limit. It will ask again with the next heartbeat.
                 return
             self._spares.add(FD.unpack(ancillary[0][2])[0])
             for neighbour, remote in tuple(self._awaiting_socket.items()):
@@ -295,16 +297,16 @@ class Worker:
             self._next_ms = self._beat_ms = 0
 
     def _on_agent_exit(self) -> None:
-        """Go on without an agent.
+        """Continue without an agent.
 
-        The control socket stays open. Otherwise the next socket would get its descriptor, and `run` would take what
-        comes there for the agent's messages.
+        The control socket stays open. Otherwise the next socket would reuse its file descriptor, and `run` would treat
+        that socket's data as messages from the agent.
         """
         self._poll.unregister(self._control)
         self._orphan_ms = self.now_ms()
 
     def _take_stream(self, tag: bytes, connection: socket.socket) -> None:
-        """Answer a host that asks for a stream, with an encrypted message that only the right neighbour understands."""
+        """Respond to a stream request with an encrypted probe, which only the right neighbour can decrypt."""
         neighbour = self._tunnels.by_tag.get(tag)
         stream = None if neighbour is None else self._streams.take(connection, neighbour, self.now_ms())
         if neighbour is None or stream is None:
@@ -315,51 +317,51 @@ class Worker:
 
     def _set_tunnel(self, wanted: SetTunnel, secret: memoryview) -> None:
         now_ms = self.now_ms()
-        known = self._tunnels.newest(wanted.peer)
-        if known is not None and (known.wanted.session, known.wanted.outbound, known.wanted.is_sealed) == (
+        existing = self._tunnels.newest(wanted.peer)
+        if existing is not None and (existing.wanted.session, existing.wanted.outbound, existing.wanted.is_sealed) == (
             wanted.session,
             wanted.outbound,
             wanted.is_sealed,
         ):
-            if known.change(wanted, now_ms):
-                self.connect(known, (wanted.address, wanted.port))
-            self._tunnels.renumber(known, wanted.number)
+            if existing.change(wanted, now_ms):
+                self.connect(existing, (wanted.address, wanted.port))
+            self._tunnels.renumber(existing, wanted.number)
             return
-        made = Neighbour(wanted, bytearray(secret), self._host, self._port, now_ms)
-        for gone in self._tunnels.add(made, bytearray(secret)):
+        neighbour = Neighbour(wanted, bytearray(secret), self._host, self._port, now_ms)
+        for gone in self._tunnels.add(neighbour, bytearray(secret)):
             self._drop_tunnel(gone)
         assert len(self._tunnels) <= 2 * TUNNELS_MAX, "more tunnels than numbers"
-        self._decoder.tunnels[made.receiving.receiver] = made.receiving
+        self._decoder.tunnels[neighbour.receiving.receiver] = neighbour.receiving
         old = self._tunnels.previous_in_use(wanted.session)
         if old is None or old.endpoint.socket is None:
-            self.connect(made, (wanted.address, wanted.port))
+            self.connect(neighbour, (wanted.address, wanted.port))
         else:
             # Share the socket of the old tunnel. With two sockets, datagrams would be lost when the first is closed.
-            made.endpoint.inherit(old.endpoint.socket.dup(), old.endpoint.remote)
-            self._watch_socket(made)
+            neighbour.endpoint.inherit(old.endpoint.socket.dup(), old.endpoint.remote)
+            self._watch_socket(neighbour)
         if old is not None:
             by = STREAM if old.by_stream else SLEEVE
             self._send_to_agent(Path(wanted.session, by, True, old.mtu, text_of(old.endpoint.remote), ""))
 
     def _remove_tunnel(self, peer: str) -> None:
-        for gone in self._tunnels.of(peer):
-            self._drop_tunnel(gone)
+        for neighbour in self._tunnels.of(peer):
+            self._drop_tunnel(neighbour)
 
-    def _drop_tunnel(self, gone: Neighbour) -> None:
-        receiver = gone.receiving.receiver
-        if self._decoder.tunnels.get(receiver) is gone.receiving:
+    def _drop_tunnel(self, neighbour: Neighbour) -> None:
+        receiver = neighbour.receiving.receiver
+        if self._decoder.tunnels.get(receiver) is neighbour.receiving:
             del self._decoder.tunnels[receiver]
-        self._tunnels.remove(gone)
+        self._tunnels.remove(neighbour)
         self._decoder.pieces.forget(receiver)
-        self._streams.end(gone, "the tunnel is gone", self.now_ms())
-        self._forget_socket(gone)
-        gone.endpoint.close()
-        gone.wipe()
+        self._streams.end(neighbour, "the tunnel is gone", self.now_ms())
+        self._forget_socket(neighbour)
+        neighbour.endpoint.close()
+        neighbour.wipe()
 
-    # From one worker to the next.
+    # Handover.
 
     def _hand_over_to_successor(self) -> None:
-        """Hand everything over to the next worker, and end. If that fails, go on."""
+        """Hand everything over to the next worker and exit. If that fails, keep running."""
         connection = handover.accept_successor(self._listener)
         if connection is None:
             return
@@ -371,20 +373,20 @@ class Worker:
             handover.hand_over(
                 connection, handover.WorkerState(self._config, self._tap, self._listener, self._unconnected, tunnels)
             )
-            self._must_end = True
+            self._must_exit = True
 
-    def _resume_tunnel(self, each: handover.TunnelState) -> None:
-        """Go on with a tunnel of the previous worker."""
-        now_ms, way = self.now_ms(), each.way
-        made = Neighbour(each.wanted, each.secret, self._host, self._port, now_ms)
-        self._tunnels.add_inherited(made, each.secret, now_ms)
-        self._decoder.tunnels[made.receiving.receiver] = made.receiving
-        if each.datagrams is not None:
-            made.endpoint.inherit(each.datagrams, (way.host, way.port))
-            self._watch_socket(made)
-        if each.stream is not None:
-            self._streams.inherit(each.stream, made, each.stream_buffers, now_ms)
-        handover.restore(made, way, now_ms, self)
+    def _resume_tunnel(self, state: handover.TunnelState) -> None:
+        """Resume a tunnel of the previous worker."""
+        now_ms, way = self.now_ms(), state.way
+        neighbour = Neighbour(state.wanted, state.secret, self._host, self._port, now_ms)
+        self._tunnels.add_inherited(neighbour, state.secret, now_ms)
+        self._decoder.tunnels[neighbour.receiving.receiver] = neighbour.receiving
+        if state.datagrams is not None:
+            neighbour.endpoint.inherit(state.datagrams, (way.host, way.port))
+            self._watch_socket(neighbour)
+        if state.stream is not None:
+            self._streams.inherit(state.stream, neighbour, state.stream_buffers, now_ms)
+        handover.restore(neighbour, way, now_ms, self)
 
     def connect(self, neighbour: Neighbour, remote: Address) -> None:
         unbound = self._spares.take(remote[0])
@@ -396,18 +398,18 @@ class Worker:
             self._watch_socket(neighbour)
 
     def _watch_socket(self, neighbour: Neighbour) -> None:
-        held = neighbour.endpoint.socket
-        assert held is not None, "just made"
-        self._sockets[held.fileno()] = (held, neighbour)
-        self._poll.register(held.fileno(), select.EPOLLIN)
+        sock = neighbour.endpoint.socket
+        assert sock is not None, "just made"
+        self._sockets[sock.fileno()] = (sock, neighbour)
+        self._poll.register(sock.fileno(), select.EPOLLIN)
 
     def _forget_socket(self, neighbour: Neighbour) -> None:
         self._awaiting_socket.pop(neighbour, None)
-        held = neighbour.endpoint.socket
-        if held is not None:
-            self._sockets.pop(held.fileno(), None)
-            self._drop_counters.overrun += count_overruns(held)
-            self._poll.unregister(held.fileno())
+        sock = neighbour.endpoint.socket
+        if sock is not None:
+            self._sockets.pop(sock.fileno(), None)
+            self._drop_counters.overrun += count_overruns(sock)
+            self._poll.unregister(sock.fileno())
 
     @staticmethod
     def now_ms() -> int:
