@@ -276,7 +276,8 @@ class Gossip(Component):
     @property
     def _is_dense(self) -> bool:
         """Whether this host is part of a full mesh that is not tiny."""
-        return len(self._neighbours) >= TINY_MAX and not self._sessions.own_links.is_sparse
+        is_full_mesh = self._context.config.discovery and not self._sessions.own_links.is_sparse
+        return is_full_mesh and len(self._neighbours) >= TINY_MAX
 
     def _served_by(self, origin: Origin) -> frozenset[PeerName]:
         """Return the peers that get an origin's facts without this host: in a full mesh, those linked to it."""
