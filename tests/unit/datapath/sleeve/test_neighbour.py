@@ -469,3 +469,41 @@ def test_the_size_of_datagrams_is_checked_again_once_frames_take_the_sleeve() ->
         end.me.note_usage(world.now_ms, is_used=True)
     world.run(15_000, no_vxlan)
     assert all(1200 < end.me.sending.capacity <= 1300 for end in world.ends)
+
+
+@pytest.mark.parametrize("is_resting", [False, True])
+def test_the_sleeve_of_a_silent_neighbour_is_reported_down_before_fastdp(is_resting: bool) -> None:
+    world = World()
+    world.run(10_000)
+    if is_resting:
+        world.rest()
+    end = world.ends[0]
+    end.said.clear()
+    world.run(8_000, lambda *_: False)
+    reports = [(path.transport, path.is_up) for path in end.said if isinstance(path, Path)]
+    assert reports == [(SLEEVE, False), (FASTDP, False)]
+
+
+@pytest.mark.parametrize("is_resting", [False, True])
+def test_a_stall_of_both_ends_changes_no_path(is_resting: bool) -> None:
+    world = World()
+    world.run(10_000)
+    if is_resting:
+        world.rest()
+    world.now_ms += 45_000
+    for end in world.ends:
+        end.said.clear()
+        end.me.excuse(45_000, world.now_ms)
+    world.run(15_000)
+    assert [path for end in world.ends for path in end.said if isinstance(path, Path)] == []
+
+
+def test_an_idle_path_gets_mostly_small_probes_and_still_fails_if_large_ones_are_lost() -> None:
+    world = World()
+    world.run(10_000)
+    world.rest()
+    world.run(60_000)
+    assert max(world.sent) / 60 < 100
+    world.run(23_000, lambda _number, _transport, size: size < 1_000)
+    assert all(world.why(number) for number in range(2))
+    assert [world.why(number, SLEEVE) for number in range(2)] == ["", ""]
