@@ -24,6 +24,7 @@ from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_IPSET, ipset
 from core.kernel.desired import host_ifname
 from core.membership.migration import OldInterface
 from datapath.bpf import syscall, tc_filters
+from datapath.devices import ipv6
 from datapath.devices.container_interfaces import GSO_SIZE_MAX, alias_of, set_ipv4_sysctl
 from datapath.devices.exposed_addresses import label_of
 from datapath.devices.host_devices import delete, find_bridge
@@ -109,6 +110,8 @@ def mark(interface: OldInterface, container: str) -> None:
 def mark_exposed(bridge: str) -> None:
     """Give the bridge's addresses our label. A /32 copy keeps each one alive meanwhile. Raises: OSError."""
     index, label = find_bridge(bridge).index, label_of(bridge)
+    # The agent does not read the addresses of a bridge that accepts router advertisements.
+    ipv6.refuse_router_advertisements(bridge)
     set_ipv4_sysctl(bridge, "promote_secondaries", "1")
     present = [one for one in addresses(index) if one.label is not None]
     for one in present:

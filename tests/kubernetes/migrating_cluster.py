@@ -73,8 +73,9 @@ class MigratingCluster(NetworkedCluster):
         return ProbeMatrix(pods, {name: address for name, address in services.items() if name in pods})
 
     def identities(self) -> dict[str, object]:
-        """Return what changes if a pod of the matrix is restarted or renumbered."""
-        return {
+        """Return what changes if a pod of the matrix is restarted, or it or a node is renumbered."""
+        show = ("ip", "-brief", "-4", "address", "show", "weave")
+        return {name: node.run(*show).split()[2:] for name, node in self.nodes.items()} | {
             one["metadata"]["name"]: (one["status"]["podIP"], one["status"]["containerStatuses"][0]["containerID"])
             for one in self.get("pods", "-l", "set=matrix")
         }

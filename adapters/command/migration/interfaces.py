@@ -113,6 +113,9 @@ def mark_exposed(bridge: str) -> None:
     """
     label, lines = f"{bridge}:expose"[:15], []
     Path("/proc/sys/net/ipv4/conf", bridge, "promote_secondaries").write_text("1")
+    # The agent does not read the addresses of a bridge that accepts router advertisements.
+    if (accept_ra := Path("/proc/sys/net/ipv6/conf", bridge, "accept_ra")).exists():
+        accept_ra.write_text("0")
     for one in links()[bridge].get("addr_info") or ():
         if one["family"] == "inet" and one.get("label") != label:
             cidr, copy = f"{one['local']}/{one['prefixlen']}", f"{one['local']}/{32 - (one['prefixlen'] == 32)}"
