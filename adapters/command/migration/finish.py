@@ -1,4 +1,4 @@
-"""`weave import --finish`: takes over the ranges that no host has brought along, and removes the gateway."""
+"""`weave import --finish`: takes over the ranges that no migrated host has claimed, and removes the gateway."""
 
 from __future__ import annotations
 

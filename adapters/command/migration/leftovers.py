@@ -1,4 +1,4 @@
-"""`weave import --clean`: removes what Weave Net has left on a migrated host. After it there is no way back."""
+"""`weave import --clean`: removes the remains of Weave Net from a migrated host. This cannot be undone."""
 
 from __future__ import annotations
 

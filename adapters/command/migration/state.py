@@ -1,4 +1,4 @@
-"""What a host records about its migration, so that each step can be repeated and undone. It contains no secret."""
+"""The saved state of a host's migration, with which each step can be repeated or undone. It contains no secrets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The moment of a migration in which Weave Net's router stops and weavenet's agent starts.
+"""The cutover of a migration: stops Weave Net's router and starts weavenet's agent.
 
 The agent loads while the router still forwards (`adapters/shared/weave_net/handover.py`). Then the router's control
 connections are blocked, so that it can grant no range after its last report: both sides would allocate from that range.

@@ -16,7 +16,6 @@ from adapters.shared.docker.tls import Tls, of_client, running_daemon
 from adapters.shared.options.values import docker_bridge
 from core.defaults import CONTROL_SOCKET, DOCKER_ADDRESS, DOCKER_BRIDGE, PROXY_PORT, PROXY_SOCKET
 
-SOCKET = PROXY_SOCKET
 TCP_DEFAULT = f"tcp://127.0.0.1:{PROXY_PORT}"
 """Where the proxy listens if the daemon is on TCP."""
 TLS_FILES = ("tlscacert", "tlscert", "tlskey")
