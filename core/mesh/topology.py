@@ -3,7 +3,7 @@
 There are two graphs. In the graph for frames, a link counts if both ends report it as established. In the graph for
 messages, it counts if both ends report a connection. Mostly both graphs are equal, and then they are one object.
 
-The graphs are read from the link and peer facts when those have changed, but only once per `quiet_ms`. Every fact
+The graphs are read from the link and peer facts when those have changed, but only once per hold time. Every fact
 changes the graph while hosts join, so the interval then grows (`core.mesh.throttle`), unless a link has failed. Hosts
 with a datapath, and hosts that discover peers, read the graphs as soon as they may; other hosts read them on demand.
 All properties belong to the same reading, and are computed on first use.
