@@ -20,8 +20,8 @@ from pathlib import Path
 from bench.switched_hosts import SwitchedHosts, Usage, switched_hosts
 
 Results = dict[str, float]
-SIZES = {10: ("join",), 40: ("idle", "stall", "join"), 100: ("idle", "stall", "join")}
-"""The network sizes that `make bench` measures, and their phases."""
+SIZES = {10: ("idle", "join"), 40: ("idle", "stall", "join")}
+"""The network sizes that `make bench` measures, and their phases. Forming 40 hosts already saturates two CPUs."""
 SETTLE_S, IDLE_S = 40.0, 20.0
 STALL_S = 45.0
 RECOVERY_S = 30.0
