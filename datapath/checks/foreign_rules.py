@@ -28,8 +28,8 @@ def foreign_findings(bridge: str, port: int, versions: Iterable[int]) -> Iterato
 
 def _iptables(bridge: str, port: int, versions: tuple[int, ...], *, has_edge: bool) -> Iterator[Finding]:
     for program, listing in iptables_accept.chains(versions, "INPUT"):
-        if iptables_accept.would_drop(listing, "INPUT") and not _mentions_ports(listing, port):
-            text = f"{program} drops incoming packets by default, and no INPUT rule mentions weavenet's ports"
+        if iptables_accept.would_drop(listing, "INPUT") and not _mentions_ports(program, port):
+            text = f"{program} drops incoming packets by default, and no rule mentions weavenet's ports"
             advice = f"allow TCP {port - 1}, UDP {port - 1} and UDP {port} from all other hosts"
             yield Finding(LOOK, "firewall", text, advice)
     for program, listing in iptables_accept.chains(versions):
@@ -115,6 +115,6 @@ def _is_checked_elsewhere(chain: dict[str, Any]) -> bool:
     return chain["table"] in OWN_TABLES
 
 
-def _mentions_ports(listing: list[str], port: int) -> bool:
-    """Return whether any rule mentions the control port or the VXLAN port."""
-    return any(str(port - 1) in line or str(port) in line for line in listing)
+def _mentions_ports(program: str, port: int) -> bool:
+    """Return whether a rule mentions the control or VXLAN port. Frontends such as ufw use chains of their own."""
+    return any(str(port - 1) in line or str(port) in line for line in iptables_accept.filter_table(program))

@@ -229,6 +229,11 @@ def chains(versions: Iterable[int], chain: str = CHAIN) -> Iterator[tuple[str, l
             yield program, listing
 
 
+def filter_table(program: str) -> list[str]:
+    """Return the rules of all chains in a program's filter table. Raises: OSError."""
+    return _run(program, "-S").splitlines()
+
+
 def _position(rule: Rule, listing: list[str]) -> int | None:
     """Return the 1-based position at which to insert `rule`; 0 to append it, or None if it is not needed."""
     if not would_drop(listing):

@@ -1,0 +1,26 @@
+"""`weave doctor` warns about an INPUT chain that drops by default, unless a rule opens weavenet's ports."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("iptables-nft"), reason="needs root and iptables")
+CHECK = "from datapath.checks.foreign_rules import foreign_findings as f; print(*f('weave', 6784, [4]))"
+RULES = {
+    "none": "",
+    "in INPUT": "iptables-nft -A INPUT -p tcp --dport 6783 -j ACCEPT",
+    "in a chain of ufw": """iptables-nft -N ufw-user-input; iptables-nft -A INPUT -j ufw-user-input
+        iptables-nft -A ufw-user-input -p tcp --dport 6783 -j ACCEPT""",
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_a_rule_for_the_ports_ends_the_warning(rule: str) -> None:
+    script = f'iptables-nft -P INPUT DROP\n{RULES[rule]}\n"$0" -c "$1"'
+    output = subprocess.check_output(("unshare", "--net", "sh", "-ec", script, sys.executable, CHECK), text=True)
+    assert ("drops incoming packets" in output) == (rule == "none"), output
