@@ -18,7 +18,7 @@ from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_plugin import LOCAL
 from core.defaults import DNS_SERVER_SUBNET, IFNAME
-from core.kernel.desired import inner_ifname
+from core.kernel.ifnames_and_macs import inner_ifname
 from core.log_level import LogLevel, WriteLog
 
 CONNECTED = 1

@@ -1,16 +1,16 @@
-"""Builds the desired kernel objects of a container's interface, and derives its device names and MAC address.
+"""Builds the desired kernel objects of a container's interface.
 
-The functions are pure, so a restarted agent computes the same objects and names as its predecessor.
+The functions are pure, so a restarted agent computes the same objects as its predecessor.
 """
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable, Iterator
 
 from core.config import Config
 from core.defaults import DNS_NO_RECURSION_ADDRESS, DNS_SERVER_SUBNET, NAME_SERVER, NAME_SERVER_IPV6
 from core.facts.types import AttachmentRecord
+from core.kernel.ifnames_and_macs import host_ifname, inner_ifname
 from core.kernel.objects import (
     ContainerAddress,
     ContainerLinkUp,
@@ -21,13 +21,9 @@ from core.kernel.objects import (
 )
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.subnets import membership
-from core.types import PeerName
 
 MULTICAST = "224.0.0.0/4"
 NAME_SERVER_ROUTES = {NAME_SERVER: DNS_SERVER_SUBNET, NAME_SERVER_IPV6: f"{NAME_SERVER_IPV6}/128"}
-HOST_IFNAME_PREFIX, INNER_IFNAME_PREFIX = "vethwepl", "vethwepg"
-HOST_IFNAME_DIGITS = 7
-"""Linux allows 15 bytes in an interface name."""
 
 
 def in_order(objects: Iterable[KernelObject]) -> tuple[KernelObject, ...]:
@@ -84,30 +80,3 @@ def dns_server_for(addresses: Iterable[str]) -> str:
 def host_side_ifname(config: Config, attachment: AttachmentId) -> str:
     """Return the host-side device of an attachment: its veth, or the bridge for the host itself."""
     return config.bridge if attachment == EXPOSED else host_ifname(*attachment)
-
-
-def host_ifname(container: str, ifname: str) -> str:
-    """Return the name of the host side of a container's veth pair. It is deterministic and 15 bytes long."""
-    return HOST_IFNAME_PREFIX + _digits(container, ifname)
-
-
-def inner_ifname(container: str, ifname: str) -> str:
-    """Return the name of a veth's container side until libnetwork moves it. It is deterministic and 15 bytes long."""
-    return INNER_IFNAME_PREFIX + _digits(container, ifname)
-
-
-def _digits(container: str, ifname: str) -> str:
-    digest = hashlib.blake2b(f"{container}\0{ifname}".encode(), digest_size=16).hexdigest()
-    return digest[:HOST_IFNAME_DIGITS]
-
-
-def mac_of(peer: PeerName, container: str, ifname: str) -> str:
-    """Return the MAC address of an interface.
-
-    It is deterministic, so neighbour caches stay valid when a container is attached again on the same host.
-    """
-    text = "\0".join((peer, container, ifname))
-    digest = hashlib.blake2b(text.encode(), digest_size=6).digest()
-    # Locally administered, unicast.
-    octets = (digest[0] & 0xFE | 0x02, *digest[1:])
-    return ":".join(f"{octet:02x}" for octet in octets)

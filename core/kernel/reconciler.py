@@ -36,7 +36,7 @@ from core.context import Context
 from core.effects import DumpKernel, Execute, LookAtKernel
 from core.events import KernelChanged, KernelDumped, OpsDone, Started
 from core.kernel.anti_spoofing import AgentPortFirewall
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.nat_objects import NatRules, Services
 from core.kernel.objects import (
     ContainerVeth,

@@ -10,7 +10,7 @@ from __future__ import annotations
 import socket
 from pathlib import Path
 
-from core.kernel.desired import HOST_IFNAME_PREFIX
+from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
 
 SETTINGS = Path("/proc/sys/net")
 DEFAULTS = {"gc_thresh3": 1024, "gc_thresh2": 512}

@@ -1,6 +1,7 @@
 """Ports published with `podman run -p`: the nftables table `weave-ports`.
 
-Each port is a `Listener` with at most one backend per IP version, in the DNAT maps of `datapath.firewall.dnat`.
+Each port is a `Listener` with at most one backend per IP version, in the DNAT maps of
+`datapath.firewall.dnat_load_balancing`.
 
     prerouting, output    DNAT to the container.
     postrouting, input    Rules for clients on loopback (`datapath.firewall.loopback`).
@@ -19,12 +20,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from core.kernel.nat_objects import Listener
-from datapath.firewall import dnat, loopback, nftables
-from datapath.firewall.dnat import FAMILY
+from datapath.firewall import dnat_load_balancing, loopback, nftables
+from datapath.firewall.dnat_load_balancing import FAMILY
 from datapath.firewall.nftables_cache import NftablesCache
 
 TABLE = "weave-ports"
-MAPS = dnat.DnatMaps()
+MAPS = dnat_load_balancing.DnatMaps()
 CHAINS = {
     "prerouting": ("nat", -115),
     "output": ("nat", -115),
@@ -77,7 +78,7 @@ class PortsTable:
             # The loopback rules outlive the last port, because services may now depend on `route_localnet`.
             self._define(wanted)
             self._opened_cache.replaced(content, TABLE)
-            dnat.reset_udp_flows(() if current is None else current.listeners, wanted)
+            dnat_load_balancing.reset_udp_flows(() if current is None else current.listeners, wanted)
         if wanted:
             # This is safe only once the loopback rules exist.
             loopback.route(self._bridge, is_on=True)
@@ -109,14 +110,21 @@ def _script(wanted: tuple[Listener, ...], bridge: str) -> str:
     lines += MAPS.declarations()
     for chain, (kind, priority) in CHAINS.items():
         lines.append(f"chain {chain} {{ type {kind} hook {chain} priority {priority}; policy accept; }}")
-    return "\n".join((*lines, "}", *_rules(bridge), dnat.element_commands("add", TABLE, MAPS.elements(wanted).items())))
+    return "\n".join(
+        (
+            *lines,
+            "}",
+            *_rules(bridge),
+            dnat_load_balancing.element_commands("add", TABLE, MAPS.elements(wanted).items()),
+        )
+    )
 
 
 def _rules(bridge: str) -> Iterator[str]:
     """Yield the commands that add the rules."""
     add = f"add rule {FAMILY} {TABLE}"
     for chain in ("prerouting", "output"):
-        yield f"{add} {chain} {dnat.SKIP_NON_LOCAL}"
+        yield f"{add} {chain} {dnat_load_balancing.SKIP_NON_LOCAL}"
         yield f"{add} {chain} {loopback.SKIP_IPV6}"
         yield from (f"{add} {chain} {rule}" for _, rule in MAPS.rules())
     yield f"{add} postrouting {loopback.masquerade_rule(bridge)}"

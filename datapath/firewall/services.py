@@ -1,7 +1,8 @@
 """Load balancing for services: the nftables table `weave-services`, which forwards local ports to endpoints.
 
 The driver calls `ensure` with all listeners (`core.kernel.nat_objects`), `observe` to read them back, and `remove`. The
-DNAT maps are those of `datapath.firewall.dnat`; a random slot selects the endpoint for each new connection.
+DNAT maps are those of `datapath.firewall.dnat_load_balancing`; a random slot selects the endpoint for each new
+connection.
 
     prerouting, output    DNAT. A port on a specific address serves only this host and clients in the container network.
                           Clients on loopback are forwarded only for the ports in the set `loopback`.
@@ -28,14 +29,14 @@ from dataclasses import dataclass, replace
 from core.kernel.nat_objects import Listener, Services
 from datapath.devices import interfaces
 from datapath.devices.host_devices import ObjectConflict
-from datapath.firewall import dnat, iptables_accept, loopback, nftables, published_ports
-from datapath.firewall.dnat import FAMILY, PORT, VERSIONS, Elements
+from datapath.firewall import dnat_load_balancing, iptables_accept, loopback, nftables, published_ports
+from datapath.firewall.dnat_load_balancing import FAMILY, PORT, VERSIONS, Elements
 from datapath.firewall.iptables_accept import MARK, TRANSLATED
 from datapath.firewall.nat import FORWARD_PRIORITY, UNMARK, UNMARK_PRIORITY, needs_marks
 from datapath.firewall.nftables_cache import NftablesCache, forward_chains
 
 TABLE = "weave-services"
-MAPS = dnat.DnatMaps(slots=16)
+MAPS = dnat_load_balancing.DnatMaps(slots=16)
 PROTOCOLS = ("tcp", "udp")
 OUTBOUND_ACTIONS = {
     "postrouting": "masquerade",
@@ -86,7 +87,10 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
     with_marks = needs_marks(rules) or (table is not None and table.has_marks)
     is_whole = table is not None and table.services.is_whole and table.has_marks == with_marks
     current = table.services.listeners if table is not None and is_whole else ()
-    old, new = dnat.difference(current, wanted.listeners), dnat.difference(wanted.listeners, current)
+    old, new = (
+        dnat_load_balancing.difference(current, wanted.listeners),
+        dnat_load_balancing.difference(wanted.listeners, current),
+    )
     has_changed_rule = _ensure_accept_rule(wanted, bridge, rules)
     if is_whole and not old and not new:
         return loopback.route(bridge, is_on=True) or has_changed_rule
@@ -99,7 +103,7 @@ def ensure(wanted: Services, bridge: str, rules: NftablesCache) -> bool:
         raise BlockingIOError(errno.EAGAIN, f"somebody else has changed table {TABLE}") from error
     rules.replaced(_Table(wanted, with_marks), TABLE)
     loopback.route(bridge, is_on=True)
-    dnat.reset_udp_flows(current, wanted.listeners)
+    dnat_load_balancing.reset_udp_flows(current, wanted.listeners)
     return True
 
 
@@ -111,7 +115,7 @@ def remove(bridge: str, rules: NftablesCache) -> bool:
         loopback.route(bridge, is_on=False)
     if table is None or not nftables.remove_table(FAMILY, TABLE):
         return False
-    dnat.reset_udp_flows(table.services.listeners, ())
+    dnat_load_balancing.reset_udp_flows(table.services.listeners, ())
     return True
 
 
@@ -155,7 +159,9 @@ def _change(old_listeners: tuple[Listener, ...], new_listeners: tuple[Listener, 
     removed = ((listener_key, "") for listener_key, value in old.items() if new.get(listener_key) != value)
     added = ((listener_key, value) for listener_key, value in new.items() if old.get(listener_key) != value)
     # Unlike `add`, `create` fails when the element exists already.
-    return dnat.element_commands("delete", TABLE, removed) + dnat.element_commands("create", TABLE, added)
+    return dnat_load_balancing.element_commands("delete", TABLE, removed) + dnat_load_balancing.element_commands(
+        "create", TABLE, added
+    )
 
 
 def _script(wanted: Services, bridge: str, *, with_marks: bool) -> str:
@@ -172,7 +178,9 @@ def _script(wanted: Services, bridge: str, *, with_marks: bool) -> str:
         lines.append(f"chain {chain} {{ type {kind} hook {hook} priority {priority}; policy accept;")
         lines += [f'{rule} comment "{comment}"' for comment, rule in _rules(chain, bridge)]
         lines.append("}")
-    return "\n".join((*lines, "}", dnat.element_commands("add", TABLE, _elements(wanted.listeners).items())))
+    return "\n".join(
+        (*lines, "}", dnat_load_balancing.element_commands("add", TABLE, _elements(wanted.listeners).items()))
+    )
 
 
 def _chains(*, with_marks: bool) -> dict[str, tuple[str, str, int]]:
@@ -198,7 +206,7 @@ def _rules(chain: str, bridge: str) -> Iterator[tuple[str, str]]:
 
 
 def _dnat_rules(chain: str, bridge: str) -> Iterator[tuple[str, str]]:
-    yield "elsewhere", dnat.SKIP_NON_LOCAL
+    yield "elsewhere", dnat_load_balancing.SKIP_NON_LOCAL
     if chain == "output":
         yield "loopback4", f"ip daddr {loopback.SUBNET} {PORT} != @loopback accept"
         yield "loopback6", loopback.SKIP_IPV6
@@ -214,7 +222,7 @@ def _elements(listeners: tuple[Listener, ...]) -> Elements:
         if listener.address:
             continue
         if not listener.spares_loopback:
-            elements["loopback", dnat.port_key(listener.protocol, listener.port)] = ""
+            elements["loopback", dnat_load_balancing.port_key(listener.protocol, listener.port)] = ""
         for address, _ in listener.targets:
             elements[f"{listener.protocol}{ipaddress.ip_address(address).version}", str(listener.port)] = ""
     return elements
@@ -247,7 +255,7 @@ def _listeners(elements: Elements) -> tuple[Listener, ...]:
     """Return the listeners that these elements describe; the inverse of `_elements`."""
     return tuple(
         listener
-        if listener.address or ("loopback", dnat.port_key(listener.protocol, listener.port)) in elements
+        if listener.address or ("loopback", dnat_load_balancing.port_key(listener.protocol, listener.port)) in elements
         else replace(listener, spares_loopback=True)
         for listener in MAPS.listeners(elements)
     )

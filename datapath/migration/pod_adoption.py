@@ -21,7 +21,7 @@ from pathlib import Path
 from pyroute2.netlink import NETLINK_NETFILTER
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_IPSET, ipset
 
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.membership.migration import OldInterface
 from datapath.bpf import syscall, tc_filters
 from datapath.devices import ipv6

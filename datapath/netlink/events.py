@@ -27,7 +27,7 @@ from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_XFRM, rtnl
 from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_UP
 
 from core.defaults import BRIDGE, DNS_SERVER_DEVICE, VXLAN_PORT
-from core.kernel.desired import HOST_IFNAME_PREFIX
+from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
 from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from datapath.devices import interfaces, tap
 from datapath.devices.interfaces import IFINFOMSG, IFLA_IFNAME, Interface

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.objects import (
     Bridge,
     BroadcastTree,

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (
     SLEEVE,

@@ -10,7 +10,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable
 
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.nat_objects import BridgeAddress, NatRules, Services
 from core.kernel.objects import (
     Bridge,

@@ -18,7 +18,7 @@ import pytest
 
 from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_client import RouteNotFound, ask
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 
 WITHIN_S = 60.0
 """Machines are slow at times; what stays longer stays."""

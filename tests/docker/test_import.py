@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.support.docker_daemon import IMAGE, NAME, Docker

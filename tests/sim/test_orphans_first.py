@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.events import AttachRequested
-from core.kernel.desired import host_ifname, mac_of
+from core.kernel.ifnames_and_macs import host_ifname, mac_of
 from core.kernel.objects import Bridge, ContainerAddress, ContainerLinkUp, ContainerVeth
 from core.replica import Replica
 from sim.action import HostIndex

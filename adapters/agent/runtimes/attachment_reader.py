@@ -9,7 +9,7 @@ from adapters.shared.options.settings import Settings
 from core.config import Config
 from core.facts.keys import attachment_key, interface_key, read_attachment_key, workload_key
 from core.facts.types import AttachmentRecord, ClosedRecord, InterfaceRecord, WorkloadRecord
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.part import Part
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.replica import Replica

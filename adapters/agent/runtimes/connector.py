@@ -21,7 +21,7 @@ from core.attach.exposure import HOST_NETNS
 from core.effects import Ok, Refusal
 from core.events import AttachRequested, ContainerGone, DetachRequested, Event, SetWorkload
 from core.facts.types import InterfaceRecord
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.types import RequestId, cidr_of, subnet_of
 

@@ -20,7 +20,7 @@ from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import OldReport, parse_report
 from core.defaults import BRIDGE, EXPOSED_HOLDER, EXTERN, MTU_MIN
-from core.kernel.desired import mac_of
+from core.kernel.ifnames_and_macs import mac_of
 from core.types import PeerName
 
 

@@ -19,7 +19,7 @@ from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.weave_net.programs import run
 from core.defaults import IFNAME
-from core.kernel.desired import host_ifname, inner_ifname
+from core.kernel.ifnames_and_macs import host_ifname, inner_ifname
 
 ROUTER_PORT = "vethwe-bridge"
 """Weave Net's link from the bridge to its datapath."""

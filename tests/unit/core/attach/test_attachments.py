@@ -23,7 +23,7 @@ from core.events import (
 )
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.objects import (
     ContainerAddress,
     ContainerLinkUp,

@@ -8,7 +8,7 @@ import pytest
 
 from core.effects import Effect, Execute, LookAtKernel
 from core.events import AttachRequested, DetachRequested, KernelChanged, KernelDumped, OpsDone
-from core.kernel.desired import host_ifname
+from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.objects import Bridge, ContainerVeth, KernelObject, Op, Refused
 from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from core.kernel.plan import EXPOSED, AttachmentId
