@@ -53,7 +53,7 @@ class Config:
     version: str = VERSION
     """Software version; other hosts show it."""
     port: int = PORT
-    """Control port; the overlay uses the next one."""
+    """The TCP control port, and the sleeve's UDP port."""
     targets: tuple[str, ...] = ()
     """Peers to connect to, as typed."""
     discovery: bool = True
@@ -128,6 +128,11 @@ class Config:
     may_give_way: bool = False
     """It was launched without peers and without `--ipalloc-init`, so a ring that it founds may be a mistake
     (`core.ipam.founder`)."""
+
+    @property
+    def vxlan_port(self) -> int:
+        """The UDP port of the fast datapath. As in Weave Net it follows the control port, and peers rely on that."""
+        return self.port + 1
 
     @property
     def subnets(self) -> tuple[Subnet, ...]:

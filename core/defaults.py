@@ -8,6 +8,7 @@ from __future__ import annotations
 PORT = 6783
 """The TCP and UDP port for peers, as in Weave Net."""
 VXLAN_PORT = PORT + 1
+"""The default of `Config.vxlan_port`."""
 HTTP_ADDRESS = "127.0.0.1:6784"
 """The web UI and the read-only API."""
 STATUS_PORT = 6782

@@ -180,7 +180,7 @@ def diagnose_host(settings: Settings) -> Iterator[Finding]:
     config = settings.config
     case = Case(
         bridge=config.bridge,
-        port=config.port + 1,
+        port=config.vxlan_port,
         mtu=0 if settings.mtu_is_default else config.mtu,
         overhead=MTU_OVERHEAD,
         ranges=() if config.universe is None else tuple(map(str, config.universe.parts)),
@@ -224,7 +224,7 @@ async def _serve(
     keyring, sleeve = Keyring(), Sleeve(worker, settings.runtime)
     driver = KernelDriver(
         config.bridge,
-        config.port + 1,
+        config.vxlan_port,
         host=settings.host,
         docker_bridge=settings.name_server.docker_bridge,
         secret_of=keyring.secret_of,
@@ -247,7 +247,7 @@ async def _serve(
             take_stream=sleeve.take_stream,
             note=log.write,
         ),
-        KernelWatch(Monitor(config.bridge, config.port + 1), loop.report),
+        KernelWatch(Monitor(config.bridge, config.vxlan_port), loop.report),
         ForeignRulesWatch(driver, legacy_fingerprint, loop.report),
         RuntimeBridges(settings.proxy, driver, loop.report),
         SleeveWatch(sleeve, loop.report, log.write),
@@ -443,7 +443,7 @@ def _check_host(settings: Settings) -> str:
 
 def _remove_network(settings: Settings) -> None:
     """Remove all kernel objects, the journal and the history. The caller holds the journal's lock."""
-    driver = KernelDriver(settings.config.bridge, settings.config.port + 1)
+    driver = KernelDriver(settings.config.bridge, settings.config.vxlan_port)
     driver.remove_all()
     published_ports.remove()
     driver.close()

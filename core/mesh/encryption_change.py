@@ -91,7 +91,7 @@ class EncryptionChange(Component):
             )
             trusted += tuple(host for host in self._former_paths() if not isinstance(held.get(host), EspPolicy))
             # This one counts, not that of `Overlay`, which comes later.
-            yield OverlayFirewall(config.port + 1, first_trusted=trusted)
+            yield OverlayFirewall(config.vxlan_port, first_trusted=trusted)
             yield from map(PlaintextPeer, trusted)
 
     def _advance(self, peer: PeerName, policy: LinkPolicy, held: EspPolicy | PlaintextPeer | None) -> None:

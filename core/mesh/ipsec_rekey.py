@@ -201,7 +201,7 @@ class IpsecRekey(Component):
                 yield from kept.get(place.host, [])
 
     def _objects(self, state: _Associations, kept: list[KernelObject]) -> Iterator[KernelObject]:
-        address, port = state.policy.remote.host, self._context.config.port + 1
+        address, port = state.policy.remote.host, self._context.config.vxlan_port
         for epoch, spi in state.inbound.items():
             yield self._inbound(state, epoch, spi)
         for epoch, spi in state.outbound.items():
@@ -236,7 +236,7 @@ class IpsecRekey(Component):
             address=policy.remote.host,
             is_inbound=is_inbound,
             spi=spi,
-            port=self._context.config.port + 1,
+            port=self._context.config.vxlan_port,
             session=policy.session,
             epoch=epoch,
             from_dialler=policy.outbound != is_inbound,
@@ -257,7 +257,7 @@ class IpsecRekey(Component):
             state.offered = state.epoch
             self._send(peer, EspOffer(state.epoch, newest))
         theirs = max(state.outbound, default=LOST)
-        address, port = state.policy.remote.host, self._context.config.port + 1
+        address, port = state.policy.remote.host, self._context.config.vxlan_port
         if theirs > state.used and has(EspPolicy(address, port, state.outbound[theirs])):
             state.used = theirs
             state.outbound = {theirs: state.outbound[theirs]}

@@ -155,7 +155,7 @@ def overlay_objects(
 
 
 def _devices(config: Config) -> Iterator[KernelObject]:
-    port = config.port + 1
+    port = config.vxlan_port
     yield Bridge(config.bridge, str(config.peer), config.mtu)
     # Frames from the sleeve are delivered through this device, too.
     yield VxlanPort(f"vxlan-{port}", port, config.mtu, config.bridge)
@@ -203,7 +203,7 @@ def _underlay(
         if can_send_vxlan_to(config, endpoint.host):
             yield peer, endpoint
         elif peer in via_sleeve:
-            yield peer, HostPort(NOWHERE, config.port + 1)
+            yield peer, HostPort(NOWHERE, config.vxlan_port)
 
 
 def _hops(

@@ -194,7 +194,7 @@ class LeaveBehind(HostAction):
         host.kernel.leave_behind(
             (
                 Bridge(host.config.bridge, "02:77:00:00:00:02", 1500),
-                NextHop(number, number, NOWHERE, host.config.port + 1),
+                NextHop(number, number, NOWHERE, host.config.vxlan_port),
                 BroadcastTree(number, NOWHERE, ((number, NOWHERE),)),
                 pair,
                 ContainerAddress(name, "ethwe", netns, LEFT_ADDRESS),

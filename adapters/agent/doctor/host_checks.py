@@ -157,7 +157,9 @@ def _ports(settings: Settings) -> Iterator[Finding]:
             )
             yield Finding(WRONG, "ports", f"{name} {host or '*'}:{port}: {why}", advice)
     if not is_in_use:
-        yield Finding(OK, "ports", f"TCP and UDP {config.port}, UDP {config.port + 1} and the loopback ports are free")
+        yield Finding(
+            OK, "ports", f"TCP and UDP {config.port}, UDP {config.vxlan_port} and the loopback ports are free"
+        )
 
 
 def _required_ports(settings: Settings) -> Iterator[tuple[str, str, int, str]]:
@@ -165,9 +167,9 @@ def _required_ports(settings: Settings) -> Iterator[tuple[str, str, int, str]]:
     config = settings.config
     yield "TCP", settings.host, config.port, "--port"
     yield "UDP", settings.host, config.port, "--port"
-    if not _interface_exists(f"vxlan-{config.port + 1}"):
+    if not _interface_exists(f"vxlan-{config.vxlan_port}"):
         # Otherwise the VXLAN device of a previous agent holds the port, and the next agent will reuse that device.
-        yield "UDP", settings.host, config.port + 1, "--port"
+        yield "UDP", settings.host, config.vxlan_port, "--port"
     served = {settings.metrics: "--metrics-addr", settings.status: "--status-addr", settings.http: "--http-addr"}
     served |= {address.removeprefix("tcp://"): "-H" for address in (settings.proxy.listen if settings.proxy else ())}
     for address, option in served.items():

@@ -146,7 +146,7 @@ class Adoption(AgentPart):
             bridge=config.bridge, docker_bridge=self._settings.name_server.docker_bridge, port=config.port
         )
         addresses = [cidr.partition("/")[0] for one in pods for cidr in one.cidrs if ":" not in cidr]
-        self._kernel.adopt_connections(f"vxlan-{config.port + 1}", addresses)
+        self._kernel.adopt_connections(f"vxlan-{config.vxlan_port}", addresses)
         for interface in pods:
             self._kernel.pods.release(interface)
         self._save(replace(self._state, pods=(), is_switched=True))
