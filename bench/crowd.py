@@ -19,8 +19,8 @@ from core.facts.types import (
     ShortIdRecord,
     put,
 )
+from core.ipam.address_range import universe_of
 from core.ipam.ring_membership import ring_id_of
-from core.ipam.universe import universe_of
 from core.types import Address, PeerName, address_of, address_text
 from crdt.fact import Change, Origin
 from crdt.store import Store

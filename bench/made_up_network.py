@@ -23,8 +23,8 @@ from core.facts.types import (
     WorkloadRecord,
     put,
 )
+from core.ipam.address_range import universe_of
 from core.ipam.ring_membership import ring_id_of
-from core.ipam.universe import universe_of
 from core.protocol.messages import (
     PROTOCOL_MAX,
     PROTOCOL_MIN,

@@ -34,8 +34,8 @@ from core.kernel.objects import (
     VxlanPort,
 )
 from core.kernel.policy_objects import PolicyChange, PolicyPort
-from core.policy.classes import Workload
-from core.policy.parse import policy_of
+from core.policy.equivalence_classes import Workload
+from core.policy.parse_network_policy import policy_of
 from core.policy.tables import Tables
 from core.types import ShortId, address_of
 from datapath.bpf import syscall

@@ -1,7 +1,7 @@
 """The inputs with which a replica starts: its configuration, and the contents of its journal.
 
 The agent builds them from the command line and the disk, and the simulator from a scenario. Only the MTU changes at run
-time (`core.mesh.underlay`).
+time (`core.mesh.underlay_and_mtu`).
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from core.defaults import BRIDGE, CONNECTION_LIMIT, DNS_DOMAIN, DNS_TTL_S, MTU_DEFAULT, PORT
-from core.ipam.universe import Universe
+from core.ipam.address_range import Universe
 from core.types import PeerName, Subnet
 from core.version import VERSION
 from crdt.fact import Delta, Origin
@@ -127,7 +127,7 @@ class Config:
     """For an ephemeral host: how long it may be unreachable before the others remove it. 0 for a permanent host."""
     may_give_way: bool = False
     """It was launched without peers and without `--ipalloc-init`, so a ring that it founds may be a mistake
-    (`core.ipam.founder`)."""
+    (`core.ipam.reinstalled_founder`)."""
 
     @property
     def vxlan_port(self) -> int:

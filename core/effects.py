@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from core.dns.answer_types import NameAnswers
 from core.kernel.objects import Op
-from core.kernel.part import Part
+from core.kernel.scope import Part
 from core.log_level import LogLevel
 from core.protocol.messages import Message
 from core.services.health_checks import Check

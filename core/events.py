@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from core.facts.types import InterfaceRecord
 from core.health.problems import Problem
 from core.kernel.objects import KernelObject, Op, OpResult
-from core.kernel.part import Part
 from core.kernel.policy_objects import PolicyDrop
+from core.kernel.scope import Part
 from core.protocol.messages import Message
 from core.services.health_checks import CheckResult
 from core.types import Address, HostPort, LinkId, RequestId, Ticket

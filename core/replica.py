@@ -20,7 +20,7 @@ The components, in the order in which they first process changed facts:
 | `core/ipam` | ownership of address ranges, and allocation of addresses to containers |
 | `core/services` | service ports and their endpoints |
 | `core/attach` | container interfaces, their addresses, and subnet isolation |
-| `core/mesh/underlay.py` | the container MTU, and this host's underlay addresses |
+| `core/mesh/underlay_and_mtu.py` | the container MTU, and this host's underlay addresses |
 | `core/policy/workloads.py` | the pod metadata of local containers |
 | `core/policy` | network policy |
 | `core/membership/kubernetes_nodes.py` | on a Kubernetes node: peer discovery, and removal of deleted nodes |
@@ -145,13 +145,13 @@ from core.events import (
     UnderlayChanged,
 )
 from core.facts.index import FactIndex
-from core.ipam.absences import Absences
 from core.ipam.address_requests import AddressRequests
 from core.ipam.allocator import Allocator
-from core.ipam.founder import Founder
 from core.ipam.quorum import required_voters
+from core.ipam.reinstalled_founder import Founder
 from core.ipam.takeover_votes import TakeoverVotes
-from core.kernel.desired import in_order
+from core.ipam.unreachable_peers import Absences
+from core.kernel.desired_interfaces import in_order
 from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.policy_objects import PolicyChange
@@ -161,13 +161,13 @@ from core.membership.incarnations import Incarnations
 from core.membership.kubernetes_nodes import ClusterNodes
 from core.membership.migration import Migration
 from core.mesh.encryption_change import EncryptionChange
+from core.mesh.forwarding_state import Overlay
 from core.mesh.gossip import Gossip
 from core.mesh.ipsec_rekey import IpsecRekey
 from core.mesh.mesh import Mesh
-from core.mesh.overlay import Overlay
 from core.mesh.peer_addresses import PeerAddresses
 from core.mesh.sparse_graph import SparseGraph
-from core.mesh.underlay import Underlay
+from core.mesh.underlay_and_mtu import Underlay
 from core.persistence.pending_writes import PendingWrites
 from core.policy.enforcement import Enforcement
 from core.policy.workloads import Workloads, workload_names

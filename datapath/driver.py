@@ -53,8 +53,8 @@ from core.kernel.objects import (
     Verb,
     VxlanPort,
 )
-from core.kernel.part import EVERYTHING, Part
 from core.kernel.policy_objects import EgressFirewall, PolicyChange, PolicyDrop, PolicyPort, PolicyTables
+from core.kernel.scope import EVERYTHING, Part
 from core.kernel.subnets import IsolatedSubnet
 from core.types import ShortId
 from datapath.bpf import network_policy
@@ -78,9 +78,9 @@ from datapath.firewall import (
     agent_ports,
     bridge_accept,
     dns_redirect,
+    egress_policy,
     nat,
     overlay_firewall,
-    policy_gate,
     services,
     untracked_vxlan,
 )
@@ -311,7 +311,7 @@ class KernelDriver:
         nat.remove(self._bridge)
         bridge_accept.remove(self._bridge)
         services.remove(self._bridge, self._nftables_cache)
-        policy_gate.remove_all()
+        egress_policy.remove_all()
 
     def policy_drops(self) -> tuple[PolicyDrop, ...]:
         """Return what network policy has dropped lately, the latest first. Raises: OSError."""
@@ -523,7 +523,7 @@ class KernelDriver:
         return objects
 
     def _observe_services(self) -> tuple[Services | EgressFirewall, ...]:
-        objects = (module.observe(self._bridge, self._nftables_cache) for module in (services, policy_gate))
+        objects = (module.observe(self._bridge, self._nftables_cache) for module in (services, egress_policy))
         return tuple(item for item in objects if item is not None)
 
     def _observe_agent_ports(self) -> tuple[AgentPortFirewall, ...]:

@@ -27,7 +27,7 @@ from core.defaults import DEFAULT_RANGE
 from core.effects import Persist
 from core.events import Allocate, CommandReceived, NameAdd
 from core.facts.types import AddressRecord, LinkRecord, NameRecord
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.mesh.topology import read_graphs
 from core.replica import Replica
 from core.types import Address, address_text
@@ -35,7 +35,7 @@ from crdt.store import Pool
 from sim.gossip_metrics import GossipMetrics
 from sim.world.disk import Disk
 from sim.world.host import Host, MakeReplicaLike, ReplicaLike
-from sim.world.links import Path
+from sim.world.latency_and_loss import Path
 from sim.world.names import address_of, peer_name
 from sim.world.world import World
 

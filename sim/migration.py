@@ -15,7 +15,7 @@ from dataclasses import replace
 
 from core.config import WEAVE_NET, Config, SeedMode
 from core.events import AttachRequested, CommandReceived, FinishMigration, RemovePeers
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.objects import Bridge, ContainerAddress, ContainerLinkUp, ContainerVeth
 from core.membership.migration import unclaimed

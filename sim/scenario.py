@@ -10,8 +10,8 @@ import re
 from dataclasses import dataclass, replace
 
 from core.config import Config, SeedMode
-from core.ipam.universe import Universe, universe_of
-from core.kernel.desired import name_server_addresses
+from core.ipam.address_range import Universe, universe_of
+from core.kernel.desired_interfaces import name_server_addresses
 from sim.action import Action, HostIndex
 from sim.world.names import address_of, peer_name
 

@@ -16,7 +16,7 @@ from dataclasses import asdict, replace
 from typing import Any, TypeVar, cast, get_args
 
 from core.formats.serialization import PlainError, codec_of, shown
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from sim.action import HostIndex, action_name, field_types
 from sim.actions import ACTIONS, Relaunch, Upgrade
 from sim.scenario import ALLOWANCES, PARTS, RINGS, HostSpec, Scenario, Step

@@ -9,14 +9,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from adapters.agent.subcommands import agent, doctor, history, remains, setup
+from adapters.agent.subcommands import agent, doctor, history, setup, stop_and_reset
 from adapters.shared.command_line import Failure, run_program, tell
 
 VERBS: dict[str, Callable[[list[str]], int]] = {
     "agent": agent.agent,
-    "stop": remains.stop,
-    "reset": remains.reset,
-    "uninstall": remains.uninstall,
+    "stop": stop_and_reset.stop,
+    "reset": stop_and_reset.reset,
+    "uninstall": stop_and_reset.uninstall,
     "setup": setup.setup,
     "setup-cni": setup.setup_cni,
     "setup-podman": setup.setup_podman,

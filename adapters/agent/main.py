@@ -91,7 +91,7 @@ from adapters.shared.weave_net.paths import gateway_socket
 from core.config import Config
 from core.defaults import MTU_OVERHEAD
 from core.health.diagnostic import Finding
-from core.kernel.desired import name_server_addresses
+from core.kernel.desired_interfaces import name_server_addresses
 from core.log_level import LogLevel
 from core.replica import Replica
 from core.types import IPV6

@@ -19,8 +19,8 @@ from adapters.command import docker_queries
 from adapters.command.ps_lines import ps_lines
 from adapters.shared.agent_client import NotRunning, PermissionDenied, Refused
 from adapters.shared.command_line import AGENT
-from adapters.shared.docker.off_network import explain_unattached
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
+from adapters.shared.docker.unattached_containers import explain_unattached
 from adapters.shared.http_message import RequestError
 
 Ask = Callable[[str, str], str]

@@ -18,7 +18,7 @@ from typing import Any
 import yaml
 
 from adapters.shared.command_line import Failure
-from core.policy.reader import invalid_port_name_reason
+from core.policy.strict_reader import invalid_port_name_reason
 
 SIZE_MAX = 1024 * 1024
 """The maximum file size, which equals the limit for all facts of one host."""

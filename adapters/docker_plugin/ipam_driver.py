@@ -19,7 +19,7 @@ from collections.abc import Callable
 from adapters.docker_plugin.networks import Networks
 from adapters.docker_plugin.request_fields import Body, PluginError, address, network, text
 from adapters.shared.agent_client import Agent, AgentError
-from adapters.shared.docker.stuck import fail_if_stuck
+from adapters.shared.docker.stuck_allocations import fail_if_stuck
 from core.defaults import DOCKER_IDENT_PREFIX
 
 Subnet = ipaddress.IPv4Network

@@ -28,11 +28,11 @@ from adapters.shared.docker.dns_names import has_shared_hostname
 from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.proxy import MOUNT, WAIT_NO_MULTICAST
 from adapters.shared.docker.sandbox import namespace_of
-from adapters.shared.docker.stuck import Stuck, fail_if_stuck
+from adapters.shared.docker.stuck_allocations import Stuck, fail_if_stuck
 from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
 from adapters.shared.options.docker_proxy import ProxyOptions
-from core.ipam.obstacles import Obstacle
+from core.ipam.pending_reasons import Obstacle
 from core.log_level import LogLevel, WriteLog
 
 HOST = "host"

@@ -20,8 +20,8 @@ from adapters.docker_proxy.relay import Exchange, Rejected
 from adapters.docker_proxy.user_settings import hide, strip_from_request
 from adapters.shared.agent_client import NotRunning
 from adapters.shared.docker.client import Docker
-from adapters.shared.docker.off_network import UNCHANGED
 from adapters.shared.docker.proxy import SHIM
+from adapters.shared.docker.unattached_containers import UNCHANGED
 from adapters.shared.http_client import NOT_FOUND, RequestError
 from adapters.shared.http_message import Request
 from adapters.shared.options.docker_proxy import ProxyOptions

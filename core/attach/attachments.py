@@ -56,9 +56,9 @@ from core.facts.types import NAMES, AttachmentRecord, put
 from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import Callback
 from core.kernel.objects import LibnetworkVeth
-from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
+from core.kernel.scope import EVERYTHING
 from core.persistence.kept_for_restart import KeptForRestart
 from core.policy.workloads import Workloads
 from core.types import Address, Cidr, RequestId, cidr_of

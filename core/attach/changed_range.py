@@ -20,7 +20,7 @@ from core.context import Context
 from core.events import AttachRequested, DetachRequested
 from core.facts.keys import address_key, attachment_key, closed_key, decided_key, is_decided_key, unmasked_key
 from core.facts.types import AddressRecord, AttachmentRecord, ClosedRecord, SeedAccepted, UnmaskedRecord
-from core.ipam.universe import Universe
+from core.ipam.address_range import Universe
 from core.kernel.plan import EXPOSED
 from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered

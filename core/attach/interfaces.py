@@ -21,7 +21,7 @@ from core.context import Context
 from core.events import AttachRequested
 from core.facts.keys import attachment_key, read_attachment_key
 from core.facts.types import AttachmentRecord, gone, parse
-from core.kernel.desired import attachment_objects, host_side_ifname
+from core.kernel.desired_interfaces import attachment_objects, host_side_ifname
 from core.kernel.ifnames_and_macs import mac_of
 from core.kernel.nat_objects import BridgeAddress
 from core.kernel.objects import (

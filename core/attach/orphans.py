@@ -37,11 +37,11 @@ from core.facts.keys import attachment_key, closed_key, unmasked_key
 from core.facts.types import AttachmentRecord, ClosedRecord, UnmaskedRecord, put
 from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import Callback
-from core.kernel.desired import MULTICAST
+from core.kernel.desired_interfaces import MULTICAST
 from core.kernel.nat_objects import BridgeAddress, NatRules
 from core.kernel.objects import ContainerAddress, ContainerRoute, ContainerVeth, KernelObject, LibnetworkVeth
-from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
+from core.kernel.scope import EVERYTHING
 from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered
 from core.types import Cidr, cidr_of

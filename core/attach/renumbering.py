@@ -1,4 +1,4 @@
-"""Renumbers a container whose provisional address is in use on another host (see `core.ipam.founder`).
+"""Renumbers a container whose provisional address is in use on another host (see `core.ipam.reinstalled_founder`).
 
 The other container takes precedence if it is running and its host is alive. The host that this one has replaced may
 still appear reachable, because other hosts hold their links to it. A host therefore counts as alive only if it is
@@ -32,11 +32,11 @@ from core.facts.types import (
     NameRecord,
     put,
 )
-from core.ipam.absences import HELD_LINKS_MS
 from core.ipam.allocator import Allocator
 from core.ipam.leases import RemoteLeases
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import Callback
+from core.ipam.unreachable_peers import HELD_LINKS_MS
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.log_level import LogLevel
 from core.persistence.previous_incarnations import has_recovered

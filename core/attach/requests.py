@@ -18,7 +18,7 @@ from core.config import Config
 from core.events import AttachRequested, DetachRequested
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
-from core.ipam.universe import IPAM_DISABLED, subnets_of, unusable_address_reason
+from core.ipam.address_range import IPAM_DISABLED, subnets_of, unusable_address_reason
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.types import CONTAINER_SIZE_MAX, MAC, NOBODY, Cidr, RequestId, Subnet, cidr_of, is_v4, subnet_of
 

@@ -17,8 +17,8 @@ from core.facts.keys import attachment_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import AttachmentRecord
 from core.kernel.nat_objects import BridgeAddress
-from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
+from core.kernel.scope import EVERYTHING
 from core.log_level import LogLevel
 
 

@@ -11,9 +11,9 @@ from core.context import Context
 from core.effects import Answer, Ok
 from core.events import Allocate, Claim, Free, FreeIdle, Lookup, RequestCancelled, SetDockerState
 from core.facts.causes import Cause, Reason
+from core.ipam.address_range import IPAM_DISABLED, subnets_of
 from core.ipam.allocator import Allocator
 from core.ipam.pending_allocations import answering
-from core.ipam.universe import IPAM_DISABLED, subnets_of
 from core.types import RequestId, address_of, cidr_of
 
 ALLOCATE, CLAIM = Reason(Cause.ALLOCATE), Reason(Cause.CLAIM)

@@ -1,8 +1,8 @@
 """The address allocator (IPAM) of one host: leases addresses to containers, and grants free ranges to other hosts.
 
 The replica calls it with API requests, messages from other allocators, timers, and changes of facts or reachability.
-Attachments request container addresses from it. `space` tracks the ranges that this host owns, `leases` the addresses
-in use, `space_requests` obtains more space from other hosts, and `space_grants` serves their requests.
+Attachments request container addresses from it. `owned_ranges` tracks the ranges that this host owns, `leases` the
+addresses in use, `space_requests` obtains more space from other hosts, and `space_grants` serves their requests.
 
 This module decides when to act. It allocates and grants nothing until this host has synchronised with a neighbour and
 adopted the facts of its previous incarnations. A request that cannot be served yet stays pending until facts change.
@@ -34,13 +34,14 @@ from core.ipam import (
     space_requests,
     takeover,
 )
+from core.ipam.address_range import IPAM_DISABLED, unusable_subnet_reason
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.decommission import ContainerDetacher, Decommission, forget_all
 from core.ipam.delayed_release import DelayedRelease, unattached
 from core.ipam.duplicate_address_detection import DuplicateAddressDetection
 from core.ipam.hand_back import HandBacks
 from core.ipam.leases import Leases, is_ident
-from core.ipam.obstacles import Obstacle
+from core.ipam.owned_ranges import Space
 from core.ipam.pending_allocations import (
     CATCHING_UP,
     NO_DELAY,
@@ -58,14 +59,13 @@ from core.ipam.pending_allocations import (
     Shortages,
     SpaceNeeded,
 )
+from core.ipam.pending_reasons import Obstacle
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import publish_no_ring
-from core.ipam.space import Space
 from core.ipam.space_grants import SpaceGrants
 from core.ipam.space_requests import SpaceRequests, WantedRange
 from core.ipam.status import IpamStatus, describe
 from core.ipam.takeover import Takeover
-from core.ipam.universe import IPAM_DISABLED, unusable_subnet_reason
 from core.persistence.previous_incarnations import has_recovered
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, PeerName, RequestId, Subnet
@@ -223,7 +223,7 @@ class Allocator(Component):
         """The message that explains why this host is suspended."""
         return SHUTTING_DOWN if self._is_shutting_down else CUT_OFF
 
-    # For `founder`.
+    # For `reinstalled_founder`.
 
     @property
     def may_switch(self) -> bool:

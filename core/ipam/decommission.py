@@ -21,8 +21,8 @@ from core.context import Context
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NOBODY, AddressRecord, AttachmentRecord, gone
 from core.ipam.bootstrap import Bootstrap
+from core.ipam.owned_ranges import Space
 from core.ipam.peer_names import PeerLabels
-from core.ipam.space import Space
 from core.types import PeerName, RequestId
 
 TIMER = "ipam/leave"

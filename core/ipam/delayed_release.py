@@ -24,7 +24,7 @@ from core.facts.causes import Cause, Mark, Reason
 from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
 from core.ipam.leases import Leases
-from core.ipam.space import Space
+from core.ipam.owned_ranges import Space
 from core.persistence.kept_for_restart import DOCKER_ID
 from core.types import Address, Cidr
 

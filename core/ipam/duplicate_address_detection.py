@@ -23,9 +23,9 @@ from core.events import AddressesProbed
 from core.facts.keys import read_attachment_key
 from core.facts.types import AttachmentRecord
 from core.ipam.leases import Leases
-from core.ipam.obstacles import Obstacle
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import AddressesFound, AllocationFailed, Delay, PendingAllocation
+from core.ipam.pending_reasons import Obstacle
 from core.kernel.objects import ContainerVeth
 from core.log_level import LogLevel
 from core.types import Address, address_text

@@ -17,13 +17,13 @@ from core.config import WEAVE_NET
 from core.context import Context
 from core.facts.causes import Reason
 from core.facts.types import NOBODY
-from core.ipam.absences import removal_caveat
 from core.ipam.leases import Leases
-from core.ipam.obstacles import RANGE_FULL_HINT, Obstacle
+from core.ipam.owned_ranges import Space
 from core.ipam.peer_names import PeerLabels
+from core.ipam.pending_reasons import RANGE_FULL_HINT, Obstacle
 from core.ipam.ring import Ring
-from core.ipam.space import Space
 from core.ipam.space_requests import Outcome, SpaceRequests, WantedRange
+from core.ipam.unreachable_peers import removal_caveat
 from core.log_level import LogLevel
 from core.types import Address, Cidr, RequestId, Subnet, address_text
 

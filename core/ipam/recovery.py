@@ -13,7 +13,7 @@ from core.facts.keys import is_decided_key, read_address_key, ring_prefix
 from core.facts.types import AddressRecord, HomeRecord, RingClaim, SeedAccepted, put
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.leases import Leases
-from core.ipam.space import Space
+from core.ipam.owned_ranges import Space
 from core.persistence.previous_incarnations import previous_facts
 from core.types import Address, Cidr, cidr_of
 

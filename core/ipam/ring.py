@@ -11,7 +11,7 @@ the status reports it.
 
 A host that grants a range keeps that claim forever, as a record that it no longer owns the range. Streams arrive
 independently, so a reader may see the recipient's next grant before it sees who the recipient was. Old grants may be
-compacted into a single claim for `NOBODY`; see `space`.
+compacted into a single claim for `NOBODY`; see `owned_ranges`.
 
 The initial division needs no claims. It follows from the seed names (see `bootstrap`), and has generation 0 and epoch
 0.
@@ -30,7 +30,7 @@ from operator import is_
 from core.facts.index import FactIndex
 from core.facts.keys import ring_prefix
 from core.facts.types import NOBODY, RingClaim
-from core.ipam.universe import Universe
+from core.ipam.address_range import Universe
 from core.types import ADDRESS_END, Address, PeerName
 from crdt.intervals import IntervalMap
 from crdt.layers import Layer, Layers

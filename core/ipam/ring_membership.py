@@ -15,8 +15,8 @@ from core.context import Context
 from core.facts.keys import decided_key, home_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import FounderRecord, HomeRecord, RetiredRecord, SeedAccepted, gone, put
+from core.ipam.address_range import Universe, universe_of
 from core.ipam.peer_names import PeerLabels
-from core.ipam.universe import Universe, universe_of
 from core.types import PeerName
 
 

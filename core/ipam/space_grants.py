@@ -12,9 +12,9 @@ from __future__ import annotations
 from core.context import Context
 from core.facts.types import EphemeralRecord
 from core.ipam.leases import Leases
+from core.ipam.owned_ranges import Range, Space
 from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
-from core.ipam.space import Range, Space
 from core.ipam.takeover_votes import takeovers
 from core.protocol.messages import SpaceAsk
 from core.types import Address, PeerName, address_text

@@ -15,19 +15,19 @@ from core.facts.causes import Mark
 from core.facts.keys import home_key, read_address_key, read_retired_key
 from core.facts.removed_peers import removals, removed_peers
 from core.facts.types import NOBODY, AddressRecord, HomeRecord, RetiredRecord
-from core.ipam.absences import removal_caveat
+from core.ipam.address_range import Universe, sizes_of
 from core.ipam.bootstrap import Bootstrap
 from core.ipam.delayed_release import DelayedRelease, unattached
 from core.ipam.ephemeral_peers import is_ephemeral
 from core.ipam.leases import Leases
-from core.ipam.obstacles import Obstacle
+from core.ipam.owned_ranges import Space
 from core.ipam.peer_names import PeerLabels
 from core.ipam.pending_allocations import Delay, PendingAllocation
+from core.ipam.pending_reasons import Obstacle
 from core.ipam.ring import RingView
-from core.ipam.space import Space
 from core.ipam.takeover import Takeover
 from core.ipam.takeover_votes import takeovers
-from core.ipam.universe import Universe, sizes_of
+from core.ipam.unreachable_peers import removal_caveat
 from core.types import Address, Cidr, PeerName, address_text, utc_text
 
 ALL_LOST = "all IP ranges owned by unreachable peers - use 'rmpeer' if they are dead"

@@ -7,7 +7,7 @@ fence from every other host (see `takeover_votes`). Once it has all fences, and 
 other hosts hold, it knows every range that the dead peers granted to a live host; those ranges stay with their owners.
 It claims the rest with the next generation, which outranks anything that the dead peers can write. A removed peer that
 comes back learns of the takeover and stops allocating. Addresses that its containers still use are not allocated again;
-see `space`.
+see `owned_ranges`.
 
 Rules:
 - If a target turns out to be alive, the takeover is aborted without changes.
@@ -38,14 +38,14 @@ from core.context import Context
 from core.facts.keys import node_key, takeover_key
 from core.facts.removed_peers import Position, position, removed_peers, retire
 from core.facts.types import FenceRecord, NodeRecord, RingClaim, SeedAccepted, TakeoverRecord, gone, put
-from core.ipam.absences import removal_caveat
+from core.ipam.address_range import amount
 from core.ipam.ephemeral_peers import is_ephemeral
+from core.ipam.owned_ranges import Space
 from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import TARGETS_MAX, ballot_of, required_voters, waits_indefinitely
 from core.ipam.ring import Ring
-from core.ipam.space import Space
 from core.ipam.takeover_votes import attempts_of, removable, takeovers, unanswered
-from core.ipam.universe import amount
+from core.ipam.unreachable_peers import removal_caveat
 from core.log_level import LogLevel
 from core.types import PeerName, RequestId
 

@@ -50,7 +50,6 @@ from core.kernel.objects import (
     RetryLater,
     Verb,
 )
-from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, POLICY_SCOPE, Part
 from core.kernel.plan import (
     EXPOSED,
     AttachmentId,
@@ -63,6 +62,7 @@ from core.kernel.plan import (
     removed_together_with,
 )
 from core.kernel.policy_objects import EgressFirewall, PolicyChange, PolicyPort
+from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, POLICY_SCOPE, Part
 from core.log_level import LogLevel
 
 RUN_TIMER = "reconcile"

@@ -1,7 +1,7 @@
 """Kernel objects for subnet isolation: containers in different subnets cannot reach each other.
 
-`core.attach.subnet_isolation` and `core.kernel.desired` compute them, and the eBPF programs look them up for each
-frame.
+`core.attach.subnet_isolation` and `core.kernel.desired_interfaces` compute them, and the eBPF programs look them up for
+each frame.
 """
 
 from __future__ import annotations

@@ -23,11 +23,11 @@ from core.context import Context
 from core.facts.keys import ephemeral_key, home_key, read_link_key
 from core.facts.removed_peers import Position, position, removed_peers
 from core.facts.types import EphemeralRecord, HomeRecord, LinkRecord, gone, put
-from core.ipam.absences import HELD_LINKS_MS, removal_caveat
 from core.ipam.allocator import Allocator
 from core.ipam.ephemeral_peers import is_ephemeral, timeout_of
 from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import required_voters
+from core.ipam.unreachable_peers import HELD_LINKS_MS, removal_caveat
 from core.mesh.mesh import Mesh
 from core.types import PeerName
 

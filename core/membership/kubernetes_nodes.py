@@ -33,12 +33,12 @@ from core.events import ClusterNode, NodesListed, RemovePeers
 from core.facts.keys import node_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import NodeRecord, put
-from core.ipam.absences import removal_caveat
 from core.ipam.allocator import Allocator
 from core.ipam.bootstrap import NAMES_MAX
 from core.ipam.peer_names import PeerLabels
 from core.ipam.quorum import TARGETS_MAX, required_voters, waits_indefinitely
 from core.ipam.takeover_votes import takeovers, unanswered
+from core.ipam.unreachable_peers import removal_caveat
 from core.log_level import LogLevel
 from core.mesh.mesh import Mesh
 from core.types import CLUSTER, IPV4, PeerName, address_of, family_of

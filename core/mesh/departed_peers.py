@@ -13,7 +13,7 @@ from core.context import Context
 from core.facts.keys import home_key, peer_key
 from core.facts.removed_peers import removed_peers
 from core.facts.types import HomeRecord, PeerRecord
-from core.mesh.underlay import addresses_of
+from core.mesh.underlay_and_mtu import addresses_of
 from core.types import HostPort, PeerName, address_text
 
 

@@ -31,12 +31,12 @@ from core.context import Context
 from core.effects import Send
 from core.events import KernelDumped, OpsDone
 from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, PlaintextPeer, Refused, Verb
-from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import Reconciler
+from core.kernel.scope import EVERYTHING
+from core.mesh.forwarding_state import Overlay
 from core.mesh.link_policy import LinkPolicy
 from core.mesh.mesh import Mesh
-from core.mesh.overlay import Overlay
 from core.protocol.key_derivation import EPOCH_MAX
 from core.protocol.messages import EspOffer, EspTaken
 from core.protocol.wire import SPI_MAX, SPI_MIN

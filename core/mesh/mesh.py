@@ -15,14 +15,14 @@ from core.events import KernelDumped, Started
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import Body, LinkRecord, PeerRecord, parse, put
 from core.kernel.objects import Identity, Tunnel
-from core.kernel.part import EVERYTHING
+from core.kernel.scope import EVERYTHING
 from core.mesh.describe import describe
 from core.mesh.dialler import Dialler
 from core.mesh.gossip import Gossip
+from core.mesh.message_relay import Relay
 from core.mesh.named_targets import targets_in
 from core.mesh.passwords import password_alarms
 from core.mesh.reauthentication import Renewal
-from core.mesh.relay import Relay
 from core.mesh.session import Closed
 from core.mesh.sessions import Sessions
 from core.mesh.short_ids import ShortIds

@@ -12,10 +12,10 @@ from core.events import RemotePod, RemotePodsListed
 from core.facts.keys import ATTACHMENT_PREFIX, node_key, read_attachment_key, read_turn_key, underlay_key
 from core.facts.types import AttachmentRecord, NodeRecord, TurnRecord, UnderlayRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED, AttachmentId
-from core.mesh.underlay import addresses_of
-from core.policy.classes import Workload, WorkloadId
+from core.mesh.underlay_and_mtu import addresses_of
+from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS
-from core.policy.parse import DEFAULT_NAMESPACE
+from core.policy.parse_network_policy import DEFAULT_NAMESPACE
 from core.policy.tables import Tables
 from core.policy.verdicts import NamedPort
 from core.policy.workloads import container_of, workload_of

@@ -39,8 +39,8 @@ from core.kernel.reconciler import Reconciler
 from core.policy.containers import Containers, set_remote_pods
 from core.policy.drops import drops_text
 from core.policy.explain import AmbiguousTarget, explain
+from core.policy.external_egress import outside_rules
 from core.policy.model import Policy
-from core.policy.outside import outside_rules
 from core.policy.registry import PolicyId, PolicyRegistry
 from core.policy.status import PolicyStatus, describe
 from core.policy.tables import Tables

@@ -9,7 +9,7 @@ from core.context import Context
 from core.events import PolicyExplain
 from core.facts.keys import workload_key
 from core.facts.types import NameRecord, WorkloadRecord
-from core.policy.classes import Workload, WorkloadId
+from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS, Decision, evaluate, order
 from core.policy.registry import PolicyRegistry
 from core.policy.tables import Tables

@@ -24,9 +24,16 @@ from core.facts.types import NodeRecord, PolicyRecord, gone, put
 from core.log_level import LogLevel
 from core.policy.digest import digest
 from core.policy.model import Policy, policy_within
-from core.policy.parse import API_VERSIONS, DEFAULT_NAMESPACE, fail_closed_policy_of, identity_of, label_name, policy_of
+from core.policy.parse_network_policy import (
+    API_VERSIONS,
+    DEFAULT_NAMESPACE,
+    fail_closed_policy_of,
+    identity_of,
+    label_name,
+    policy_of,
+)
 from core.policy.policy_copies import TOO_LARGE, fits, is_placeholder, packed, unpacked
-from core.policy.reader import ITEMS_MAX, PolicyError, shown, text
+from core.policy.strict_reader import ITEMS_MAX, PolicyError, shown, text
 from core.types import PeerName, RequestId
 from crdt.fact import STREAM_FACTS_MAX, STREAM_SIZE_MAX, size_of
 

@@ -9,7 +9,7 @@ from core.context import Context
 from core.facts.keys import workload_key
 from core.facts.types import EnforcedRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED
-from core.policy.classes import WorkloadId
+from core.policy.equivalence_classes import WorkloadId
 from core.policy.model import Action, Policy, Tier
 from core.policy.registry import PolicyRegistry
 from core.policy.tables import Tables

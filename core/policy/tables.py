@@ -26,8 +26,8 @@ from core.kernel.policy_objects import (
     SetId,
 )
 from core.policy import verdicts as rules_of
-from core.policy.classes import Classes, Workload, WorkloadId, only_value
 from core.policy.digest import Numbers, digest, peer_digest
+from core.policy.equivalence_classes import Classes, Workload, WorkloadId, only_value
 from core.policy.model import NAMESPACE_LABEL, Peer, Policy, Tier, order
 from core.policy.rule_index import RuleIndex
 from core.policy.verdicts import NamedPort, Somebody, Verdict

@@ -12,7 +12,7 @@ from core.context import Context
 from core.dns.fqdn import problem_of
 from core.facts.keys import service_key
 from core.facts.types import EndpointRecord, ServiceRecord
-from core.ipam.universe import unusable_address_reason
+from core.ipam.address_range import unusable_address_reason
 from core.services.target import Target, target_of
 from core.types import ADDRESS_END, PORT_MAX, V4_MAPPED, Address, PeerName, is_v4, subnet_of
 

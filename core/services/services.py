@@ -25,8 +25,8 @@ from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, ClosedRecord, NameRecord, TurnRecord
 from core.kernel.nat_objects import Services as KernelServices
 from core.kernel.objects import KernelObject
-from core.kernel.part import EVERYTHING
 from core.kernel.plan import EXPOSED
+from core.kernel.scope import EVERYTHING
 from core.membership.incarnations import Incarnations
 from core.services.commands import Commands
 from core.services.describe import UnhealthyEndpoints, describe

@@ -2,7 +2,7 @@
 
 The driver calls `ensure` and `remove` for each object, and `observe_port` for each veth pair. The policy tables and
 per-interface state are in eBPF maps (`datapath.bpf.policy_maps`). The rules for egress traffic that leaves the overlay
-are in nftables (`datapath.firewall.policy_gate`).
+are in nftables (`datapath.firewall.egress_policy`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from core.kernel.policy_objects import (
 from datapath.bpf.policy_maps import PolicyMaps, PortPolicy
 from datapath.devices.host_devices import ObjectConflict, find_created
 from datapath.devices.interfaces import find
-from datapath.firewall import policy_gate
+from datapath.firewall import egress_policy
 from datapath.kernel_errors import OPERATING_ERRORS
 
 PolicyObject = PolicyPort | EgressFirewall | PolicyTables | PolicyChange
@@ -43,14 +43,14 @@ def ensure(item: PolicyObject, bridge: str, maps: PolicyMaps) -> None:
         case PolicyPort():
             if item.out_of != NO_SET:
                 # Add the rule first, so that no packet bypasses the egress check.
-                policy_gate.ensure_routing_rule(bridge)
+                egress_policy.ensure_routing_rule(bridge)
             maps.set_port(find_created(item.host_ifname).index, PortPolicy(item.into, item.out_of, item.addresses))
             if item.out_of == NO_SET:
                 _drop_routing_rule(maps)
         case EgressFirewall():
             # This also creates the routing rule, which must be removed even if no interface ever gets an egress policy.
             maps.had_senders = True
-            policy_gate.ensure(item, bridge)
+            egress_policy.ensure(item, bridge)
         case PolicyChange():
             maps.change(item)
         case PolicyTables():
@@ -64,7 +64,7 @@ def remove(item: PolicyObject, maps: PolicyMaps) -> bool:
         link = find(item.host_ifname)
         existed = link is not None and maps.remove_port(link.index)
     elif isinstance(item, EgressFirewall):
-        existed = policy_gate.remove()
+        existed = egress_policy.remove()
     _drop_routing_rule(maps)
     return existed
 
@@ -74,12 +74,12 @@ def drops(maps: PolicyMaps) -> tuple[PolicyDrop, ...]:
     recent = list(maps.drops())
     with contextlib.suppress(*OPERATING_ERRORS):
         # Without nftables, there is no such table.
-        recent += policy_gate.drops()
+        recent += egress_policy.drops()
     return tuple(sorted(recent, key=lambda drop: drop.age_ms))
 
 
 def _drop_routing_rule(maps: PolicyMaps) -> None:
     """Remove the routing rule once no interface has an egress policy."""
     if maps.had_senders and not maps.has_senders():
-        policy_gate.remove_routing_rule()
+        egress_policy.remove_routing_rule()
         maps.had_senders = False

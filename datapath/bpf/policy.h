@@ -6,7 +6,7 @@
 //   container ── from_container ──┬── local or remote container      checked here
 //                                 └── the host's stack               deferred: tagged, and marked if it has an egress policy
 //   stack ──┬── to_container, vxlan_out                              checked here, using the tag
-//           └── outside the overlay                                  table `weave-policy`, see `datapath/firewall/policy_gate.py`
+//           └── outside the overlay                                  table `weave-policy`, see `datapath/firewall/egress_policy.py`
 //   remote container ── vxlan_in, tap_in                             checked here
 //
 // `judge` evaluates the policies of every local container whose address is in the packet, so its verdict is the same at

@@ -28,10 +28,10 @@ from pyroute2.netlink.rtnl.ifinfmsg import IFF_LOWER_UP, IFF_UP
 
 from core.defaults import BRIDGE, DNS_SERVER_DEVICE, VXLAN_PORT
 from core.kernel.ifnames_and_macs import HOST_IFNAME_PREFIX
-from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
+from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from datapath.devices import interfaces, tap
 from datapath.devices.interfaces import IFINFOMSG, IFLA_IFNAME, Interface
-from datapath.firewall import agent_ports, policy_gate
+from datapath.firewall import agent_ports, egress_policy
 from datapath.firewall.iptables_accept import CHAIN
 from datapath.firewall.nat import TABLE as NAT_TABLE
 from datapath.firewall.nftables_cache import (
@@ -60,7 +60,7 @@ ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
 READS_MAX = 64
 """Maximum datagrams read from a socket in one call."""
 OUR_PREFIX = HOST_IFNAME_PREFIX
-OUR_TABLES = (OVERLAY_FIREWALL_TABLE, NAT_TABLE, SERVICES_TABLE, policy_gate.TABLE, agent_ports.TABLE)
+OUR_TABLES = (OVERLAY_FIREWALL_TABLE, NAT_TABLE, SERVICES_TABLE, egress_policy.TABLE, agent_ports.TABLE)
 
 XFRM_GROUPS = 1 << 2 | 1 << 3
 """XFRMNLGRP_SA and XFRMNLGRP_POLICY. XFRMNLGRP_ACQUIRE is omitted, because the kernel expects its subscribers to
@@ -137,7 +137,7 @@ class Monitor:
             # The source address for packets to neighbours may have changed.
             is_ours = body[0] == socket.AF_INET or self._is_bridge(struct.unpack_from("<I", body, 4)[0])
         elif kind == rtnl.RTM_DELRULE:
-            is_ours = policy_gate.is_our_routing_rule(interfaces.parse_rule(body))
+            is_ours = egress_policy.is_our_routing_rule(interfaces.parse_rule(body))
         else:
             settings = body[NETCONFMSG_SIZE:]
             is_off = (value_of(settings, NETCONFA_IFINDEX), value_of(settings, NETCONFA_FORWARDING)) == (

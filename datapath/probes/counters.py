@@ -1,8 +1,9 @@
 """Reads how many packets the kernel has sent to each neighbour.
 
-`usage` calls this twice a second, so requests and buffers are prepared in advance. The counters are in an eBPF map and
-cover all transports. The map is opened once, for reading, while the worker is still root: an agent that loads other
-programs starts another worker. Netlink is not used after that, because it waits for the lock of all network devices.
+`traffic_detection` calls this twice a second, so requests and buffers are prepared in advance. The counters are in an
+eBPF map and cover all transports. The map is opened once, for reading, while the worker is still root: an agent that
+loads other programs starts another worker. Netlink is not used after that, because it waits for the lock of all network
+devices.
 Source: linux/bpf.h.
 """
 

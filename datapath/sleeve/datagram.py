@@ -13,7 +13,7 @@ A run is a series of datagrams with consecutive counters that carry one frame. T
              (virtio-net, Ethernet, tags, IP, TCP or UDP), and a slice of the payload, so it can be delivered alone.
     PACK     Several small frames: `size (2 bytes), frame`, until a size of 0 or the end of the body.
     FRAG     A fragment of a frame, which is delivered only after all fragments have arrived.
-    CONTROL  A message between two workers (`probe`).
+    CONTROL  A message between two workers (`packet_format`).
 
 The encoder uses this module to build headers, and the decoder to find runs among the received datagrams.
 """

@@ -29,8 +29,8 @@ from dataclasses import dataclass, fields, replace
 from hashlib import blake2b
 from pathlib import Path
 
-from datapath.probes import probe
-from datapath.probes.liveness import HEARD_FIRST
+from datapath.probes import packet_format
+from datapath.probes.failure_detection import HEARD_FIRST
 from datapath.sleeve.aead import AEGIS
 from datapath.sleeve.control import (
     PACKET_MAX,
@@ -215,16 +215,18 @@ def state_of(neighbour: Neighbour, secret: bytearray, *, is_up: bool) -> TunnelS
 def restore(neighbour: Neighbour, way: Way, now_ms: int, worker: WorkerActions) -> None:
     """Replay the neighbour's last probes to an inherited tunnel, so that neither end notices an interruption."""
     neighbour.receiving.replay.resume(way.seen)
-    flags = probe.HEARS | probe.HAS_AES * way.has_aes
+    flags = packet_format.HEARS | packet_format.HAS_AES * way.has_aes
     for _ in range(HEARD_FIRST):
         if way.is_up:
-            neighbour.handle_message(probe.MESSAGE.pack(probe.PROBE, flags), now_ms, worker)
+            neighbour.handle_message(packet_format.MESSAGE.pack(packet_format.PROBE, flags), now_ms, worker)
         if way.has_stream:
-            neighbour.handle_message(probe.MESSAGE.pack(probe.STREAM_PROBE, flags), now_ms, worker, by_stream=True)
+            neighbour.handle_message(
+                packet_format.MESSAGE.pack(packet_format.STREAM_PROBE, flags), now_ms, worker, by_stream=True
+            )
     # This tick reads the MTU from the kernel. Only then does the tunnel accept the previously confirmed size.
     neighbour.tick(now_ms, worker)
     if way.is_up:
-        neighbour.handle_message(probe.MESSAGE.pack(probe.SIZE_ACK, way.capacity), now_ms, worker)
+        neighbour.handle_message(packet_format.MESSAGE.pack(packet_format.SIZE_ACK, way.capacity), now_ms, worker)
 
 
 def _receive_state(connection: socket.socket) -> WorkerState:

@@ -16,8 +16,8 @@ from ipaddress import ip_address
 from typing import Protocol
 
 from core.health.problems import Problem
-from datapath.probes import probe
-from datapath.probes.liveness import (
+from datapath.probes import packet_format
+from datapath.probes.failure_detection import (
     EARLY_MS,
     HEARD_AGAIN_LAST,
     JOINED_MS,
@@ -28,7 +28,7 @@ from datapath.probes.liveness import (
     WATCHED,
     Liveness,
 )
-from datapath.probes.probe import FastProbe
+from datapath.probes.packet_format import FastProbe
 from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
 from datapath.sleeve.decoder import ReceiveState
@@ -215,36 +215,36 @@ class Neighbour:
 
     def stream_probe(self) -> bytes:
         """Return the probe for the TCP stream."""
-        return self._message(probe.STREAM_PROBE, self._stream)
+        return self._message(packet_format.STREAM_PROBE, self._stream)
 
     def handle_message(self, body: bytes, now_ms: int, worker: WorkerActions, *, by_stream: bool = False) -> None:
         """Handle a message of the neighbour's worker. Unknown messages are ignored: a later version may send them."""
-        if len(body) < probe.MESSAGE.size:
+        if len(body) < packet_format.MESSAGE.size:
             return
-        kind, value = probe.MESSAGE.unpack_from(body)
-        if kind == (probe.STREAM_PROBE if by_stream else probe.PROBE):
+        kind, value = packet_format.MESSAGE.unpack_from(body)
+        if kind == (packet_format.STREAM_PROBE if by_stream else packet_format.PROBE):
             transport = self._stream if by_stream else self._sleeve
-            self._take_probe(transport, value, probe.pause_of(body), now_ms)
-            wants = aead.AEGIS if value & probe.HAS_AES and self._has_aes else aead.CHACHA
+            self._take_probe(transport, value, packet_format.pause_of(body), now_ms)
+            wants = aead.AEGIS if value & packet_format.HAS_AES and self._has_aes else aead.CHACHA
             if self.wanted.is_sealed and self.sending.keys.aead.cipher != wants:
                 self.sending.keys.use(wants)
-        elif kind == probe.SIZE:
-            self._send_message(probe.MESSAGE.pack(probe.SIZE_ACK, value), 0, worker)
-        elif kind == probe.SIZE_ACK:
+        elif kind == packet_format.SIZE:
+            self._send_message(packet_format.MESSAGE.pack(packet_format.SIZE_ACK, value), 0, worker)
+        elif kind == packet_format.SIZE_ACK:
             self._pmtu.acked(value, now_ms)
             self._update_capacity()
 
     def take_fast_probe(self, source: bytes, payload: memoryview, now_ms: int) -> bool:
         """Handle a probe that came through VXLAN from an address (4 or 16 bytes); say whether it is valid."""
-        found = probe.decode(payload, self._probe_keys[1])
+        found = packet_format.decode(payload, self._probe_keys[1])
         if found is None or found.counter < self._fast_in or not self.wanted.tries_fastdp:
             return False
         self._fast_in = found.counter + 1
         self._fast_source = source
-        self._is_small_heard = bool(found.flags & probe.HEARS_SMALL)
+        self._is_small_heard = bool(found.flags & packet_format.HEARS_SMALL)
         if source != _ip(self.wanted.address).packed:
             return True
-        if found.flags & probe.IS_FULL:
+        if found.flags & packet_format.IS_FULL:
             # The neighbour decides how large such a probe must be, whatever our MTU is.
             self._take_probe(self._fast, found.flags, found.pause_ms, now_ms)
             return True
@@ -265,7 +265,7 @@ class Neighbour:
         self._sleeve.tick(now_ms)
         is_joined = self._fast.is_up and self._fast.is_due(now_ms)
         if self._sleeve.is_due(now_ms, JOINED_MS if is_joined else EARLY_MS):
-            self._send_message(self._message(probe.PROBE, self._sleeve), 0, worker)
+            self._send_message(self._message(packet_format.PROBE, self._sleeve), 0, worker)
             self._sleeve.sent(now_ms)
         due_ms = self._sleeve.wake_ms
         if self.wanted.tries_fastdp:
@@ -327,9 +327,9 @@ class Neighbour:
         before = transport.hears, transport.is_heard
         transport.heard(
             now_ms,
-            hears_us=bool(flags & probe.HEARS),
-            asks=bool(flags & probe.ASKS),
-            answers=bool(flags & probe.ANSWERS),
+            hears_us=bool(flags & packet_format.HEARS),
+            asks=bool(flags & packet_format.ASKS),
+            answers=bool(flags & packet_format.ANSWERS),
             pause_ms=pause_ms,
         )
         if (transport.hears, transport.is_heard) != before:
@@ -337,7 +337,9 @@ class Neighbour:
         self.due_ms = min(self.due_ms, transport.due_ms)
 
     def _message(self, kind: int, transport: Liveness) -> bytes:
-        return probe.message(kind, _flags(transport) | probe.HAS_AES * self._has_aes, transport.pause_ms)
+        return packet_format.message(
+            kind, _flags(transport) | packet_format.HAS_AES * self._has_aes, transport.pause_ms
+        )
 
     def _send_message(self, body: bytes, size: int, worker: WorkerActions) -> None:
         worker.send_control(self, body, size)
@@ -379,26 +381,26 @@ class Neighbour:
 
     def _probe_fast(self, now_ms: int, worker: WorkerActions) -> None:
         fast, hears_small = self._fast, self._hears_small(now_ms)
-        flags = _flags(fast) | probe.HEARS_SMALL * hears_small
+        flags = _flags(fast) | packet_format.HEARS_SMALL * hears_small
         is_turn = self._probes % SMALL_EVERY == 0
         self._probes += 1
         # Where nothing at all gets through, a small probe is enough to notice when that is over.
         is_hopeless = fast.is_idle and not hears_small and self._sleeve.announces_pace
         if fast.is_resting and self._probes % FULL_SIZE_EVERY:
-            self._send_fast(flags | probe.IS_FULL, probe.SMALL_SIZE, worker)
+            self._send_fast(flags | packet_format.IS_FULL, packet_format.SMALL_SIZE, worker)
         elif is_turn or not is_hopeless:
-            self._send_fast(flags | probe.IS_FULL, self.wanted.mtu, worker)
+            self._send_fast(flags | packet_format.IS_FULL, self.wanted.mtu, worker)
         if is_hopeless or (is_turn and not fast.is_up):
-            self._send_fast(flags, probe.SMALL_SIZE, worker)
+            self._send_fast(flags, packet_format.SMALL_SIZE, worker)
         fast.sent(now_ms)
 
     def _send_fast(self, flags: int, size: int, worker: WorkerActions) -> None:
         address = _ip(self.wanted.address).packed
         # An IPv6 address is a part of the frame.
-        size = max(size - len(address) * (len(address) == probe.IPV6_SIZE), probe.SMALL_SIZE)
+        size = max(size - len(address) * (len(address) == packet_format.IPV6_SIZE), packet_format.SMALL_SIZE)
         made = FastProbe(flags, self.out_tag, self._fast_out, size, self._fast.pause_ms)
         self._fast_out += 1
-        worker.write_frame(probe.frame_to(address, probe.encode(made, self._probe_keys[0])))
+        worker.write_frame(packet_format.frame_to(address, packet_format.encode(made, self._probe_keys[0])))
 
     def _update_mtu(self, now_ms: int, worker: WorkerActions) -> None:
         if now_ms >= self._next_mtu_ms:
@@ -411,7 +413,7 @@ class Neighbour:
             self._pmtu.resume(now_ms)
         size = self._pmtu.tick(now_ms) if self._was_up else None
         if size is not None:
-            self._send_message(probe.MESSAGE.pack(probe.SIZE, size), size, worker)
+            self._send_message(packet_format.MESSAGE.pack(packet_format.SIZE, size), size, worker)
         self._update_capacity()
 
     def _rotate(self, now_ms: int, worker: WorkerActions) -> None:
@@ -477,4 +479,8 @@ class Neighbour:
 
 
 def _flags(transport: Liveness) -> int:
-    return probe.HEARS * transport.hears | probe.ASKS * transport.asks | probe.ANSWERS * transport.answers
+    return (
+        packet_format.HEARS * transport.hears
+        | packet_format.ASKS * transport.asks
+        | packet_format.ANSWERS * transport.answers
+    )

@@ -4,7 +4,7 @@
 
     1. The client sends `frame` and the 8-byte tag of the tunnel (`keys.tag`), and then waits for a record.
     2. Both ends send records, the server first. The first record from each end contains a probe that is used only on
-       streams (`probe.STREAM_PROBE`).
+       streams (`packet_format.STREAM_PROBE`).
 
 A record has an 8-byte header with the total size of its datagrams and their spacing. The datagrams follow in the same
 format as over UDP, padded with zeros to a multiple of 8. Each datagram is authenticated and encrypted individually, so

@@ -14,7 +14,7 @@ import select
 import socket
 from collections.abc import Callable
 
-from datapath.probes import probe
+from datapath.probes import packet_format
 from datapath.sleeve.decoder import Decoder
 from datapath.sleeve.encoder import Encoder
 from datapath.sleeve.neighbour import Neighbour
@@ -56,7 +56,10 @@ class Streams:
         """
         stream = self._read_from
         assert stream is not None, "the caller must check is_reading"
-        if body[:1] == bytes((probe.STREAM_PROBE,)) and self._streams[stream.connection.fileno()][1] is neighbour:
+        if (
+            body[:1] == bytes((packet_format.STREAM_PROBE,))
+            and self._streams[stream.connection.fileno()][1] is neighbour
+        ):
             self._mark_authenticated(stream, neighbour, now_ms)
 
     def ask(self, neighbour: Neighbour, now_ms: int) -> None:

@@ -21,8 +21,8 @@ import struct
 import time
 from collections.abc import Iterable
 
-from datapath.probes import probe
-from datapath.probes.usage import usage_of
+from datapath.probes import packet_format
+from datapath.probes.traffic_detection import usage_of
 from datapath.sleeve import handover
 from datapath.sleeve.control import (
     BEAT_MS,
@@ -212,11 +212,11 @@ class Worker:
         self._schedule(neighbour)
 
     def take_untagged(self, view: memoryview) -> None:
-        parsed = probe.parse_frame(view)
+        parsed = packet_format.parse_frame(view)
         if parsed is None:
             self._drop_counters.count("frames without tags")
             return
-        tag = probe.tag_of(parsed[1])
+        tag = packet_format.tag_of(parsed[1])
         neighbour = None if tag is None else self._tunnels.by_tag.get(tag)
         if neighbour is None or not neighbour.take_fast_probe(*parsed, self.now_ms()):
             self._drop_counters.count("false probes")

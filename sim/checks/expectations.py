@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from core.ipam.address_range import amount
 from core.ipam.status import IpamStatus
-from core.ipam.universe import amount
 from core.replica import Replica
 from core.types import address_text
 from core.views.status import Status

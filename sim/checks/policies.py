@@ -20,7 +20,7 @@ from core.kernel.policy_objects import (
     PolicyRule,
     verdict,
 )
-from core.policy.classes import Workload
+from core.policy.equivalence_classes import Workload
 from core.policy.model import Block, Policy, Rule, evaluate, names_port, order
 from core.replica import Replica
 from core.types import Address, Subnet, address_text, is_v4, subnet_of

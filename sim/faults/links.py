@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from sim.action import NAMES_SHOWN, Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import REPAIR_MS, GeneratorContext
 from sim.simulation import Simulation
-from sim.world.links import TAIL_MAX_US
+from sim.world.latency_and_loss import TAIL_MAX_US
 
 PERCENT_MAX = 95
 CLOG_MAX_MS = 25_000

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from core.events import PolicyRemove, PolicySet, SetWorkload
-from core.policy.parse import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
+from core.policy.parse_network_policy import API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY
 from sim.action import Action, ActionCategory, HostAction, HostIndex
 from sim.faults.generator import GeneratorContext
 from sim.simulation import Simulation

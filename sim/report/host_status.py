@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from core.ipam.universe import amount
+from core.ipam.address_range import amount
 from core.replica import Replica
 from core.views.status import Status
 from sim.world.host import Host

@@ -22,7 +22,7 @@ from sim.world.clocks import Clock
 from sim.world.disk import Disk
 from sim.world.kernel import FakeKernel
 from sim.world.netlink import Netlink
-from sim.world.network import Connection, End
+from sim.world.tcp_connections import Connection, End
 
 
 class ReplicaLike(Protocol):

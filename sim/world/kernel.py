@@ -39,11 +39,11 @@ from core.kernel.objects import (
     Verb,
     VxlanPort,
 )
-from core.kernel.part import EVERYTHING, Part
 from core.kernel.plan import attachment_of, changes_policy, creation_order, removed_together_with
 from core.kernel.policy_objects import Key as EntryKey
 from core.kernel.policy_objects import PolicyChange, PolicyEntry, PolicyPort, PolicyTables
 from core.kernel.reconciler import KnownObjects
+from core.kernel.scope import EVERYTHING, Part
 from core.kernel.subnets import FREE, IsolatedSubnet
 from core.types import Address, PeerName
 from sim.world.ipsec_model import VxlanRules, vxlan_rules_of

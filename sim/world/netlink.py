@@ -26,9 +26,9 @@ from core.kernel.objects import (
     Verb,
     VxlanPort,
 )
-from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import owner_of
+from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from sim.world.kernel import FakeKernel
 
 FAULTS = ("busy", "answer", "half", "refused", "slow")

@@ -17,7 +17,7 @@ from core.mesh.passwords import Keys, acceptor_key, attempts
 from core.types import HostPort, LinkId
 from sim.world.host import Host
 from sim.world.names import address_of, nat_address_of
-from sim.world.network import Connection, End, Network
+from sim.world.tcp_connections import Connection, End, Network
 
 DIAL_TIMEOUT_US = 5_000_000
 """The agent's timeout for a dial."""

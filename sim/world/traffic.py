@@ -26,8 +26,8 @@ from core.types import Address, cidr_of
 from sim.world.host import Host
 from sim.world.kernel import FakeKernel
 from sim.world.names import address_of
-from sim.world.network import Network
 from sim.world.packets import EVERYBODY, Arp, Frame, PacketTrace, Plug, send
+from sim.world.tcp_connections import Network
 from sim.world.tunnels import Tunnels
 
 STRANGER = "02:5a:00:00:00:01"

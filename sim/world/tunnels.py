@@ -27,7 +27,7 @@ from core.events import Event, PathDown, PathUp
 from core.kernel.objects import FASTDP, SLEEVE, STREAM, Tunnel
 from sim.world.host import Host
 from sim.world.names import address_of, nat_address_of
-from sim.world.network import Network
+from sim.world.tcp_connections import Network
 
 FRAME_OVERHEAD = 14 + 50
 """Bytes of the inner Ethernet header, and of VXLAN, UDP, IP around it."""

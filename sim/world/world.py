@@ -71,8 +71,8 @@ from core.kernel.objects import (
     Verb,
     VxlanPort,
 )
-from core.kernel.part import EVERYTHING, Part
 from core.kernel.plan import EXPOSED, blocked_by_failure
+from core.kernel.scope import EVERYTHING, Part
 from core.protocol.messages import Message
 from core.types import LinkId
 from sim.world.clocks import Clock
@@ -82,7 +82,7 @@ from sim.world.host import Codec, Host, MakeReplicaLike, Watcher
 from sim.world.kernel import FakeKernel
 from sim.world.names import netns_of
 from sim.world.netlink import Netlink, notified_part
-from sim.world.network import Connection, End, Network
+from sim.world.tcp_connections import Connection, End, Network
 from sim.world.tcp_handshake import TcpHandshakes
 from sim.world.trace import Trace, effects_text, event_text
 from sim.world.traffic import PROBE_US, Traffic, answers_to

@@ -15,7 +15,7 @@ from adapters.agent import main as agent
 from adapters.shared.options.settings import parse
 from core.health.diagnostic import WRONG
 from core.kernel.objects import ContainerVeth
-from core.kernel.part import EVERYTHING, Part
+from core.kernel.scope import EVERYTHING, Part
 from datapath import netns
 from datapath.devices import container_interfaces
 from datapath.devices.routes import underlay_mtu

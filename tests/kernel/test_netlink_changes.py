@@ -21,7 +21,7 @@ from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupt
 from datapath import kernel_errors
 from datapath.bpf import syscall, tc_filters
 from datapath.devices import host_addresses, interfaces, ipv6, rate_limits
-from datapath.firewall import policy_gate
+from datapath.firewall import egress_policy
 from datapath.netlink import changes, client, iproute
 from datapath.netns import CLONE_NEWNET
 
@@ -153,11 +153,11 @@ def test_a_filter_is_removed_and_others_stay() -> None:
 @in_new_namespace
 def test_duplicate_and_outdated_routing_rules_are_replaced() -> None:
     for device in "", "iif weave":
-        run(f"ip rule add priority 50 fwmark {policy_gate.PENDING}/{policy_gate.PENDING} {device} blackhole")
-    policy_gate.ensure_routing_rule("weave")
+        run(f"ip rule add priority 50 fwmark {egress_policy.PENDING}/{egress_policy.PENDING} {device} blackhole")
+    egress_policy.ensure_routing_rule("weave")
     assert [rule["iif"] for rule in show("ip rule") if rule["priority"] == 50] == ["weave"]
-    assert policy_gate.has_routing_rule()
-    policy_gate.remove_routing_rule()
+    assert egress_policy.has_routing_rule()
+    egress_policy.remove_routing_rule()
     assert not [rule for rule in (*show("ip rule"), *show("ip -6 rule")) if rule["priority"] == 50]
 
 

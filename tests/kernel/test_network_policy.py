@@ -12,7 +12,6 @@ from dataclasses import replace
 import pytest
 
 from core.kernel.objects import BroadcastTree, Done, NextHop, Refused, Unchanged, Verb
-from core.kernel.part import HOST_SCOPE, POLICY_SCOPE
 from core.kernel.plan import plan
 from core.kernel.policy_objects import (
     NO_SET,
@@ -24,8 +23,9 @@ from core.kernel.policy_objects import (
     PolicyPort,
     PolicyTables,
 )
+from core.kernel.scope import HOST_SCOPE, POLICY_SCOPE
 from datapath.bpf import elf
-from datapath.firewall import policy_gate
+from datapath.firewall import egress_policy
 from datapath.netlink.events import Monitor
 from tests.kernel.datapath_world import PORT, Namespace, endpoint, sh
 from tests.kernel.packets_each_ms import Pings
@@ -193,12 +193,12 @@ def test_a_deleted_routing_rule_is_told_of_and_repaired(node: PolicyWorld) -> No
     assert node.a.sh("ip", "rule", "del", "pref", "51").returncode == 0
     assert select.select([monitor], [], [], 1)[0]
     assert not monitor.read(), "a rule of somebody else"
-    assert node.a.sh("ip", "rule", "del", "pref", str(policy_gate.PREFERENCE)).returncode == 0
+    assert node.a.sh("ip", "rule", "del", "pref", str(egress_policy.PREFERENCE)).returncode == 0
     assert select.select([monitor], [], [], 1)[0]
     assert monitor.read() == HOST_SCOPE
     monitor.close()
     assert node.a.execute(Verb.CREATE, node.gates[node.a]) == Done()
-    assert node.a.run(policy_gate.has_routing_rule)
+    assert node.a.run(egress_policy.has_routing_rule)
 
 
 def test_ports_ranges_fragments_and_pings(world: PolicyWorld) -> None:

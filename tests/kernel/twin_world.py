@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from core.config import Config
 from core.facts.types import AttachmentRecord
-from core.kernel.desired import attachment_objects, in_order
+from core.kernel.desired_interfaces import attachment_objects, in_order
 from core.kernel.objects import (
     FASTDP,
     SLEEVE,
@@ -29,7 +29,7 @@ from core.kernel.objects import (
     Verb,
 )
 from core.kernel.plan import plan
-from core.mesh.overlay import overlay_objects
+from core.mesh.forwarding_state import overlay_objects
 from core.mesh.routing import Graph, next_hops, trees
 from core.types import HostPort, PeerName, ShortId
 from datapath.bpf.programs import DROP_REASONS

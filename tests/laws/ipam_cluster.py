@@ -18,10 +18,10 @@ from core.events import AddressesProbed, Allocate, Claim, Free, RequestCancelled
 from core.facts.index import FactIndex
 from core.facts.keys import peer_key
 from core.facts.types import PeerRecord, put
+from core.ipam.address_range import universe_of
 from core.ipam.address_requests import AddressRequests
 from core.ipam.allocator import Allocator
 from core.ipam.takeover_votes import TakeoverVotes
-from core.ipam.universe import universe_of
 from core.protocol.messages import SpaceAsk, SpaceRefused
 from core.types import Address, Cidr, Instant, PeerName, RequestId
 from crdt.fact import Change, Delta, Origin

@@ -12,9 +12,9 @@ from core.config import SeedMode
 from core.events import RemovePeers
 from core.facts.keys import is_decided_key
 from core.facts.types import RingClaim, SeedAccepted, gone
-from core.ipam import space
+from core.ipam import owned_ranges
 from core.ipam.leases import RemoteLeases
-from core.ipam.space import Space
+from core.ipam.owned_ranges import Space
 from core.ipam.space_grants import SpaceGrants
 from core.types import Address, Cidr, PeerName
 from tests.laws.ipam_cluster import Cluster, Host
@@ -31,7 +31,7 @@ SIX = "fd00::/123"
 @pytest.fixture(autouse=True)
 def early_tidying(monkeypatch: pytest.MonkeyPatch) -> None:
     """Join notes in short histories too."""
-    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 4)
+    monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 4)
 
 
 def churn(cluster: Cluster, rng: random.Random, steps: int = STEPS) -> None:

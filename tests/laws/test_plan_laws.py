@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from core.config import Config
 from core.facts.types import AttachmentRecord
-from core.ipam.universe import universe_of
-from core.kernel.desired import attachment_objects, in_order
+from core.ipam.address_range import universe_of
+from core.kernel.desired_interfaces import attachment_objects, in_order
 from core.kernel.objects import (
     Bridge,
     ContainerAddress,
@@ -25,7 +25,7 @@ from core.kernel.objects import (
     VxlanPort,
 )
 from core.kernel.plan import blocked_by_failure, plan
-from core.mesh.overlay import overlay_objects
+from core.mesh.forwarding_state import overlay_objects
 from core.types import HostPort, PeerName, ShortId
 from sim.world.kernel import FakeKernel
 

@@ -12,7 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from core.kernel.policy_objects import ANY_PROTOCOL, NO_SET, AddressClass, BlockClass, verdict
-from core.policy.classes import Workload
+from core.policy.equivalence_classes import Workload
+from core.policy.external_egress import outside_rules
 from core.policy.model import (
     NAMESPACE_LABEL,
     TCP,
@@ -31,9 +32,8 @@ from core.policy.model import (
     names_port,
     order,
 )
-from core.policy.outside import outside_rules
-from core.policy.parse import fail_closed_policy_of, policy_of
-from core.policy.reader import PolicyError
+from core.policy.parse_network_policy import fail_closed_policy_of, policy_of
+from core.policy.strict_reader import PolicyError
 from core.policy.tables import Tables
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
 

@@ -34,7 +34,7 @@ from core.formats.recording import (
     encode,
 )
 from core.formats.serialization import PlainError, codec_of
-from core.ipam.universe import Universe, universe_of
+from core.ipam.address_range import Universe, universe_of
 from core.protocol.messages import Message
 from core.types import PeerName
 from crdt.fact import Delta, Origin

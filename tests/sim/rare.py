@@ -46,7 +46,7 @@ UNIT: dict[str, str] = {
     "gossip.corrupt-replaced": "core/mesh/test_gossip.py",
     "gossip.equivocation": "core/mesh/test_gossip.py",
     "gossip.gap": "core/mesh/test_gossip.py",
-    "ipam.note-denies": "core/ipam/test_space.py",
+    "ipam.note-denies": "core/ipam/test_owned_ranges.py",
     "shortids.clash-lost": "core/mesh/test_short_ids.py",
     "returned.not-exposed": "core/attach/test_stale_exposure.py",
     "takeover.node-came-back": "core/ipam/test_takeover.py",

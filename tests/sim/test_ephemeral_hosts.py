@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from core.facts.types import EphemeralRecord, RetiredRecord, RingClaim
-from core.ipam import space
+from core.ipam import owned_ranges
 from sim.actions import ConnectTo, CutPower, Heal, HostIndex, Kill, RemovePeers, ShutDown, Split, Start, Take
 from sim.generate import autoscaling
 from sim.run import play
@@ -145,7 +145,7 @@ def test_a_machine_that_was_frozen_learns_of_its_removal_before_it_allocates() -
 
 
 def test_the_claims_of_the_permanent_host_do_not_grow_with_each_instance(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 1)
+    monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     network = with_containers("p" + "E" * 16)
     for index in map(HostIndex, range(1, 17)):
         network.do(Start(index), Take(index, ("web",)))

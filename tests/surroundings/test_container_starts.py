@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from adapters.shared.docker.stuck import PATIENCE_S
+from adapters.shared.docker.stuck_allocations import PATIENCE_S
 from tests.support.docker_host import IMAGE, PROXY, DockerHost
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually

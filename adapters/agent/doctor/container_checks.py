@@ -9,10 +9,10 @@ from typing import Any
 
 from adapters.shared.agent_client import RouteNotFound, ask
 from adapters.shared.docker.client import DockerError, Missing, checked
-from adapters.shared.docker.off_network import INSPECTED_MAX, UNCHANGED, off_network
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
 from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.docker.unattached_containers import INSPECTED_MAX, UNCHANGED, off_network
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from adapters.shared.problems import TIMEOUT_S

@@ -15,7 +15,7 @@ from adapters.agent.status_reader import StatusReader
 from adapters.shared.options.settings import Settings
 from core.dns.fqdn import InvalidDnsName, absolute
 from core.events import NameAdd, NameLookup, NameRemove, SetNames
-from core.kernel.desired import dns_server_for
+from core.kernel.desired_interfaces import dns_server_for
 from core.views.status import Status
 
 DNS_DISABLED = "DNS is disabled: --no-dns\n"

@@ -13,8 +13,8 @@ from adapters.agent.part import Entry
 from adapters.shared.container_ids import ENDPOINT, with_short_ids
 from core.config import WEAVE_NET
 from core.dns.status import NameStatus
+from core.ipam.address_range import amount
 from core.ipam.status import OwnerStatus, PartStatus
-from core.ipam.universe import amount
 from core.mesh.status import ConnectionStatus
 from core.policy.status import PolicyStatus
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN

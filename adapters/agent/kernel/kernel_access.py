@@ -10,7 +10,7 @@ from adapters.agent.http.request_scheduling import Shared
 from adapters.agent.loop import Loop
 from core.health.drop_counters import Counters
 from core.kernel.objects import KernelObject
-from core.kernel.part import Part
+from core.kernel.scope import Part
 from core.types import ShortId
 
 T = TypeVar("T")

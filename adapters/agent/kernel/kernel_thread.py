@@ -16,8 +16,8 @@ from typing import Protocol, TypeVar
 
 from core.events import Event, KernelDumped, OpsDone
 from core.kernel.objects import KernelObject, Op, OpResult
-from core.kernel.part import EVERYTHING, Part
 from core.kernel.plan import blocked_by_failure
+from core.kernel.scope import EVERYTHING, Part
 from core.log_level import LogLevel, WriteLog
 
 T = TypeVar("T")

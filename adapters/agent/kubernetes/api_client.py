@@ -21,7 +21,7 @@ from urllib.parse import urlsplit
 
 import aiohttp
 
-from adapters.agent.kubernetes.access import AccessError, ApiAccess
+from adapters.agent.kubernetes.api_credentials import AccessError, ApiAccess
 
 PAGE_SIZE = 250
 """Objects of one answer to a list. The text of one is parsed at once, which takes some ten milliseconds."""

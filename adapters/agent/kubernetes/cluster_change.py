@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
-from adapters.agent.kubernetes.access import ApiAccess, load_api_access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError
+from adapters.agent.kubernetes.api_credentials import ApiAccess, load_api_access
 from adapters.agent.kubernetes.node_agent import read_cluster_identity
 from adapters.agent.part import AgentPart, StartError
 from adapters.shared.identity import JOURNAL_FILE

@@ -2,7 +2,7 @@
 
 - It reports all nodes to the replica (`NodesListed`), which connects to them (`core/membership/kubernetes_nodes.py`).
 - It watches this node's pods, publishes their labels and named ports, and looks up new pods for the CNI plugin.
-- It watches all policies and namespaces (`adapters/agent/kubernetes/policies.py`).
+- It watches all policies and namespaces (`adapters/agent/kubernetes/policy_watcher.py`).
 - It stores the initial division of the address range in the API server (`adapters/agent/kubernetes/range_division.py`).
 - It sets the node's `NetworkUnavailable` condition to `False`.
 
@@ -18,9 +18,9 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
-from adapters.agent.kubernetes.access import ApiAccess, load_api_access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, metadata_of, pause
-from adapters.agent.kubernetes.objects import (
+from adapters.agent.kubernetes.api_credentials import ApiAccess, load_api_access
+from adapters.agent.kubernetes.api_objects import (
     CONFIG_HASH,
     NETWORK,
     Node,
@@ -31,7 +31,7 @@ from adapters.agent.kubernetes.objects import (
     pod_of,
     without_uid_conflicts,
 )
-from adapters.agent.kubernetes.policies import ClusterPolicyHints, PolicyWatch
+from adapters.agent.kubernetes.policy_watcher import ClusterPolicyHints, PolicyWatch
 from adapters.agent.kubernetes.range_division import RangeDivision
 from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart

@@ -6,7 +6,7 @@ import os
 
 from adapters.agent.kubernetes.api_client import ApiClient
 from adapters.agent.kubernetes.cluster_change import ClusterChange
-from adapters.agent.kubernetes.network_offer import NetworkConfigWriter
+from adapters.agent.kubernetes.cni_config_writer import NetworkConfigWriter
 from adapters.agent.kubernetes.node_agent import Ask, NodeAgent
 from adapters.agent.kubernetes.node_plugins import NodePlugins
 from adapters.agent.kubernetes.service_ranges import ServiceRanges

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from ipaddress import ip_network
 
 from adapters.agent.kubernetes.api_client import DENIED_STATUSES, MISSING, ApiClient, ApiError, pause
-from adapters.agent.kubernetes.objects import ranges_of
+from adapters.agent.kubernetes.api_objects import ranges_of
 from adapters.agent.part import AgentPart
 
 PATH = "/apis/networking.k8s.io/v1/servicecidrs"

@@ -10,8 +10,8 @@ from core.config import Config
 from core.facts.keys import attachment_key, interface_key, read_attachment_key, workload_key
 from core.facts.types import AttachmentRecord, ClosedRecord, InterfaceRecord, WorkloadRecord
 from core.kernel.ifnames_and_macs import host_ifname
-from core.kernel.part import Part
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
+from core.kernel.scope import Part
 from core.replica import Replica
 from core.types import cidr_of
 

@@ -23,7 +23,7 @@ from adapters.shared.docker.socket_holders import SocketHolders
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from core.events import Event, KernelChanged
-from core.kernel.part import HOST_SCOPE
+from core.kernel.scope import HOST_SCOPE
 
 POLL_S = 0.5
 POLLS_MAX = 60

@@ -9,7 +9,7 @@ from adapters.agent import main
 from adapters.agent.kubernetes import uninstall
 from adapters.agent.lifecycle import startup
 from adapters.agent.lifecycle.service_managers import remember
-from adapters.agent.subcommands.remains import remove_all
+from adapters.agent.subcommands.stop_and_reset import remove_all
 from adapters.shared.agent_process import (
     ALREADY_RUNNING,
     EXIT_RUNNING,

@@ -11,7 +11,7 @@ from typing import Protocol
 
 from adapters.agent.part import AgentPart
 from core.events import Event, KernelChanged
-from core.kernel.part import HOST_SCOPE, Part
+from core.kernel.scope import HOST_SCOPE, Part
 
 FOREIGN_RULES_CHECK_S = 0.5
 """The polling interval for iptables-legacy, which sends no change notifications. It is short enough that an exposed

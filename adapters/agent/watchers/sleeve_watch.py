@@ -8,7 +8,7 @@ from typing import Protocol
 
 from adapters.agent.part import AgentPart
 from core.events import Event, KernelChanged
-from core.kernel.part import HOST_SCOPE
+from core.kernel.scope import HOST_SCOPE
 from core.log_level import LogLevel, WriteLog
 
 

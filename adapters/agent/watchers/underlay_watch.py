@@ -14,7 +14,7 @@ from adapters.agent.part import AgentPart
 from adapters.shared.options.settings import MTU_OVERHEAD
 from core.events import Event, UnderlayChanged
 from core.log_level import LogLevel, WriteLog
-from core.mesh.underlay import ADDRESSES_MAX
+from core.mesh.underlay_and_mtu import ADDRESSES_MAX
 from core.replica import Replica
 
 STEP_S = 0.5

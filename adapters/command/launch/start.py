@@ -60,7 +60,7 @@ def launch(args: list[str], secret: str) -> int:
     if plan.prints_token and not line:
         warn("the host uses its saved key, but has no join token, because its password has changed")
     if is_terminal():
-        from adapters.command.launch.greeting import greeting
+        from adapters.command.launch.summary import greeting
 
         show(greeting(settings, plan.token_password if secret or plan.prints_token else "", line))
     else:

@@ -63,7 +63,7 @@ from core.defaults import (
 )
 from core.defaults import MTU_OVERHEAD as MTU_OVERHEAD
 from core.dns.fqdn import TTL_MAX_S
-from core.ipam.universe import Universe
+from core.ipam.address_range import Universe
 from core.types import Subnet
 
 FEATURES: tuple[Feature, ...] = (Recording(), DockerPlugin(), Kubernetes())

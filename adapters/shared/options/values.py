@@ -14,7 +14,7 @@ from adapters.shared.peer_address import parse_target
 from core.config import TARGETS_MAX, WEAVE_NET, SeedMode
 from core.defaults import DNS_PORT, DOCKER_BRIDGE, MTU_MIN, MTU_MIN_IPV6
 from core.dns.fqdn import problem_of
-from core.ipam.universe import Universe, subnets_of
+from core.ipam.address_range import Universe, subnets_of
 from core.types import IPV4, IPV6, PORT_MAX, PeerName, Subnet, address_of
 
 MTU_MAX = 65_485

@@ -12,7 +12,7 @@ from core.context import FixedNetwork
 from core.dns.zone import Zone
 from core.effects import Effect, Persist, ProbeAddresses, Send
 from core.events import AddressesProbed, Event, LinkDown, LinkUp, Persisted, Received, Started, TimerFired
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.protocol.messages import PROTOCOL_MAX, PROTOCOL_MIN, Hello, Message
 from core.replica import Replica
 from core.types import HostPort, Instant, LinkId, PeerName

@@ -5,7 +5,7 @@ from __future__ import annotations
 from core.facts.causes import reason_of
 from core.facts.keys import name_key, service_key
 from core.facts.types import NameRecord, RingClaim, ServiceRecord, put
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.types import address_of
 from crdt.fact import STREAM_SIZE_MAX, Change, Origin
 from tests.unit.core.busy_host import DOMAIN, BusyHost

@@ -8,7 +8,7 @@ import pytest
 
 from core.kernel.policy_objects import EgressFirewall
 from datapath.bpf import network_policy
-from datapath.firewall import policy_gate
+from datapath.firewall import egress_policy
 
 
 class Maps:
@@ -23,9 +23,9 @@ class Maps:
 def test_the_routing_rule_goes_with_a_table_that_nobody_has_used(monkeypatch: pytest.MonkeyPatch) -> None:
     """The container for which the table was made has ended before it got its policies."""
     rules: list[str] = []
-    monkeypatch.setattr(policy_gate, "ensure", lambda *_: rules.append("rule"))
-    monkeypatch.setattr(policy_gate, "remove", lambda: True)
-    monkeypatch.setattr(policy_gate, "remove_routing_rule", rules.clear)
+    monkeypatch.setattr(egress_policy, "ensure", lambda *_: rules.append("rule"))
+    monkeypatch.setattr(egress_policy, "remove", lambda: True)
+    monkeypatch.setattr(egress_policy, "remove_routing_rule", rules.clear)
     gate = EgressFirewall((), (), ())
     maps: Any = Maps()  # a fake
     network_policy.ensure(gate, "weave", maps)

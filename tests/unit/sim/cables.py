@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from core.protocol.messages import Digest, Message
 from core.types import LinkId
-from sim.world.links import Path
-from sim.world.network import Connection, End, Network
+from sim.world.latency_and_loss import Path
+from sim.world.tcp_connections import Connection, End, Network
 
 LATENCY_US = 1_000
 

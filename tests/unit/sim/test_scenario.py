@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from core.config import SeedMode
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from sim.actions import Cut, HostIndex, Relaunch, Split, Take
 from sim.scenario import Expectation, HostSpec, Scenario, Step
 from sim.scenario_file import ScenarioError, dump, load

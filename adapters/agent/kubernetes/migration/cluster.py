@@ -15,8 +15,8 @@ import json
 from dataclasses import dataclass
 
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, metadata_of
+from adapters.agent.kubernetes.api_objects import MIGRATION_LABEL, PENDING
 from adapters.agent.kubernetes.node_agent import NAMESPACES, NODES
-from adapters.agent.kubernetes.objects import MIGRATION_LABEL, PENDING
 from adapters.agent.kubernetes.range_division import FOLDER, NAME, NAMESPACE
 
 SWITCHING, DONE = "switching", "done"

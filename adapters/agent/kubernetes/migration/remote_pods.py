@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
 from adapters.agent.kubernetes.api_client import ApiClient, Json, metadata_of
+from adapters.agent.kubernetes.api_objects import pod_address, pod_of
 from adapters.agent.kubernetes.node_agent import PODS
-from adapters.agent.kubernetes.objects import pod_address, pod_of
 from adapters.agent.kubernetes.watcher import Watcher
 from adapters.agent.part import AgentPart
 from core.events import Event, RemotePod, RemotePodsListed

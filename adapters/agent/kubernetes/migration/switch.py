@@ -20,15 +20,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from adapters.agent.kubernetes.access import load_api_access
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, pause
+from adapters.agent.kubernetes.api_credentials import load_api_access
+from adapters.agent.kubernetes.api_objects import PENDING, REQUESTED
 from adapters.agent.kubernetes.migration import old_add_on, sandboxes, state
 from adapters.agent.kubernetes.migration.cluster import SWITCHING, Cluster, Role
 from adapters.agent.kubernetes.migration.kernel import Kernel
 from adapters.agent.kubernetes.migration.old_add_on import Router
 from adapters.agent.kubernetes.migration.state import NodeState, OldPod
 from adapters.agent.kubernetes.node_agent import PODS
-from adapters.agent.kubernetes.objects import PENDING, REQUESTED
 from adapters.agent.migration import gateway_netns
 from adapters.agent.part import StartError
 from adapters.agent.runtimes.cni.install import InstallError, plugin_directory

@@ -19,7 +19,7 @@ from adapters.agent.runtimes.cni.request import BAD_CONFIGURATION, CniError
 from adapters.shared.docker.dns_names import dns_names
 from core.attach.interface_settings import NUMBER_MAX
 from core.config import Config
-from core.ipam.universe import unusable_subnet_reason
+from core.ipam.address_range import unusable_subnet_reason
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
 
 MTU, NO_DEFAULT_ROUTE, DNS, RUNTIME = "mtu", "no_default_route", "dns", "weaveRuntimeDir"

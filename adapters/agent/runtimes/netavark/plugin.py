@@ -32,7 +32,7 @@ from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.container_resolv_conf import name_servers
 from adapters.shared.options.settings import Settings
 from core.defaults import RUNTIME_DIRECTORY
-from core.kernel.desired import dns_server_for
+from core.kernel.desired_interfaces import dns_server_for
 from core.kernel.plan import AttachmentId
 from core.types import address_text, cidr_of, subnet_of
 

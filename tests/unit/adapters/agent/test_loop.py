@@ -55,7 +55,7 @@ from core.events import (
     Started,
     TimerFired,
 )
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.kernel.objects import Bridge, Done, Identity, KernelObject, Op, OpResult, RetryLater, Verb
 from core.log_level import LogLevel
 from core.protocol.messages import Heartbeat

@@ -17,10 +17,10 @@ from adapters.docker_proxy.named_addresses import StaticAddresses
 from adapters.docker_proxy.watch import Watch
 from adapters.shared.agent_client import AgentError, SavedAttachment
 from adapters.shared.docker import events as events_module
-from adapters.shared.docker import stuck
+from adapters.shared.docker import stuck_allocations
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
 from adapters.shared.options.docker_proxy import ProxyOptions
-from core.ipam.obstacles import Obstacle
+from core.ipam.pending_reasons import Obstacle
 
 ID = "ab" * 32
 OPTIONS = ProxyOptions(
@@ -373,7 +373,7 @@ def test_programs_wait_only_for_a_network_that_is_still_to_come() -> None:
 
 
 def test_an_address_that_nobody_has_is_not_waited_for_but_other_hosts_are(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stuck, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(stuck_allocations, "PATIENCE_S", 0.01)
     waits = [(Obstacle.NONE, ""), (Obstacle.ASKED, "h7 was asked"), (Obstacle.FULL, "10.2.0.0/30 has no free address")]
 
     async def test(host: Host, attacher: Attacher) -> None:

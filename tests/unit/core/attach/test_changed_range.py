@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from core.events import AttachRequested, DetachRequested, NodesListed
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from sim.world.kernel import FakeKernel
 from tests.unit.core.attach.test_exposure import Bench
 

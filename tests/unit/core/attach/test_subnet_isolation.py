@@ -11,7 +11,7 @@ from core.events import AttachRequested
 from core.facts.index import FactIndex
 from core.facts.keys import attachment_key
 from core.facts.types import AttachmentRecord, gone, put
-from core.ipam.universe import Universe
+from core.ipam.address_range import Universe
 from core.kernel.plan import AttachmentId
 from core.kernel.subnets import IsolatedSubnet, Membership, membership
 from core.types import PeerName, subnet_of

@@ -11,7 +11,7 @@ import pytest
 from core.config import Config
 from core.events import CommandReceived, LinkUp, OpsDone, Received
 from core.formats.serialization import SECRET, PlainError, codec_of
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.types import Instant, PeerName
 
 

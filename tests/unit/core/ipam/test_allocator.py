@@ -10,7 +10,7 @@ from core.config import Config, SeedMode
 from core.events import ContainerGone, Lookup
 from core.facts.keys import peer_key, ring_key
 from core.facts.types import PeerRecord, RingClaim, put
-from core.ipam import space
+from core.ipam import owned_ranges
 from core.ipam.delayed_release import RELEASE_DELAY_MS
 from core.ipam.pending_allocations import PENDING_MAX
 from core.ipam.space_requests import AGAIN_MS, REST_MS, SILENCE_MS
@@ -342,7 +342,7 @@ def test_small_fragments_are_collected_one_after_the_other_without_long_waits() 
 
 
 def test_grants_are_not_merged_before_the_receiver_has_claimed_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 1)
+    monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     cluster = Cluster(3, mode=SeedMode("seed", (Cluster(1).hosts[0].name,)))
     one, two, three = cluster.hosts
     for host in (two, three):
@@ -405,7 +405,7 @@ def test_a_claim_fails_in_the_end_if_the_owner_does_not_answer() -> None:
 
 
 def test_old_grants_are_merged_and_still_count(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(space, "COMPACT_FROM_CLAIMS", 1)
+    monkeypatch.setattr(owned_ranges, "COMPACT_FROM_CLAIMS", 1)
     cluster = Cluster(3, mode=SeedMode("seed", (Cluster(1).hosts[0].name,)))
     one, two, three = cluster.hosts
     for ident, host in (("a", two), ("b", three)):

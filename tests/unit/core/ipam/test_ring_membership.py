@@ -8,7 +8,7 @@ from core.config import SeedMode
 from core.events import ContainerGone, Leave, RemovePeers
 from core.facts.keys import decided_key, home_key, peer_key
 from core.facts.types import HomeRecord, PeerRecord, RingClaim, SeedAccepted, put
-from core.ipam.universe import hosts_of, universe_of
+from core.ipam.address_range import hosts_of, universe_of
 from core.protocol.messages import SpaceAsk
 from core.types import PeerName, address_of, subnet_of
 from crdt.store import Store

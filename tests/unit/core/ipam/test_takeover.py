@@ -5,7 +5,7 @@ from __future__ import annotations
 from core.events import ContainerGone, RemovePeers
 from core.facts.keys import node_key
 from core.facts.types import FenceRecord, NodeRecord, RetiredRecord, TakeoverRecord, put
-from core.ipam.universe import hosts_of
+from core.ipam.address_range import hosts_of
 from core.protocol.messages import SpaceAsk
 from core.types import address_of, subnet_of
 from tests.laws.ipam_cluster import Cluster, Host

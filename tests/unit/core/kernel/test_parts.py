@@ -10,9 +10,9 @@ from core.effects import Effect, Execute, LookAtKernel
 from core.events import AttachRequested, DetachRequested, KernelChanged, KernelDumped, OpsDone
 from core.kernel.ifnames_and_macs import host_ifname
 from core.kernel.objects import Bridge, ContainerVeth, KernelObject, Op, Refused
-from core.kernel.part import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.kernel.reconciler import DUMP_TIMER, SWEEP_TIMER, KnownObjects, owner_of
+from core.kernel.scope import EVERYTHING, HOST_SCOPE, NOTHING, Part
 from tests.unit.core.driven import Driven
 from tests.unit.core.playbook import config, of
 

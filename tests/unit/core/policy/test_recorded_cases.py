@@ -9,9 +9,9 @@ import lzma
 from pathlib import Path
 
 from core.kernel.policy_objects import verdict
-from core.policy.classes import Workload
+from core.policy.equivalence_classes import Workload
 from core.policy.model import PROTOCOLS
-from core.policy.parse import policy_of
+from core.policy.parse_network_policy import policy_of
 from core.policy.tables import Tables
 from core.types import address_of
 

@@ -21,7 +21,7 @@ from core.events import (
 )
 from core.facts.keys import endpoint_key, link_key, service_key
 from core.facts.types import EndpointRecord, LinkRecord, NameRecord, PortRecord, ServiceRecord, put
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.kernel.nat_objects import BridgeAddress, Listener, NatRules, Services
 from core.kernel.objects import Op, OpResult
 from core.protocol.messages import Deltas

@@ -9,8 +9,8 @@ from ipaddress import ip_address
 
 import pytest
 
-from datapath.probes import probe
-from datapath.probes.liveness import SILENT_MS
+from datapath.probes import packet_format
+from datapath.probes.failure_detection import SILENT_MS
 from datapath.sleeve import aead, frame, keys
 from datapath.sleeve.control import Epochs, Message, Path, SetTunnel
 from datapath.sleeve.encoder import CAPACITY_MAX
@@ -127,7 +127,7 @@ class World:
                     if transport != FASTDP:
                         other.me.handle_message(data, self.now_ms, other, by_stream=transport == STREAM)
                         continue
-                    found = probe.parse_frame(memoryview(data))
+                    found = packet_format.parse_frame(memoryview(data))
                     assert found is not None
                     assert other.me.take_fast_probe(ip_address(self.sources[number]).packed, found[1], self.now_ms)
 
@@ -225,7 +225,7 @@ def test_a_replayed_probe_is_ignored() -> None:
     end, source = world.ends[0], ip_address(ADDRESSES[0]).packed
     end.out.clear()
     end.me._probe_fast(world.now_ms, end)
-    found = probe.parse_frame(memoryview(end.out[0][1]))
+    found = packet_format.parse_frame(memoryview(end.out[0][1]))
     assert found is not None
     assert world.ends[1].me.take_fast_probe(source, found[1], world.now_ms)
     assert not world.ends[1].me.take_fast_probe(source, found[1], world.now_ms)

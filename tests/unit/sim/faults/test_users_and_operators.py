@@ -7,7 +7,7 @@ import pytest
 from core.effects import Answer, Ok
 from core.events import CommandReceived, ContainerGone
 from core.events import RemovePeers as RemoveCommand
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from sim.actions import (
     Attach,
     ClaimAddress,

@@ -19,7 +19,7 @@ from core.types import Address, PeerName, subnet_of
 from crdt.digest import BUCKET_COUNT
 from crdt.fact import Change, Origin
 from crdt.stream import Stream
-from sim.world.links import message_size
+from sim.world.latency_and_loss import message_size
 from sim.world.names import peer_name
 
 LENGTH_SIZE = 4

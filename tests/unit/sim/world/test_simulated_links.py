@@ -6,7 +6,7 @@ import random
 from dataclasses import replace
 from itertools import pairwise
 
-from sim.world.links import SHUFFLE_US, STALL_US, TAIL_MAX_US, Link, Path
+from sim.world.latency_and_loss import SHUFFLE_US, STALL_US, TAIL_MAX_US, Link, Path
 
 PLAIN = Path(latency_us=1_000, jitter_us=500)
 MANY = 2_000

@@ -30,8 +30,8 @@ from core.facts.types import (
     gone,
     put,
 )
+from core.ipam.address_range import universe_of
 from core.ipam.ring_membership import ring_id_of
-from core.ipam.universe import universe_of
 from core.types import PeerName, Ticket, address_of
 from crdt.fact import Change, Delta, Origin
 from crdt.store import Store

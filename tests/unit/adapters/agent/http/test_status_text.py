@@ -19,8 +19,8 @@ from core.facts.keys import endpoint_key, peer_key
 from core.facts.types import EndpointRecord, PeerRecord, put
 from core.health.drop_counters import Counters
 from core.health.problems import Problem
+from core.ipam.address_range import universe_of
 from core.ipam.status import PendingStatus
-from core.ipam.universe import universe_of
 from core.mesh.status import OURSELF, ConnectionStatus
 from core.services.status import EndpointStatus, ServiceStatus
 from core.types import Instant, RequestId, address_of

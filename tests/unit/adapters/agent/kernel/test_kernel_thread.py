@@ -12,7 +12,7 @@ from adapters.agent.kernel import kernel_thread
 from adapters.agent.kernel.kernel_thread import KernelThread
 from core.events import Event, KernelDumped
 from core.kernel.objects import Done, Identity, KernelObject, Op, OpResult
-from core.kernel.part import HOST_SCOPE, Part
+from core.kernel.scope import HOST_SCOPE, Part
 from core.types import ShortId
 from tests.support.timeouts import UNIT_TIMEOUT_S
 

@@ -16,7 +16,7 @@ from typing import Any
 
 from aiohttp import web
 
-from adapters.agent.kubernetes.access import ApiAccess
+from adapters.agent.kubernetes.api_credentials import ApiAccess
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 Json = dict[str, Any]

@@ -11,8 +11,8 @@ import pytest
 from aiohttp import web
 
 from adapters.agent.kubernetes import api_client
-from adapters.agent.kubernetes.access import ApiAccess
 from adapters.agent.kubernetes.api_client import GONE, ApiClient, ApiError, version_of
+from adapters.agent.kubernetes.api_credentials import ApiAccess
 from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says
 
 NODES = "/api/v1/nodes"

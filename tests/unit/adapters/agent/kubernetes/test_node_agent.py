@@ -11,13 +11,13 @@ import pytest
 from aiohttp import web
 
 from adapters.agent.kubernetes import node_agent, range_division, watcher
+from adapters.agent.kubernetes.api_objects import pod_of
 from adapters.agent.kubernetes.node_agent import AgentInterface, NodeAgent, UnknownPod
-from adapters.agent.kubernetes.objects import pod_of
 from adapters.shared.options.kubernetes import KubernetesOptions
 from core.effects import Ok, Refusal
 from core.events import Command, CommandReceived, Event, NodesListed, PoliciesListed, SetWorkload
 from core.log_level import LogLevel
-from core.policy.parse import policy_of
+from core.policy.parse_network_policy import policy_of
 from core.types import RequestId
 from tests.support.timeouts import UNIT_TIMEOUT_S
 from tests.unit.adapters.agent.kubernetes.small_api_server import SmallApiServer, says

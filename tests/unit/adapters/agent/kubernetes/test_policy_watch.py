@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
-from adapters.agent.kubernetes import policies, watcher
-from adapters.agent.kubernetes.access import ApiAccess
+from adapters.agent.kubernetes import policy_watcher, watcher
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
-from adapters.agent.kubernetes.policies import ClusterPolicyHints, PolicyWatch
+from adapters.agent.kubernetes.api_credentials import ApiAccess
+from adapters.agent.kubernetes.policy_watcher import ClusterPolicyHints, PolicyWatch
 from core.events import PoliciesListed
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
@@ -73,8 +73,8 @@ def followed(server: Server, is_enough: Callable[[list[PoliciesListed]], bool]) 
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watcher, "RETRY_S", 0.001)
-    monkeypatch.setattr(policies, "MISSING_S", 0.001)
-    monkeypatch.setattr(policies, "DOUBT_S", 0.001)
+    monkeypatch.setattr(policy_watcher, "MISSING_S", 0.001)
+    monkeypatch.setattr(policy_watcher, "DOUBT_S", 0.001)
 
 
 def test_a_server_that_was_away_and_does_not_know_the_kind_is_no_trouble() -> None:

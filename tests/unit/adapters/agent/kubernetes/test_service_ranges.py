@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.agent.kubernetes.access import ApiAccess
 from adapters.agent.kubernetes.api_client import ApiClient
+from adapters.agent.kubernetes.api_credentials import ApiAccess
 from adapters.agent.kubernetes.service_ranges import ServiceRanges
 
 

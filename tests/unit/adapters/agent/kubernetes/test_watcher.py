@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 import pytest
 
 from adapters.agent.kubernetes import watcher
-from adapters.agent.kubernetes.access import ApiAccess
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json
+from adapters.agent.kubernetes.api_credentials import ApiAccess
 from tests.support.timeouts import UNIT_TIMEOUT_S
 
 

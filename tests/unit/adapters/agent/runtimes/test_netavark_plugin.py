@@ -17,7 +17,7 @@ from adapters.agent.runtimes.cni.versions import Interface, Result
 from adapters.agent.runtimes.keyed_locks import KeyedLocks
 from adapters.agent.runtimes.netavark.plugin import NetavarkPlugin
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 from core.kernel.nat_objects import Listener
 from core.kernel.plan import AttachmentId
 from tests.unit.core.playbook import config

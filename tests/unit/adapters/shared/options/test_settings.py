@@ -13,7 +13,7 @@ from adapters.shared.options.recording import RecordingOptions
 from adapters.shared.options.settings import parse
 from adapters.shared.options.values import SettingsError, listen_address, peer_name, seed_mode
 from core.config import TARGETS_MAX, SeedMode
-from core.ipam.universe import universe_of
+from core.ipam.address_range import universe_of
 
 NAME = ("--name", "7e:21:4a:70:2f:45")
 

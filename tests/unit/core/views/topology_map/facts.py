@@ -27,8 +27,8 @@ from core.facts.types import (
     ServiceRecord,
     put,
 )
+from core.ipam.address_range import universe_of
 from core.ipam.ring_membership import ring_id_of
-from core.ipam.universe import universe_of
 from core.types import PeerName, address_of
 from core.views.past import Past
 from core.views.topology_map.draw import draw

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from datapath.probes.liveness import RESTING, STANDBY, WATCHED, Liveness, Pace
+from datapath.probes.failure_detection import RESTING, STANDBY, WATCHED, Liveness, Pace
 
 STEP_MS = 25
 Losses = Callable[[int, int], bool]

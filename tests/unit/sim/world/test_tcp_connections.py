@@ -6,9 +6,9 @@ import pytest
 
 from core.protocol.messages import Digest, Have
 from crdt.fact import Origin
-from sim.world.links import STALL_US, Path
+from sim.world.latency_and_loss import STALL_US, Path
 from sim.world.names import peer_name
-from sim.world.network import TCP_TIMEOUT_US
+from sim.world.tcp_connections import TCP_TIMEOUT_US
 from tests.unit.sim.cables import LATENCY_US, Cables
 
 S = 1_000_000

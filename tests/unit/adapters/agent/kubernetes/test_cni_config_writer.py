@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.kubernetes import network_offer
-from adapters.agent.kubernetes.network_offer import NetworkConfigWriter
+from adapters.agent.kubernetes import cni_config_writer
+from adapters.agent.kubernetes.cni_config_writer import NetworkConfigWriter
 from adapters.agent.runtimes.cni.request import REFUSED, TRY_AGAIN, CniError
 from core.effects import Ok, Refusal
 from core.events import Command
@@ -45,7 +45,7 @@ class Node:
 
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
-    monkeypatch.setattr(network_offer, "RETRY_S", 0.0)
+    monkeypatch.setattr(cni_config_writer, "RETRY_S", 0.0)
     return Node(tmp_path)
 
 

@@ -22,7 +22,7 @@ from typing import Any, Protocol
 
 from core.protocol.messages import Message
 from core.types import LinkId
-from sim.world.links import STALL_US, Link, Path, message_size, random_path
+from sim.world.latency_and_loss import STALL_US, Link, Path, message_size, random_path
 
 TCP_TIMEOUT_US = 30_000_000
 """A segment that stays unacknowledged for this long ends the connection for its sender."""

@@ -32,7 +32,16 @@ from core.policy.model import (
     Tier,
     Workloads,
 )
-from core.policy.reader import PolicyError, fields, invalid_port_name_reason, items, number, selector, shown, text
+from core.policy.strict_reader import (
+    PolicyError,
+    fields,
+    invalid_port_name_reason,
+    items,
+    number,
+    selector,
+    shown,
+    text,
+)
 from core.types import PORT_MAX, Subnet, cidr_of
 
 NETWORK_POLICY, CLUSTER_POLICY = "NetworkPolicy", "ClusterNetworkPolicy"

@@ -8,7 +8,7 @@ from collections.abc import Collection, Coroutine
 from typing import Any, TypeVar
 
 from adapters.shared.agent_client import Agent, AgentError
-from core.ipam.obstacles import Obstacle
+from core.ipam.pending_reasons import Obstacle
 
 PATIENCE_S = 3.0
 """The interval between queries to the agent. Hosts that can grant an address do so within a second."""

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
-from adapters.shared.docker import stuck
-from core.ipam.obstacles import Obstacle
+from adapters.shared.docker import stuck_allocations
+from core.ipam.pending_reasons import Obstacle
 from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stuck, "PATIENCE_S", 0.001)
+    monkeypatch.setattr(stuck_allocations, "PATIENCE_S", 0.001)
 
 
 @pytest.mark.parametrize("error", [AgentError(503, "busy"), None])
@@ -35,7 +35,7 @@ def test_a_query_that_fails_or_hangs_does_not_end_the_wait(error: AgentError | N
         return "10.32.0.1/12"
 
     agent = Failing()
-    waiting = stuck.fail_if_stuck(agent, "web", allocate())  # type: ignore[arg-type]  # a fake
+    waiting = stuck_allocations.fail_if_stuck(agent, "web", allocate())  # type: ignore[arg-type]  # a fake
     assert asyncio.run(asyncio.wait_for(waiting, 10)) == "10.32.0.1/12"
 
 

@@ -1,7 +1,7 @@
 """Reads untrusted documents strictly: every field must be known, and have the right type and size.
 
-`core/policy/parse.py` reads policies with it. A misspelt field would otherwise be a rule that silently allows more, or
-less, than its author wrote.
+`core/policy/parse_network_policy.py` reads policies with it. A misspelt field would otherwise be a rule that silently
+allows more, or less, than its author wrote.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from core.policy.parse import fail_closed_policy_of, policy_of
-from core.policy.reader import PolicyError
+from core.policy.parse_network_policy import fail_closed_policy_of, policy_of
+from core.policy.strict_reader import PolicyError
 
 HEAD = {"kind": "NetworkPolicy", "apiVersion": "networking.k8s.io/v1", "metadata": {"name": "p"}}
 LIST_OF_PROTOCOLS = {"podSelector": {}, "ingress": [{"ports": [{"protocol": ["TCP"], "port": 80}]}]}

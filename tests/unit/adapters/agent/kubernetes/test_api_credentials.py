@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.agent.kubernetes.access import AccessError, ApiAccess, from_kubeconfig, from_service_account
+from adapters.agent.kubernetes.api_credentials import AccessError, ApiAccess, from_kubeconfig, from_service_account
 
 CONFIG = {
     "current-context": "here",

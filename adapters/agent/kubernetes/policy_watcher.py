@@ -22,13 +22,13 @@ from functools import cache, partial
 from typing import Any
 
 from adapters.agent.kubernetes.api_client import DENIED_STATUSES, MISSING, ApiClient, ApiError, Json, metadata_of
-from adapters.agent.kubernetes.objects import string_fields
+from adapters.agent.kubernetes.api_objects import string_fields
 from adapters.agent.kubernetes.watcher import Watcher
 from core.events import PoliciesListed
 from core.facts.keys import policy_key
-from core.policy.parse import ACCEPTED_VERSIONS, API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY, policy_of
-from core.policy.reader import PolicyError
+from core.policy.parse_network_policy import ACCEPTED_VERSIONS, API_VERSIONS, CLUSTER_POLICY, NETWORK_POLICY, policy_of
 from core.policy.registry import NAMESPACE
+from core.policy.strict_reader import PolicyError
 
 GROUP, VERSION = API_VERSIONS[CLUSTER_POLICY].split("/")
 VERSIONS = tuple(version.partition("/")[2] for version in ACCEPTED_VERSIONS[CLUSTER_POLICY])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from adapters.shared.docker.client import Missing
-from adapters.shared.docker.off_network import off_network
+from adapters.shared.docker.unattached_containers import off_network
 
 CONTAINERS: dict[str, tuple[str, dict[str, Any]]] = {
     "attached": ("default", {}),
