@@ -69,7 +69,8 @@ class SwitchedHosts:
         started = [self._start(host) for host in hosts]
         if self.weaver:
             self._routers += started
-            seconds_until(lambda: all(map(self._known_peers, hosts)))
+            seconds_until(lambda: any(process.poll() for process in started) or all(map(self._known_peers, hosts)))
+            assert not any(process.returncode for process in started), f"{self.weaver} exited; it needs dummy devices"
         for process in () if self.weaver else started:
             assert process.wait(WAIT_MAX_S) == 0, f"{process.args!r} failed; see {kernel.directory(self.lab.file.name)}"
         self._commands_s += _children_cpu_s() - before_s
