@@ -265,7 +265,7 @@ def _clock() -> Finding:
 def _disk(settings: Settings) -> Finding:
     """Check whether the directory of the journal can be written, and has enough free space."""
     directory = settings.data
-    while not directory.exists():
+    while not os.path.exists(directory):
         directory = directory.parent
     free = shutil.disk_usage(directory).free
     if not os.access(directory, os.W_OK):
