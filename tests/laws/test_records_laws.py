@@ -131,6 +131,7 @@ def all_fields(value: Any) -> object:
 def test_no_event_can_be_forgotten() -> None:
     defined = [kind for kind in vars(events).values() if is_dataclass(kind) and kind.__module__ == events.__name__]
     defined.remove(events.ClusterNode)
+    defined.remove(events.RemotePod)
     assert set(defined) == {*EVENTS, *COMMANDS}, "a class that is in neither union is never recorded"
 
 

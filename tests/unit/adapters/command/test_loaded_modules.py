@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.timeouts import SLOW_TIMEOUT_S
+
 ROOT = Path(__file__).parents[4]
 LARGE = {"asyncio", "dataclasses", "inspect", "json", "pathlib", "ssl", "subprocess", "urllib"}
 """Modules of the standard library that take some milliseconds, and that others import."""
@@ -50,12 +52,13 @@ def test_a_command_that_asks_the_agent_loads_almost_nothing(
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "control.sock"))
         listener.listen()
-        listener.settimeout(20)
+        listener.settimeout(SLOW_TIMEOUT_S)
         thread = threading.Thread(target=serve)
         thread.start()
         # Without what the environment of a developer loads.
         command = (sys.executable, "-S", "-c", PROGRAM.format(root=str(ROOT), words=typed))
-        done = subprocess.run(command, env={"WEAVE_RUNTIME_DIR": str(tmp_path)}, capture_output=True, text=True)
+        env = {"WEAVE_RUNTIME_DIR": str(tmp_path)}
+        done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=SLOW_TIMEOUT_S)
         thread.join()
     assert done.returncode == 0, done.stderr
     *printed, loaded = done.stdout.splitlines()

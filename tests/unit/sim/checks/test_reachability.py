@@ -49,7 +49,7 @@ def test_a_missing_hop_is_named_with_the_host_that_lacks_it(line: Watched) -> No
     relay = line.world.hosts[B]
     relay.kernel.lose(own(relay, NextHop, destination=number(line, C)))
     reason = f"db/ethwe on c: dropped at b, no_hop: to number {number(line, C)}"
-    assert [problem.partition(" (way")[0] for problem in unreachable(line)] == [
+    assert [problem.partition(" (path")[0] for problem in unreachable(line)] == [
         f"I9: web/ethwe on a does not reach {reason}",
         f"I9: relay/ethwe on b does not reach {reason}",
     ]
