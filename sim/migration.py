@@ -29,7 +29,7 @@ from sim.world.names import address_of, netns_of, peer_name
 from sim.world.world import World
 
 UNIVERSE, PREFIX, IFNAME = universe_of("10.32.0.0/26"), 26, "ethwe"
-"""Small, so that hosts run out of addresses and ask each other."""
+"""Small, so that hosts run out of addresses and request space from each other."""
 STEPS = 80
 STEP_US = (1_000, 3_000_000)
 SETTLE_US = 420_000_000
@@ -37,7 +37,7 @@ SETTLE_US = 420_000_000
 
 
 def migrate(seed: int, make: MakeReplica = Replica) -> dict[str, int]:
-    """Play the migration of a seed; return how often each kind of step took place. Raises: Violation."""
+    """Run the migration for a seed; return the number of steps of each kind. Raises: Violation."""
     return _Migration(seed, make).play()
 
 

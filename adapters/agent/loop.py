@@ -31,7 +31,7 @@ class StateMachine(Protocol):
     """Turns events into effects: a `Replica`, or one that is recorded."""
 
     def apply(self, event: Event, at: Instant) -> list[Effect]:
-        """Return the effects of an event, in the order in which they must be carried out."""
+        """Return the effects of an event, in the order in which they must be executed."""
 
 
 class Loop:
@@ -88,7 +88,7 @@ class Loop:
                 for effect in self._replica.apply(self._events.popleft(), now()):
                     self._handlers[type(effect)](effect)
         except Exception as error:
-            # This is a bug. The replica's state may be inconsistent, so the agent cannot go on.
+            # This is a bug. The replica's state may be inconsistent, so the agent cannot continue.
             self.fail(error, "the replica failed")
         finally:
             self._is_busy = False
@@ -146,7 +146,7 @@ class Loop:
         self.report(TimerFired(name))
 
     def _on_unhandled_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Handle an exception that nobody caught: a bug, or an error of the system such as "too many open files"."""
+        """Handle an uncaught exception: a bug, or an OS error such as "too many open files"."""
         error = context.get("exception")
         if error is None or isinstance(error, OSError):
             self._note(LogLevel.WARNING, f"{context['message']}: {error}" if error else context["message"])

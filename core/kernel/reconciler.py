@@ -93,10 +93,10 @@ class KernelTrouble:
     why: str
     """The kernel's error."""
     hint: str
-    """What to do; empty if it is enough to wait for the next try."""
+    """The remedy; empty if it is enough to wait for the next retry."""
     retry_after_ms: int
     is_alarm: bool = False
-    """A firewall table cannot be written, and not just for a moment."""
+    """Whether writing a firewall table fails persistently."""
 
 
 class DesiredState(Protocol):
@@ -107,11 +107,13 @@ class DesiredState(Protocol):
         """Whether everything in the kernel that is not desired may be removed."""
 
     def desired(self, owners: tuple[AttachmentId, ...] | None = None) -> tuple[KernelObject, ...]:
-        """Return what the kernel should hold, for some attachments or (None) in all. `EXPOSED` stands for the host
-        itself, with everything that belongs to no container."""
+        """Return the desired objects of some attachments, or of all for None.
+
+        `EXPOSED` stands for the host itself, and owns every object that belongs to no container.
+        """
 
     def take_policy_change(self) -> PolicyChange | None:
-        """Return what has changed in the tables of network policy since the last call; None if nothing has."""
+        """Return the changes to the policy maps since the last call; None if there are none."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,31 +142,31 @@ class Reconciler(Component):
         self._failures: dict[Op, FailedOp] = {}
         self._is_busy = False
         self._changed = NOTHING
-        """The part that the kernel has reported as changed. It is dumped when the timer fires."""
+        """The scope that the kernel has reported as changed. It is dumped when the timer fires."""
         self._to_look_at = NOTHING
-        """The part to dump as soon as nothing is in progress."""
+        """The scope to dump as soon as nothing is in flight."""
         self._is_run_wanted = False
         self._stale: dict[AttachmentId, None] = {}
         """Attachments whose desired state may differ from the kernel."""
         self._is_all_stale = True
         self.knows_policy = False
-        """The tables of network policy were read, and no change of them has failed since."""
+        """Whether the policy maps have been read, and no update has failed since."""
         self._is_policy_wanted = False
-        """The tables of network policy are to be read as soon as nothing is in progress."""
+        """Whether to read the policy maps as soon as nothing is in flight."""
         self.policy_failure: FailedOp | None = None
-        """The change of these tables that has failed, until one has worked."""
+        """The failed update of the policy maps; cleared when one succeeds."""
         self._could_remove = False
         self._run_due_ms: int | None = None
         self._dump_due = False
 
     @property
     def failures(self) -> tuple[FailedOp, ...]:
-        """Operations that fail at present, oldest first."""
+        """The operations that are currently failing, oldest first."""
         policy = () if self.policy_failure is None else (self.policy_failure,)
         return (*self._failures.values(), *policy)
 
     def describe(self) -> tuple[KernelTrouble, ...]:
-        """Return these operations for people."""
+        """Describe the failing operations for the status."""
         return tuple(
             KernelTrouble(
                 f"{failure.op.verb.value} {' '.join(failure.op.object.key)}",
@@ -178,12 +180,11 @@ class Reconciler(Component):
 
     @property
     def observed(self) -> tuple[KernelObject, ...] | None:
-        """What the kernel is known to hold for us; None before the first dump. O(objects)."""
+        """The observed kernel objects; None before the first dump. O(objects)."""
         return None if self._known is None else self._known.all()
 
     def observed_of(self, owner: AttachmentId) -> tuple[KernelObject, ...]:
-        """Return what the kernel is known to hold for an attachment; for `EXPOSED`, everything that no container
-        has."""
+        """Return the observed objects of an attachment; for `EXPOSED`, those that belong to no container."""
         return () if self._known is None else self._known.of(owner)
 
     def policy_ports(self) -> tuple[PolicyPort, ...] | None:
@@ -195,7 +196,7 @@ class Reconciler(Component):
         return self._known is not None and item.key not in self._uncertain and self._known.get(item.key) == item
 
     def lacks(self, key: Key) -> bool:
-        """Return whether the kernel is known to hold nothing of ours under this key."""
+        """Return whether the kernel is known to have no object with this key."""
         return self._known is not None and key not in self._uncertain and self._known.get(key) is None
 
     def endpoints_of(self, container: str) -> tuple[tuple[str, str], ...] | None:
@@ -214,18 +215,18 @@ class Reconciler(Component):
         )
 
     def attachments_in(self, part: Part) -> tuple[AttachmentId, ...] | None:
-        """Return the attachments that are known in a part of the kernel; None for all."""
+        """Return the known attachments in a scope; None for all."""
         return None if part.is_everything or self._known is None else self._known.owners(part)
 
     def started(self, _event: Started) -> None:
-        """Ask for the first dump."""
+        """Request the first dump."""
         if not self._context.config.datapath:
             return
         self._context.timer(SWEEP_TIMER, SWEEP_MS)
         self._to_look_at = EVERYTHING
 
     def dirty(self, *owners: AttachmentId, is_awaited: bool = False) -> None:
-        """Note that the desired state may have changed, for these attachments or, if none is given, for any.
+        """Record that the desired state may have changed, for these attachments or, if none is given, for any.
 
         With `is_awaited`, a request waits for the result, so the reconciler runs at the end of this `apply`.
         """
@@ -239,7 +240,7 @@ class Reconciler(Component):
             self._run_in(BATCH_MS)
 
     def follow_policy(self) -> None:
-        """Have the tables of network policy read, and then kept as `take_policy_change` says."""
+        """Read the policy maps, and from then on apply the changes from `take_policy_change`."""
         self._is_policy_wanted = True
 
     def timer(self, name: str) -> None:
@@ -256,7 +257,7 @@ class Reconciler(Component):
             self._to_look_at = EVERYTHING
 
     def kernel_dumped(self, event: KernelDumped) -> None:
-        """Replace what is known of the kernel, or of a part of it."""
+        """Replace the observed state, entirely or within a scope."""
         objects, part = event.objects, event.of or EVERYTHING
         if part.has_policy:
             # `core.policy` compares them.
@@ -271,7 +272,7 @@ class Reconciler(Component):
         self._is_run_wanted = True
 
     def kernel_changed(self, event: KernelChanged) -> None:
-        """Dump a part of the kernel soon. A steady stream of changes does not delay that."""
+        """Schedule a dump of a scope. A steady stream of changes does not postpone it."""
         if not self._context.config.datapath:
             return
         self._changed |= event.of or EVERYTHING
@@ -286,7 +287,7 @@ class Reconciler(Component):
             if isinstance(op.object, PolicyChange):
                 self._policy_changed(op, result)
             elif isinstance(result, RetryLater | Refused):
-                # The operation may have taken effect all the same, or half of it: only a dump tells.
+                # The operation may have taken effect anyway, fully or partly; only a dump can tell.
                 owner = owner_of(op.object)
                 self._to_look_at |= HOST_SCOPE if owner == EXPOSED else Part((host_ifname(*owner),))
                 self._failures[op] = self._failure(op, result, self._failures.get(op))
@@ -311,8 +312,10 @@ class Reconciler(Component):
             self._run(self._known)
 
     def _policy_changed(self, op: Op, result: OpResult) -> None:
-        """Process the result of a change of the tables of network policy. After a failure, it is not known what they
-        hold: they are read again when the next try is due."""
+        """Process the result of an update of the policy maps.
+
+        After a failure their contents are unknown, so they are read again when the retry is due.
+        """
         if isinstance(result, RetryLater | Refused):
             self.knows_policy = False
             self.policy_failure = self._failure(op, result, self.policy_failure)
@@ -321,7 +324,7 @@ class Reconciler(Component):
             self.policy_failure = None
 
     def _replace_part(self, known: KnownObjects, objects: tuple[KernelObject, ...], part: Part) -> None:
-        """Replace what is known of the owners of a part, and mark them as stale."""
+        """Replace the observed objects of the owners in a scope, and mark those owners as stale."""
         names = dict.fromkeys(part.interfaces)
         uncertain = (owner for owner in self._uncertain.values() if owner != EXPOSED and host_ifname(*owner) in names)
         owners = dict.fromkeys((*known.owners(part), *map(owner_of, objects), *uncertain))
@@ -334,7 +337,7 @@ class Reconciler(Component):
         self._stale.update(owners)
 
     def _run(self, known: KnownObjects) -> None:
-        """Have carried out what has changed for network policy, then what else the kernel lacks."""
+        """Execute the policy changes, followed by the other pending operations."""
         change = self._host.take_policy_change() if self.knows_policy else None
         ops: tuple[Op, ...] = () if change is None else (Op(Verb.CHANGE, change),)
         is_compared, self._is_run_wanted = self._is_run_wanted, False
@@ -349,7 +352,7 @@ class Reconciler(Component):
             self._arm_retry()
 
     def _compare(self, known: KnownObjects) -> tuple[Op, ...]:
-        """Return the operations that can be tried now of those that the kernel lacks."""
+        """Compare the desired with the observed state, and return the operations that can run now."""
         may_remove = self._host.may_remove
         owners = self._take_stale(is_other=may_remove != self._could_remove)
         self._could_remove = may_remove
@@ -377,8 +380,7 @@ class Reconciler(Component):
         return owners
 
     def _ready(self, ops: tuple[Op, ...]) -> tuple[Op, ...]:
-        """Return the operations that may be tried now: not those that wait for their retry, nor those that these
-        guard."""
+        """Filter out the operations that are waiting for a retry, and those that depend on them."""
         now = self._context.at.mono_ms
         waiting: dict[tuple[str, str] | None, bool] = {}
         is_unguarded = False
@@ -399,7 +401,7 @@ class Reconciler(Component):
         return tuple(ready)
 
     def _failure(self, op: Op, result: RetryLater | Refused, before: FailedOp | None) -> FailedOp:
-        """Return when to try again, given the failure before; log a new refusal."""
+        """Compute the next retry from the previous failure, and log a new error."""
         if isinstance(result, Refused):
             delay_ms = RETRY_MAX_MS
             if not result.is_over and (before is None or before.result != result):
@@ -437,8 +439,7 @@ class Reconciler(Component):
 
 
 def owner_of(item: KernelObject) -> AttachmentId:
-    """Return the attachment that an object belongs to. For everything that no container has, that is `EXPOSED`, the
-    host itself."""
+    """Return the attachment that owns an object; `EXPOSED` (the host) if it belongs to no container."""
     return attachment_of(item) or EXPOSED
 
 
@@ -464,14 +465,14 @@ class KnownObjects:
         return tuple(self._of.get(owner, {}).values())
 
     def owners(self, part: Part) -> tuple[AttachmentId, ...]:
-        """Return the owners of everything that is known in a part of the kernel."""
+        """Return the owners of all known objects in a scope."""
         if part.is_everything:
             return tuple(self._of)
         owners = dict.fromkeys(self._names[name] for name in part.interfaces if name in self._names)
         return (*owners, EXPOSED) if part.has_host else tuple(owners)
 
     def within(self, part: Part) -> Part:
-        """Return a part without the interfaces that are not known, such as those that we have just removed."""
+        """Return a scope without its unknown interfaces, such as those that were just removed."""
         return part if part.is_everything else replace(part, interfaces=tuple(filter(self._names.get, part.interfaces)))
 
     def put(self, item: KernelObject) -> None:

@@ -48,40 +48,39 @@ RETRY = "mesh/retry"
 WAIT_MIN_MS = 2_000
 WAIT_MAX_MS = 360_000
 DIAL_INTERVAL_MS = 15_000
-"""The long-run interval between two calls of a host to all its lost targets together. A call costs one to three
-packets. After a long partition, hosts find each other again within about this time."""
+"""The long-term interval between dials, across all of a host's unreachable targets. A dial costs one to three packets.
+After a long partition, hosts reconnect within about this time."""
 LOST_MS = 300_000
-"""A target that was lost less than this ago is dialled without longer waits: most partitions are short, and each wait
-adds to them."""
+"""A target is redialled without backoff for this long after it was lost: most partitions are short, and any delay
+prolongs them."""
 LOST_WAIT_MS = 1_000
-"""The wait between calls to such a target."""
+"""The interval between dials to such a target."""
 LOST_CALLS_MS = 250
-"""The least time between calls to all such targets together: four a second at most."""
+"""The minimum interval between dials across all such targets: at most four per second."""
 REFUSED_MS = 30_000
-"""The wait between calls to a peer that refuses this host because another one has its name. People have to mend
-that."""
+"""The interval between dials to a peer that rejects this host as a duplicate. Only the operator can fix that."""
 REDIAL_MS = 2_500
-"""A call to a target that was lost lately is repeated after this long without an answer: TCP itself tries again after 1
-and 3 seconds, and then rarely."""
+"""A dial to a recently lost target is restarted after this long without a response: TCP retransmits the SYN after 1 and
+3 seconds, and then rarely."""
 STABLE_MS = 30_000
 """A session that was up for this long does not count as a failure."""
 EARLY_DIAL_MS = 300
-"""When a peer is heard of again, its lost neighbours dial it within this time, and not all at the same moment."""
+"""When a lost peer reappears, its former neighbours dial it at random times within this interval."""
 STALE_MS = 100
-"""A call without an answer for longer than this was begun before the peer was back. It is not worth waiting for,
-because TCP tries again only after 1 and 3 seconds. Source: RFC 6298."""
+"""A dial that has been pending for longer than this started before the peer was back. It is not worth waiting for,
+because TCP retransmits only after 1 and 3 seconds. Source: RFC 6298."""
 ADDRESSES_PER_PEER_MAX = 4
 """Addresses of one peer that discovery tries: one per network in which others see it."""
 DIALS_MAX = 32
-"""Calls at the same time. Each may take the agent 5 seconds and a DNS query."""
+"""The maximum number of concurrent dials. Each may take 5 seconds and a DNS query."""
 WAYS_IN_MAX, WAY_IN_MS = 4, 3_000
-"""Of many named or listed targets, so many are dialled at a time. When one answers, the others wait this long: it may
-tell that they are within reach."""
+"""How many seeds of a long list are dialled at a time, and how long the others wait after one has responded: its facts
+may show that they are already reachable."""
 
 
 @dataclass(slots=True)
 class DialTarget:
-    """A target, and what is known about it."""
+    """A dial target and its state."""
 
     target: str
     """`host[:port]`, as typed or discovered."""
@@ -90,7 +89,7 @@ class DialTarget:
     due_ms: int
     """When to dial next, on the monotonic clock."""
     wait_ms: int = 0
-    """The wait after the last failure; 0 before the first."""
+    """The backoff after the last failure; 0 before the first."""
     called_ms: int = 0
     """When it was last dialled, on the monotonic clock."""
     state: str = "idle"
@@ -102,21 +101,20 @@ class DialTarget:
     peer: PeerName | None = None
     """The peer that was found there."""
     early_call: str = "allowed"
-    """Whether new facts of its peer may cut the wait short: `allowed`, `made` (they did), `failed` (and that call
-    failed)."""
+    """The state of the fast retry on new facts from its peer: `allowed`, `made` (it was used) or `failed`."""
     lost_ms: int | None = None
     """When the last session of at least `STABLE_MS` with its peer was lost, on the monotonic clock."""
     is_silent: bool = False
-    """The last call failed."""
+    """The last dial failed."""
     is_refused: bool = False
     """The peer refuses this host, because it knows another one of that name."""
     reason: str = ""
-    """Why the last call or connection ended; empty if there was none."""
+    """Why the last dial or connection ended; empty if there was none."""
     code: Problem = Problem.UNKNOWN
 
 
 class Dialler(Component):
-    """All targets."""
+    """Maintains the dial targets and their backoff."""
 
     timers = (RETRY,)
 
@@ -142,7 +140,7 @@ class Dialler(Component):
 
     @property
     def has_untried_targets(self) -> bool:
-        """Whether a neighbour may still be found: some target has not failed to answer."""
+        """Whether a neighbour may still be found: some target has not failed yet."""
         return self._awaits_nodes or any(
             not entry.is_silent and entry.state != "final" for entry in self._dial_targets.values()
         )
@@ -230,20 +228,23 @@ class Dialler(Component):
         self.dial_due()
 
     def select(self, peers: Mapping[PeerName, None] | None, served: frozenset[PeerName]) -> None:
-        """Discover only these peers; None for all. Named and listed targets of `served` peers need no call."""
+        """Restrict discovery to these peers; None for all.
+
+        Named and listed targets of `served` peers are not dialled.
+        """
         self._selected, self._served = peers, served
         self.discover()
 
     def has_selected(self, peers: Mapping[PeerName, None], served: frozenset[PeerName]) -> bool:
-        """Say whether `select` would change nothing, given the same facts."""
+        """Return whether `select` would change nothing, given the same facts."""
         return peers == self._selected and bool(served) == bool(self._served)
 
     def is_served(self, entry: DialTarget) -> bool:
-        """Say whether a target needs no connection, because other links lead to its peer."""
+        """Return whether a target needs no connection, because its peer is reachable over other links."""
         return entry.peer in self._served and entry.peer not in (self._selected or ())
 
     def discover(self) -> None:
-        """Add the targets at which other peers report peers, and remove those that nobody reports any more.
+        """Add the targets at which other peers report peers, and remove those that are no longer reported.
 
         O(links).
         """
@@ -259,7 +260,7 @@ class Dialler(Component):
         self.dial_due()
 
     def _identify_targets(self) -> None:
-        """Learn from the links of others which of the served peers are at targets that were never reached from here."""
+        """Use other hosts' links to identify the served peers at targets that this host has never reached."""
         unknown = [entry for entry in self._dial_targets.values() if entry.peer is None and entry.state != "final"]
         if not unknown or not self._served:
             return
@@ -335,7 +336,7 @@ class Dialler(Component):
         self.dial_due()
 
     def link_up(self, event: LinkUp) -> None:
-        """Take in a new connection, dialled by this host or not."""
+        """Record a new inbound or outbound connection."""
         entry = None if event.target is None else self._dial_targets.get(event.target)
         if entry is not None:
             entry.state = "linked"
@@ -346,7 +347,7 @@ class Dialler(Component):
                 self._ways_in_from_ms = self._context.at.mono_ms + WAY_IN_MS
 
     def session_up(self, link: LinkId, peer: PeerName) -> None:
-        """Take in which peer is at a target, and shorten all waits: a partition may have healed."""
+        """Record the peer at a target, and reset all backoffs: a partition may have healed."""
         target = self._by_link.get(link)
         if target is not None:
             self._dial_targets[target].peer = peer
@@ -361,10 +362,10 @@ class Dialler(Component):
         self.dial_due()
 
     def session_down(self, link: LinkId, closed: Closed) -> None:
-        """Take in that a connection has ended."""
+        """Handle a closed connection."""
         target = self._by_link.pop(link, None)
         if target in self._by_link.values():
-            # During a renewal two connections lead to one target. The other one goes on.
+            # During a renewal there are two connections to one target, and the other one stays open.
             target = None
         for entry in self._dial_targets.values():
             is_this = entry.target == target
@@ -384,7 +385,7 @@ class Dialler(Component):
         if target is not None:
             self._drop_if_unwanted(self._dial_targets[target])
         if any(True for _ in self._context.facts.all(ForgottenRecord)):
-            # A forgotten peer may be out of reach now, so that others must not be dialled either.
+            # A forgotten peer may now be unreachable, so the peers on its side must not be dialled either.
             self._release_separated()
             self.discover()
         self.dial_due()
@@ -406,16 +407,16 @@ class Dialler(Component):
             self.dial_due()
 
     def timer(self, _name: str) -> None:
-        """Dial what is due."""
+        """Dial the targets that are due."""
         self._armed_ms = None
         self.dial_due()
 
     def has_session(self, entry: DialTarget) -> bool:
-        """Say whether the peer at a target has a session with this host."""
+        """Return whether the peer at a target has a session with this host."""
         return self._has_session(entry, self._peers_by_address())
 
     def _peers_by_address(self) -> dict[tuple[str, int], PeerName]:
-        """Return the peers that have said Hello, by the address and port at which this host would dial them."""
+        """Return the peers that have sent a Hello, by the address and port at which this host would dial them."""
         return {
             (session.remote.host, session.hello.port): session.hello.peer
             for session in self._sessions.all()
@@ -434,7 +435,7 @@ class Dialler(Component):
         return by_address.get((where.host, where.port))
 
     def _stop_forgetting(self, peer: PeerName | None) -> None:
-        """Withdraw the order to forget a peer, if there is one."""
+        """Withdraw the request to forget a peer, if there is one."""
         context = self._context
         if peer is not None and context.facts.get(context.me, forgotten_key(peer), ForgottenRecord) is not None:
             context.write(gone(forgotten_key(peer), ForgottenRecord))
@@ -445,12 +446,12 @@ class Dialler(Component):
         try:
             where = host_port_of(entry.target, self._context.config.port)
         except ValueError:
-            # To dial it will show what is wrong with it.
+            # Dialling it will report the error.
             return False
         return (where.host, where.port) in by_address
 
     def dial_due(self) -> None:
-        """Dial what is due, and set the timer for the next call."""
+        """Dial the targets that are due, and set the timer for the next one."""
         now = self._context.at.mono_ms
         limit = limit_of(self._context.config)
         busy = sum(entry.state == "dialling" for entry in self._dial_targets.values())
@@ -495,7 +496,10 @@ class Dialler(Component):
         return self._context.config.discovery and targets > max(DIALS_MAX, self._context.config.full_mesh_max)
 
     def _first_call_ms(self, targets: int) -> int:
-        """Return when to call one of so many new targets. Hosts with the same long list begin with different ones."""
+        """Return when to first dial one of several new targets.
+
+        Hosts with the same long list start with different targets.
+        """
         return self._context.at.mono_ms + (self._context.entropy.randrange(WAY_IN_MS) if self._are_many(targets) else 0)
 
     def _was_lost_recently(self, entry: DialTarget) -> bool:
@@ -524,10 +528,10 @@ class Dialler(Component):
 
 
 def _is_ipv6(target: str) -> bool:
-    """Say whether a discovered target is an IPv6 address."""
+    """Return whether a discovered target is an IPv6 address."""
     return target.startswith("[")
 
 
 def _may_call(entry: DialTarget, now_ms: int) -> bool:
-    """Say whether to dial now is of use: no call is under way, or one that was begun too early."""
+    """Return whether a dial is useful now: none is in progress, or the one in progress is stale."""
     return entry.state == "idle" or (entry.state == "dialling" and now_ms - entry.called_ms >= STALE_MS)

@@ -16,7 +16,7 @@ from core.types import PeerName
 BUSY_MS = 6_000
 """A path is opened at the second report within this time. One ping, or a scan of all hosts, opens none."""
 IDLE_MS = 300_000
-"""It is closed after this long without frames. One that cannot be had is not tried again for as long."""
+"""A path is closed after this long without frames. A failed one is not retried for the same time."""
 
 
 class DirectPaths:
@@ -38,7 +38,7 @@ class DirectPaths:
             self._sent_ms[peer] = now_ms
 
     def wanted(self, count_max: int) -> list[PeerName]:
-        """Return the peers to have paths to. If there are too many, idle paths give way, and busy ones stay."""
+        """Return the peers that need a direct path. At the limit, idle paths are evicted and busy ones are kept."""
         now_ms = self._context.at.mono_ms
         self._wanted = {peer: None for peer in self._wanted if now_ms - self._sent_ms[peer] < IDLE_MS}
         return sorted(self._wanted, key=lambda peer: max(BUSY_MS, now_ms - self._sent_ms[peer]))[:count_max]

@@ -26,7 +26,7 @@ from core.protocol.messages import Hello
 from core.types import HostPort, PeerName
 
 RESERVED_MS = 60_000
-"""How long a disputed name stays reserved for a host that is away: as long as its link is held."""
+"""How long a disputed name stays reserved for a host that is down: as long as its link is held."""
 DISPUTE_MS = 600_000
 """A dispute expires when no host was refused for this long. Every host redials more often, even one with many
 targets."""
@@ -78,7 +78,7 @@ class DuplicatePeers:
     # Two other hosts have one name.
 
     def is_reserved(self, hello: Hello, remote: HostPort) -> bool:
-        """Return whether the name in a Hello is reserved for another host, which is away for a moment."""
+        """Return whether the name in a Hello is reserved for another host, which is briefly down."""
         dispute = self._dispute(hello.peer)
         if dispute is None or dispute.is_of(hello.uid, remote):
             return False
@@ -91,9 +91,9 @@ class DuplicatePeers:
             dispute.uid, dispute.remote, dispute.seen_ms = hello.uid, remote, self._context.at.mono_ms
 
     def refuse(self, hello: Hello, remote: HostPort, *, kept: tuple[int, HostPort] | None = None) -> str:
-        """Record that the sender of a Hello is refused; return what to tell it.
+        """Record that the sender of a Hello is rejected; return the reason to send it.
 
-        `kept` is the agent that keeps the name, and where it is; None if it is away and the name reserved.
+        `kept` is the agent that keeps the name, and its address; None if it is down and the name is reserved.
         """
         now = self._context.at.mono_ms
         refused_host = f"{hello.nickname} at {remote.host}"
@@ -112,7 +112,7 @@ class DuplicatePeers:
     # Another host has this host's name.
 
     def duplicate_name_seen(self, hello: Hello, remote: HostPort) -> str:
-        """Record that another host's Hello has this host's name; return what to tell it and users."""
+        """Record that another host's Hello has this host's name; return the message for it and for the status."""
         me, now = self._context.me, self._context.at.mono_ms
         why = f"another host has this host's name {me}: {hello.nickname} at {remote.host}; {REMEDY}"
         if self._duplicate is None:

@@ -59,7 +59,7 @@ class EncryptionChange(Component):
         """By session."""
 
     def facts_changed(self) -> None:
-        """Take the next steps. This follows each timer, too."""
+        """Advance the detours. This also runs after each timer."""
         if not self._context.config.accepts_none:
             return
         changing = {peer: policy for peer, policy in self._transports.link_policies.items() if policy.is_changing}
@@ -73,7 +73,7 @@ class EncryptionChange(Component):
         self._context.timer(TIMER, LOOK_MS)
 
     def desired_objects(self) -> Iterator[KernelObject]:
-        """Yield what keeps unencrypted VXLAN flowing while the overlay firewall comes or goes."""
+        """Yield the objects that keep plaintext VXLAN flowing while the overlay firewall is added or removed."""
         config = self._context.config
         if not config.has_password:
             observed = self._reconciler.observed_of(EXPOSED)
@@ -90,7 +90,7 @@ class EncryptionChange(Component):
                 and (peer not in policies or policies[peer].is_changing or not policies[peer].is_sealed)
             )
             trusted += tuple(host for host in self._former_paths() if not isinstance(held.get(host), EspPolicy))
-            # This one counts, not that of `Overlay`, which comes later.
+            # This object takes precedence over the one that `Overlay` yields later.
             yield OverlayFirewall(config.vxlan_port, first_trusted=trusted)
             yield from map(PlaintextPeer, trusted)
 
@@ -111,14 +111,14 @@ class EncryptionChange(Component):
                 self._transports.end_change(peer)
 
     def _former_paths(self) -> dict[str, None]:
-        """Return the addresses to which the kernel still sends VXLAN by direct paths of the agent before."""
+        """Return the addresses to which the kernel still sends VXLAN over the previous agent's direct paths."""
         known = {place.host: None for place in self._overlay.neighbour_addresses().values()}
         observed = self._reconciler.observed_of(EXPOSED) if self._transports.own_links.is_sparse else ()
         hops = (item for item in observed if isinstance(item, NextHop) and item.by == FASTDP)
         return {hop.address: None for hop in hops if hop.address not in known}
 
     def _protection(self) -> dict[str, EspPolicy | PlaintextPeer]:
-        """Return what decides about VXLAN with each address in the kernel. A seal counts more than trust."""
+        """Return the object that governs VXLAN for each address. An IPsec policy overrides a plaintext exception."""
         observed = self._reconciler.observed_of(EXPOSED)
         trusts = {item.address: item for item in observed if isinstance(item, PlaintextPeer)}
         return {**trusts, **{item.address: item for item in observed if isinstance(item, EspPolicy)}}

@@ -42,13 +42,13 @@ from core.types import HostPort, PeerName, ShortId
 
 TAP_NAME = SLEEVE_DEVICE
 NOWHERE = "224.0.0.0"
-"""Stands for the address of a neighbour that VXLAN cannot reach, such as a link-local one. No packet passes as that
-neighbour's: kernels drop what claims to come from a group (RFC 1122 §3.2.1.3). 0.0.0.0 would mean that we are the
+"""The placeholder for a neighbour address that VXLAN cannot reach, such as a link-local one. No packet can match it,
+because kernels drop packets with a multicast source (RFC 1122 §3.2.1.3). 0.0.0.0 would mean that this host is the
 source."""
 
 
 class Overlay(Component):
-    """The way of frames from this host, as its kernel should know it."""
+    """The desired forwarding state of this host's kernel."""
 
     def __init__(self, context: Context, mesh: Mesh) -> None:
         self._context = context
@@ -60,7 +60,7 @@ class Overlay(Component):
         self._seen: tuple[object, ...] = ()
 
     def facts_changed(self) -> None:
-        """Have the kernel follow if anything differs on which its objects depend."""
+        """Trigger reconciliation if any input of the forwarding state has changed."""
         mesh, addresses = self._mesh, self.neighbour_addresses()
         policies = mesh.transport_selection.link_policies
         routes = (mesh.topology.graph, mesh.topology.fallback, mesh.sessions.own_links.is_sparse)
@@ -89,10 +89,10 @@ class Overlay(Component):
             yield DirectedArp()
 
     def _direct_hops(self) -> dict[PeerName, PeerName]:
-        """Return the peers that are their own next hop by a direct path.
+        """Return the peers that are their own next hop over a direct path.
 
-        A path whose connection has ended still takes frames in, but carries none out: the next agent at the other end
-        will not know of it.
+        A path whose connection has closed still receives frames but sends none, because the next agent at the other end
+        will not know about it.
         """
         sessions = self._mesh.sessions
         working = self._transports if sessions.own_links.is_sparse else ()
@@ -101,7 +101,7 @@ class Overlay(Component):
     def neighbour_addresses(self) -> Mapping[PeerName, HostPort]:
         """Return the address and overlay port of each neighbour, also of held and silent links.
 
-        It is the same object as long as it is equal.
+        The same object is returned until the contents change.
         """
         facts, links = self._context.facts, self._mesh.sessions.own_links
         version = (facts.version_of_ours(LinkRecord), links.private_version, *facts.version(PeerRecord))
@@ -137,8 +137,8 @@ def overlay_objects(
 ) -> Iterator[KernelObject]:
     """Yield the objects that carry frames between hosts.
 
-    `neighbour_addresses` have the ports of the overlay. `transports` say what carries frames to a neighbour: the fast
-    datapath if nothing is said.
+    `neighbour_addresses` include the overlay ports. `transports` has each neighbour's transport; the default is the
+    fast datapath.
     """
     ids = {peer: short_ids[peer] for peer in sorted(short_ids) if peer != config.peer}
     if short_id is not None:
@@ -229,7 +229,7 @@ def _trees(
     trees: Mapping[PeerName, TreeRole],
     via_sleeve: Mapping[PeerName, None],
 ) -> Iterator[BroadcastTree]:
-    # Our own tree comes first: in a clash of short ids no other tree may replace it.
+    # Our own tree comes first: in a clash of short IDs no other tree may replace it.
     for source in sorted(trees, key=lambda peer: (peer != me, peer)):
         parent, children = trees[source]
         if source not in ids or (source == me) != (parent is None):
@@ -249,7 +249,7 @@ def _branches(
     underlay: Mapping[PeerName, HostPort],
     via_sleeve: Mapping[PeerName, None],
 ) -> tuple[tuple[tuple[ShortId, str], ...], tuple[ShortId, ...]]:
-    """Return all children of a tree, and the short ids of those that the sleeve reaches."""
+    """Return all children of a tree, and the short IDs of those that the sleeve reaches."""
     found = [child for child in children if child in ids and child in underlay]
     onward = sorted((ids[child], underlay[child].host) for child in found)
     return tuple(onward), tuple(sorted(ids[child] for child in found if child in via_sleeve))

@@ -49,8 +49,8 @@ RELAY = "mesh/late-relay"
 ROUND = "mesh/digest"
 ASK = "mesh/ask"
 FIRST_MS = (5, 25)
-"""After a pause, the next announcement waits for a random time within these limits. That is longer than a round trip in
-one building, so that a neighbour with the same news is heard first, and far shorter than what people notice."""
+"""The bounds of the random delay of the first announcement after a pause. It exceeds a LAN round trip, so that a
+neighbour's announcement of the same facts can arrive first, and is too short for users to notice."""
 ANNOUNCE_MS = 30
 """Changes come in bursts. Between two announcements they are collected for this long, plus or minus half of it."""
 ANNOUNCE_PEERS = 10
@@ -68,7 +68,7 @@ DELTAS_SIZE_MAX = 1024 * 1024
 FACT_OVERHEAD = 24
 """An upper limit for the bytes that a frame needs per fact besides the fact itself."""
 ALARMS_MAX = 64
-"""Alarms that status shows."""
+"""The maximum number of alarms in the status."""
 
 
 class Gossip(Component):
@@ -96,13 +96,13 @@ class Gossip(Component):
         self._to_catch_up: dict[LinkId, dict[Origin, int]] = {}
         self._alarms: dict[str, None] = {}
         self.has_caught_up = False
-        """This host holds all that one neighbour held when they met."""
+        """Whether this host has everything that one neighbour had when their session came up."""
         self.rolled_back_to: int | None = None
         """The incarnation of this host of which others hold more than it does; None if there is none."""
 
     @property
     def alarms(self) -> tuple[str, ...]:
-        """Messages that no honest peer could have sent, as text for people, one line each."""
+        """Descriptions of received messages that no correct peer could have sent, one line each."""
         return tuple(self._alarms)
 
     def started(self) -> None:
@@ -115,7 +115,7 @@ class Gossip(Component):
         self._context.emit(Send(link, Digest(self._context.store.digest.root)))
 
     def session_down(self, link: LinkId, _closed: Closed) -> None:
-        """Remove a neighbour, and ask others for what it was asked for."""
+        """Remove a neighbour, and redirect its outstanding requests to others."""
         self._neighbours.pop(link, None)
         self._comparing.pop(link, None)
         self._to_catch_up.pop(link, None)
@@ -172,13 +172,13 @@ class Gossip(Component):
             self._arm_retry()
 
     def received(self, link: LinkId, message: Message) -> None:
-        """Handle a message. Whoever breaks a rule is disconnected."""
+        """Handle a message. A peer that violates the protocol is disconnected."""
         fault = self._handle(link, message)
         if fault is not None:
             self._sessions.protocol_violated(ProtocolViolated(link, fault))
 
     def _handle(self, link: LinkId, message: Message) -> str | None:
-        """Handle a message; return the rule that it broke, if any."""
+        """Handle a message; return the protocol violation, if any."""
         match message:
             case Digest(root):
                 if root == self._context.store.digest.root:
@@ -189,7 +189,8 @@ class Gossip(Component):
             case Buckets(buckets, answer_wanted):
                 self._send_differing(link, buckets, answer_wanted=answer_wanted)
                 if not answer_wanted:
-                    # It answers the buckets of this host. A `Have` with all that this host lacks follows at once.
+                    # This is the response to this host's buckets. A `Have` with everything that this host lacks follows
+                    # at once.
                     self._comparing[link] = None
             case Have(heads):
                 self._heads_received(link, heads)
@@ -269,7 +270,7 @@ class Gossip(Component):
             unknown = tuple(
                 (origin, seq) for origin, seq in heads if news[origin].get(link, 0) < seq and peer not in served[origin]
             )
-            # Facts take links only, so their cost does not grow with the number of direct paths.
+            # Facts are gossiped over links only, so their cost does not grow with the number of direct paths.
             if unknown and self._is_link(peer):
                 self._context.emit(Send(link, Have(unknown)))
 
@@ -294,7 +295,7 @@ class Gossip(Component):
         return session is not None and session.is_link
 
     def _announce_in_ms(self) -> int:
-        """Return how long to collect changes: for a moment after a pause, longer in a burst."""
+        """Return how long to batch changes: briefly after a pause, and longer during a burst."""
         entropy, last_ms = self._context.entropy, self._throttle.last_ms
         first_ms = entropy.randint(*FIRST_MS)
         if last_ms is None:
@@ -310,7 +311,7 @@ class Gossip(Component):
         return gap_ms
 
     def _heads_received(self, link: LinkId, heads: tuple[tuple[Origin, int], ...]) -> None:
-        """Ask for facts that are new here, and record what the neighbour knows."""
+        """Request the facts that this host lacks, and record what the neighbour has."""
         now, me = self._context.at.mono_ms, self._context.me
         store, to_announce, to_relay = self._context.store, self._to_announce, self._to_relay
         if link in self._comparing:
@@ -345,7 +346,7 @@ class Gossip(Component):
             self._arm_retry()
 
     def _ask_others(self, next_asked: Iterable[tuple[Origin, LinkId | None]]) -> bool:
-        """Ask other neighbours for origins; say whether there was one for each of them."""
+        """Request origins from other neighbours; return whether each origin had one."""
         needs: dict[LinkId, list[tuple[Origin, int]]] = {}
         is_complete = True
         for origin, link in next_asked:
@@ -433,18 +434,18 @@ class Gossip(Component):
         self._to_catch_up.clear()
 
     def _is_adopted(self, origin: Origin) -> bool:
-        """Say whether a later incarnation of that peer has adopted the facts, so that they are not needed any more."""
+        """Return whether a later incarnation of that peer has adopted the facts, which makes them obsolete."""
         return origin.incarnation <= self._context.facts.adopted(PeerName(origin.peer))
 
     def _is_own_stream(self, origin: Origin, seq: int) -> bool:
-        """Say whether a stream is this host's own, and record if others hold more of it."""
+        """Return whether a stream is this host's own, and record if others hold more of it."""
         me = self._context.facts.me
         if origin.peer != me.peer or origin.incarnation < me.incarnation:
             return False
         head = self._context.store.head(me)
         is_ahead = origin != me or seq > (0 if head is None else head.seq)
         if is_ahead and origin.incarnation >= SEQ_MAX:
-            # There is no later incarnation in which this host could go on.
+            # There is no later incarnation in which this host could continue.
             self._alarm(f"ignoring forged facts for this host ({me.peer}) with the highest possible incarnation number")
         elif is_ahead:
             self._context.mark("gossip.own-stream-ahead")

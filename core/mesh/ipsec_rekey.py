@@ -44,14 +44,14 @@ from core.types import LinkId, PeerName
 
 TIMER = "mesh/seal/"
 RETIRE_MS = 5_000
-"""By then, everything that was sent by the previous association has arrived."""
+"""By then, all packets sent with the previous SA have arrived."""
 RENEW_MIN_MS = 10_000
-"""The least time between two new epochs, even if something goes wrong with them."""
+"""The minimum interval between new epochs, even after failures."""
 ASK_FACTOR = 2
-"""The sender asks for a new key only after this many times the limit. The receiver notices before that, unless half of
-the traffic is lost on the way."""
+"""The sender requests a new key only at this multiple of the limit. The receiver rekeys before that, unless half of the
+traffic is lost in transit."""
 LOST = -1
-"""Stands for no epoch. In `EspTaken`, it asks for a new one."""
+"""Means no epoch. In `EspTaken`, it requests a new one."""
 
 
 @dataclass(slots=True)
@@ -64,17 +64,17 @@ class _Associations:
     epoch: int = 0
     """This host's newest epoch."""
     inbound: dict[int, int] = field(default_factory=dict)
-    """By epoch, ascending: the SPI by which this host receives."""
+    """The inbound SPIs by epoch, ascending."""
     offered: int = LOST
     """This host's newest epoch that was offered to the neighbour."""
     taken: int = LOST
-    """This host's newest epoch by which the neighbour sends."""
+    """This host's newest epoch that the neighbour uses for sending."""
     retired: int = LOST
     """This host's epochs below it are retired; `LOST` while associations of earlier sessions are still in use."""
     outbound: dict[int, int] = field(default_factory=dict)
-    """By the neighbour's epoch, ascending: the SPI by which this host sends."""
+    """The outbound SPIs by the neighbour's epoch, ascending."""
     used: int = LOST
-    """The neighbour's epoch by which this host sends, and has said so."""
+    """The neighbour's epoch that this host uses for sending, and has confirmed."""
     renewal_asked: int = LOST
     """The neighbour's newest epoch for which this host has asked for a replacement."""
     installed: dict[tuple[str, ...], EspAssociation] = field(default_factory=dict)
@@ -99,7 +99,7 @@ class IpsecRekey(Component):
     # Events.
 
     def facts_changed(self) -> None:
-        """Start with new sessions, and drop those that are over."""
+        """Add the state of new sessions, and drop that of closed ones."""
         link_policies = self._mesh.transport_selection.link_policies
         if link_policies is self._seen:
             return
@@ -149,7 +149,7 @@ class IpsecRekey(Component):
             self._advance(peer, state)
 
     def find_lost(self, event: KernelDumped) -> None:
-        """Replace associations that have vanished from the kernel or have carried enough."""
+        """Replace SAs that have disappeared from the kernel or reached their byte limit."""
         if not (event.of or EVERYTHING).has_host:
             return
         present = {item.key: item for item in event.objects if isinstance(item, EspAssociation)}
@@ -161,7 +161,7 @@ class IpsecRekey(Component):
             self._check_volume(peer, state, present)
 
     def kernel_dumped(self, _event: KernelDumped) -> None:
-        """Go on with the associations that the reconciler has found in the kernel."""
+        """Continue with the SAs that the reconciler has found in the kernel."""
         for peer, state in self._by_peer.items():
             self._advance(peer, state)
 
@@ -181,10 +181,10 @@ class IpsecRekey(Component):
             self._renew(state)
         self._advance(peer, state)
 
-    # What the kernel should hold.
+    # Desired kernel state.
 
     def desired_objects(self) -> Iterator[KernelObject]:
-        """Yield the associations and seals that the kernel should hold."""
+        """Yield the desired SAs and IPsec policies."""
         observed = self._reconciler.observed or ()
         kept: dict[str, list[KernelObject]] = {}
         for item in observed:
@@ -197,7 +197,7 @@ class IpsecRekey(Component):
                 yield from self._objects(state, kept.get(state.policy.remote.host, []))
         for peer, place in self._overlay.neighbour_addresses().items():
             if peer not in policies or peer in changing:
-                # Both kernels go on as they are until the neighbour's agent is back, or frames have left VXLAN.
+                # Both kernels keep their state until the neighbour's agent is back, or frames have left VXLAN.
                 yield from kept.get(place.host, [])
 
     def _objects(self, state: _Associations, kept: list[KernelObject]) -> Iterator[KernelObject]:
@@ -245,7 +245,7 @@ class IpsecRekey(Component):
     # The steps from one epoch to the next.
 
     def _advance(self, peer: PeerName, state: _Associations) -> None:
-        """Offer associations that are installed, and say which offered ones are in use."""
+        """Offer the installed inbound SAs, and confirm the outbound ones that are in use."""
         has = self._reconciler.has
         ours = (
             *(self._inbound(state, epoch, spi) for epoch, spi in state.inbound.items()),
@@ -283,7 +283,7 @@ class IpsecRekey(Component):
     def _check_volume(
         self, peer: PeerName, state: _Associations, present: Mapping[tuple[str, ...], EspAssociation]
     ) -> None:
-        """Begin a new epoch if this host's has carried enough; ask for one if the neighbour's has."""
+        """Rekey if the inbound SA has reached its byte limit; request a rekey if the outbound SA has."""
         limit = self._context.config.rotate_bytes
         spi = state.inbound.get(state.epoch)
         ours = None if spi is None else present.get(self._inbound(state, state.epoch, spi).key)

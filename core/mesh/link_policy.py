@@ -39,10 +39,10 @@ CODES = {
 }
 """Every reason for which a `LinkPolicy` excludes a transport, with its code."""
 FASTDP_IPV6, ESP_IPV6 = "fastdp-ipv6", "esp-ipv6"
-"""Further words in a Hello's transports. The sender takes VXLAN by IPv6; its kernel can decrypt it. Version 0.1.0
-ignores them and never sends them."""
+"""Capability flags in a Hello's transports: the sender accepts VXLAN over IPv6, and its kernel can decrypt it. Version
+0.1.0 ignores them and never sends them."""
 SILENT_LINKS = "silent-links"
-"""Another such word: the sender acknowledges reports of silence (`core.mesh.silent_links`). 0.6.0 does not."""
+"""Another capability flag: the sender acknowledges reports of silence (`core.mesh.silent_links`). 0.6.0 does not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +67,8 @@ class LinkPolicy:
     no_stream: str
     """Why there is no TCP stream where UDP does not get through; empty if there is one."""
     stream_port: int
-    """The TCP port at which this host asks for a stream: the one that answered its call. 0 if there is to be no stream,
-    or if the neighbour has dialled: then the neighbour asks."""
+    """The TCP port to which this host opens a stream: the one that it dialled. 0 if streams are disabled, or if the
+    neighbour has dialled and therefore opens the stream."""
     is_changing: bool = False
     """The kernel still protects VXLAN as in the session before (`core.mesh.encryption_change`)."""
     outlasts_silence: bool = False
@@ -90,7 +90,7 @@ def link_policy_of(config: Config, hello: Hello, connection: Session) -> LinkPol
     outbound, is_sealed, remote = connection.outbound, connection.is_sealed, connection.remote
     is_trusted = is_sealed and hello.trusts and is_trusted_host(config, remote.host)
     if hello.addresses not in ("", connection.addresses):
-        # A gateway rewrites addresses, so they say nothing about the networks in between.
+        # NAT rewrites the addresses, so they say nothing about the networks in between.
         is_trusted = False
     is_trusted = is_trusted or (config.accepts_none and not is_sealed)
     must_encrypt = is_sealed and not is_trusted
@@ -135,7 +135,7 @@ def transports_of(config: Config) -> str:
 
 
 def is_trusted_host(config: Config, host: str) -> bool:
-    """Say whether a numeric address is in a trusted subnet of this host."""
+    """Return whether a numeric address is in a trusted subnet of this host."""
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
@@ -144,7 +144,7 @@ def is_trusted_host(config: Config, host: str) -> bool:
 
 
 def is_ipv4(host: str) -> bool:
-    """Say whether an address is a numeric IPv4 address."""
+    """Return whether an address is a numeric IPv4 address."""
     try:
         ipaddress.IPv4Address(host)
     except ValueError:
@@ -153,7 +153,7 @@ def is_ipv4(host: str) -> bool:
 
 
 def can_send_vxlan_to(config: Config, host: str) -> bool:
-    """Say whether this host can send VXLAN to a numeric address.
+    """Return whether this host can send VXLAN to a numeric address.
 
     The kernel gets no zone with the address, so it would not know the link of an IPv6 address that is link-local.
     """
@@ -165,7 +165,7 @@ def can_send_vxlan_to(config: Config, host: str) -> bool:
 
 
 def _why_not_by(host: str, config: Config, offered: list[str]) -> str:
-    """Say why VXLAN cannot use an address; empty if it can."""
+    """Return why VXLAN cannot use an address; empty if it can."""
     if is_ipv4(host):
         return ""
     if not (config.fastdp_ipv6 and FASTDP_IPV6 in offered):

@@ -1,4 +1,4 @@
-"""The mesh of one host: combines sessions, gossip, dialling, routes and short ids, and implements `Context.network`.
+"""The mesh of one host: combines sessions, gossip, dialling, routes and short IDs, and implements `Context.network`.
 
 Events and timers go directly to these parts (`core/replica.py`). This module decides what concerns all of them: whether
 this host is in sync, which means that it has caught up with its peers, and which links of its previous incarnations it
@@ -37,9 +37,9 @@ from core.types import LinkId, PeerName
 
 ALONE = "mesh/alone"
 ALONE_MS = 15_000
-"""After this long without a neighbour, a host goes on alone."""
+"""After this long without a neighbour, a host proceeds standalone."""
 ALONE_ROUNDS_MAX = 4
-"""After so many such periods, a host also goes on if it has neighbours but none has sent it everything."""
+"""After this many such periods, a host also proceeds if it has neighbours but has not caught up with any."""
 
 
 class Mesh(Component):
@@ -68,7 +68,7 @@ class Mesh(Component):
     # Events.
 
     def started(self, _event: Started) -> None:
-        """Publish who this host is, and start to dial and to gossip."""
+        """Publish this host's identity, and start dialling and gossiping."""
         context, config = self._context, self._context.config
         before = context.facts.get(context.me, peer_key(), PeerRecord)
         adopts = 0 if before is None else before.adopts
@@ -81,7 +81,7 @@ class Mesh(Component):
         self.sessions.started()
         self.gossip.started()
         if context.is_large and self.topology.refresh():
-            # The journal knows this host's neighbours. It need not call the host that everybody names.
+            # The journal has this host's neighbours, so it need not dial the seed that all hosts share.
             self.sparse_graph.graph_changed()
         self.dialler.started()
         self.facts_changed()
@@ -93,10 +93,10 @@ class Mesh(Component):
             self.transport_selection.assume(peer, transport)
 
     def session_down(self, link: LinkId, closed: Closed) -> None:
-        """Other parts of the mesh react to this."""
+        """Do nothing; other components handle this."""
 
     def kernel_dumped(self, event: KernelDumped) -> None:
-        """Learn this host's short id in the kernel, and for which neighbours the prober is at work."""
+        """Read this host's short ID from the kernel, and the neighbours that are being probed."""
         if not (event.of or EVERYTHING).has_host:
             return
         numbers = (item.short_id for item in event.objects if isinstance(item, Identity))
@@ -107,7 +107,7 @@ class Mesh(Component):
                 self.transport_selection.prober_lost(peer)
 
     def timer(self, name: str) -> None:
-        """Go on alone if no neighbour answers, or read the links between hosts again."""
+        """Proceed standalone if no neighbour responds, or refresh the topology."""
         if name == ROUTES:
             if self.topology.timer():
                 self.sparse_graph.graph_changed()
@@ -121,7 +121,7 @@ class Mesh(Component):
             self._is_alone = True
 
     def facts_changed(self) -> None:
-        """Renew sessions, read the links between hosts, and get a short id."""
+        """Renew sessions, refresh the topology, and choose a short ID."""
         self.renewal.facts_changed()
         self.transport_selection.facts_changed()
         self.sparse_graph.facts_changed()
@@ -143,11 +143,11 @@ class Mesh(Component):
         self._context.timer(ALONE, ALONE_MS)
         self.gossip.new_incarnation()
 
-    # Questions of other parts.
+    # Queries.
 
     @property
     def in_sync(self) -> bool:
-        """Whether this host knows what others know: a neighbour has sent it everything, or nobody answers.
+        """Whether this host has caught up with a neighbour, or no neighbour responds.
 
         Once true, it stays true, unless all neighbours refuse this host because another one has its name.
         """
@@ -158,37 +158,37 @@ class Mesh(Component):
         return self._is_alone or self.gossip.has_caught_up
 
     def state(self) -> tuple[object, ...]:
-        """Return a value that differs whenever sessions or private links do, or whether this host is in sync."""
+        """Return a value that changes whenever the sessions, the private links or `in_sync` do."""
         sessions = self.sessions
         policies = self.transport_selection.link_policies
         return self.in_sync, policies, sessions.terminations, sessions.own_links.private_version
 
     def send_to(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
-        """Send a message to any peer, over other hosts if need be; return False if no session leads towards it."""
+        """Send a message to any peer, relayed if necessary; return False if there is no route."""
         return self.relay.send(peer, body)
 
     def reachable(self, peer: PeerName) -> bool:
-        """Say whether messages can reach a peer."""
+        """Return whether messages can reach a peer."""
         return self.topology.reachable(peer)
 
     @property
     def reached(self) -> frozenset[PeerName]:
-        """The peers that messages can reach, this host included. A new object whenever they differ."""
+        """The peers that messages can reach, this host included. A new object after each change."""
         return self.topology.reached
 
     @property
     def next_hops(self) -> Mapping[PeerName, PeerName]:
-        """By destination that frames reach: the neighbour to send them to. A new object whenever they differ."""
+        """The next hop of frames for each reachable destination. A new object after each change."""
         return self.topology.next_hops
 
     def alarms(self) -> tuple[str, ...]:
-        """Return problems that people should look at, one line each."""
+        """Return the current alarms, one line each."""
         of_passwords = password_alarms(self._context.config, self.sessions.all())
         of_names = tuple(clash.alarm for clash in self.sessions.duplicate_peers.clashes())
         return self.gossip.alarms + of_names + of_passwords
 
     def describe(self) -> MeshStatus:
-        """Return the status for people and scripts. O(facts of peers and links)."""
+        """Return the status of the mesh. O(facts of peers and links)."""
         return describe(
             self._context,
             self.sessions,
@@ -200,7 +200,7 @@ class Mesh(Component):
         )
 
     def _recover_links(self) -> None:
-        """Go on with the neighbours of this host's previous incarnations, to which its kernel still forwards.
+        """Resume the links to the neighbours of this host's previous incarnations, to which its kernel still forwards.
 
         Other hosts know the facts of these incarnations. With `resume`, the targets named in them are dialled, too.
         """

@@ -26,11 +26,11 @@ class Relay:
         self._sessions = sessions
 
     def send(self, peer: PeerName, body: SpaceAsk | SpaceRefused) -> bool:
-        """Send a message; return False if no session leads towards the peer."""
+        """Send a message; return False if there is no route to the peer."""
         return self._forward(Routed(self._context.me, peer, TTL_MAX, body))
 
     def received(self, message: Routed) -> tuple[RoutedMessage, ...]:
-        """Return a message to this host; pass on any other."""
+        """Return a message that is addressed to this host; forward any other."""
         if message.destination == self._context.me:
             return ((message.source, message.body),)
         if message.ttl > 0:

@@ -37,9 +37,9 @@ def walks(graph: Graph, me: PeerName, circles: int) -> Iterator[tuple[PeerName, 
 
 
 def has_detour(graph: Graph, start: PeerName, end: PeerName, circles: int) -> bool:
-    """Say whether two peers are joined by links that are all shorter than one between them would be."""
+    """Return whether two peers are joined by links that are all shorter than one between them would be."""
     limit = _length(start, end, circles)
-    # Going on from the peer that is nearest to the end finds a detour within some dozen steps.
+    # A greedy search from the peer nearest to the destination finds a detour within a few dozen steps.
     waiting, seen = [(limit, start)], {start: None}
     while waiting and end not in seen:
         _, peer = heapq.heappop(waiting)

@@ -38,7 +38,7 @@ def separated_neighbours(facts: FactIndex, me: PeerName) -> list[PeerName]:
 
 
 def _naming(facts: FactIndex, forgotten: dict[Pair, None]) -> Iterator[Pair]:
-    """Yield each host with the peers that its targets may lead to."""
+    """Yield each host with the peers that its targets may resolve to."""
     peers_at: dict[str, dict[PeerName, None]] = {}
     for peer, _, record in facts.all(PeerRecord):
         peers_at.setdefault(record.nickname, {})[peer] = None
@@ -50,7 +50,7 @@ def _naming(facts: FactIndex, forgotten: dict[Pair, None]) -> Iterator[Pair]:
             yield from ((writer, peer) for peer in peers_at[host_port_of(target.name).host])
         except (KeyError, ValueError):
             uncertain[writer] = None
-    # A name in the DNS may stand for any neighbour.
+    # A DNS name may resolve to any neighbour.
     for writer in uncertain:
         pairs = ((writer, read_link_key(key)) for key, _ in facts.of(writer, LinkRecord))
         yield from (pair for pair in pairs if pair not in forgotten)

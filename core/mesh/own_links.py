@@ -29,7 +29,7 @@ class OwnLinks:
         self.is_sparse = False
         """The network is large, so a new connection is private at first."""
         self.private_version = 0
-        """Rises with every change of a private record."""
+        """Incremented on every change of a private record."""
 
     def get(self, peer: PeerName) -> LinkRecord | None:
         return self._private.get(peer) or self._context.facts.get(self._context.me, link_key(peer), LinkRecord)
@@ -63,7 +63,7 @@ class OwnLinks:
             self._context.write(gone(link_key(peer), LinkRecord))
 
     def publish(self, peer: PeerName) -> None:
-        """Tell all hosts of a connection, if it is private."""
+        """Publish a link if it is private."""
         if self.is_private(peer):
             self._context.write(put(link_key(peer), self._private.pop(peer)))
 

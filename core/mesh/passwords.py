@@ -17,7 +17,7 @@ from core.mesh.session import Session
 Keys = tuple[bytes | None, ...]
 """The keys of one password or of two, the new one first; None for no password."""
 NAMED_MAX = 5
-"""Neighbours that the alarm names."""
+"""The maximum number of neighbours listed in the alarm."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ def acceptor_key(keys: Keys, *, has_password: bool, wants_new: bool) -> bytes | 
 
 
 def with_passwords(config: Config, keys: Keys) -> Config:
-    """Return settings that say what a replica must know about these keys."""
+    """Return the settings with the flags that describe these keys to the replica."""
     has_two = len(keys) > 1
     return replace(config, has_password=any(keys), has_two_passwords=has_two, accepts_none=has_two and None in keys)
 

@@ -21,13 +21,13 @@ from core.kernel.plan import EXPOSED
 from core.types import PeerName
 
 ADDRESSES_MAX = 8
-"""Of one peer: one for each network in which others see it. The oldest gives way."""
+"""The limit per peer: one for each network in which others see it. The oldest is evicted."""
 PEERS_MAX = 8_192
-"""Twice as many as a network can have. The oldest gives way."""
+"""Twice as many as a network can have. The oldest is evicted."""
 
 
 class PeerAddresses(Component):
-    """The addresses of all peers. An update costs as much as has changed."""
+    """The addresses of all peers. An update costs O(changes)."""
 
     def __init__(self, context: Context) -> None:
         self._context = context
@@ -65,7 +65,7 @@ class PeerAddresses(Component):
 
 @lru_cache(PEERS_MAX)
 def _ip_address(text: str) -> str:
-    """Return an address in its usual form; empty for other texts, and for one that holds on the writer's link only."""
+    """Return an address in canonical form; empty if it is invalid or has an IPv6 zone."""
     try:
         return "" if "%" in text else str(ipaddress.ip_address(text.strip("[]")))
     except ValueError:

@@ -13,8 +13,8 @@ from core.types import LinkId
 from crdt.fact import Origin
 
 REQUEST_TIMEOUT_MS = 2_000
-"""The time a neighbour has to answer before another one is asked. It begins anew with each answer to a request that is
-no younger: a new host asks for everything at once, and needs many seconds to read the facts of a large network."""
+"""The timeout after which another neighbour is asked. Each response to a request that is no newer restarts it: a new
+host requests everything at once, and needs many seconds to read the facts of a large network."""
 
 
 @dataclass(slots=True)
@@ -30,20 +30,20 @@ class _Ask:
 
 
 class PendingRequests:
-    """All requests without a complete answer, by origin."""
+    """The outstanding requests, by origin."""
 
     def __init__(self) -> None:
         self._asks: dict[Origin, _Ask] = {}
         self._progress: dict[LinkId, tuple[int, int]] = {}
-        """Of each neighbour's last answer: when it was asked for, and when it came."""
+        """The request time and arrival time of each neighbour's last response."""
         self.unreliable: frozenset[LinkId] = frozenset()
-        """Connections whose probes have just failed. Nobody waits for them if another neighbour has the facts."""
+        """Connections whose probes have just failed. They are skipped if another neighbour has the facts."""
 
     def __bool__(self) -> bool:
         return bool(self._asks)
 
     def offered(self, origin: Origin, seq: int, link: LinkId, now_ms: int) -> bool:
-        """Record that a neighbour has new facts of an origin; say whether to ask it for them now."""
+        """Record that a neighbour has new facts of an origin; return whether to ask it for them now."""
         ask = self._asks.get(origin)
         if ask is None:
             self._asks[origin] = _Ask(link, now_ms, {link: seq})
@@ -84,7 +84,7 @@ class PendingRequests:
         return tuple((origin, self._ask_next(origin, now_ms)) for origin in orphaned)
 
     def overdue(self, now_ms: int) -> tuple[tuple[Origin, LinkId | None], ...]:
-        """Return the origins without an answer in time, each with the neighbour to ask instead, if any."""
+        """Return the origins whose requests have timed out, each with the neighbour to ask instead, if any."""
         late = [origin for origin, ask in self._asks.items() if self._is_late(ask, now_ms)]
         for origin in late:
             self._asks[origin].offers.pop(self._asks[origin].link, None)

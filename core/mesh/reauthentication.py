@@ -34,9 +34,9 @@ SPREAD_MS = 3_600_000
 JUMP_MS = 1_000
 """A larger change between two events is a jump. Events are at most a heartbeat apart, in which clocks drift less."""
 RETRY_MS = 30_000
-"""Longer than a call and its handshake may take."""
+"""Longer than a dial and its handshake may take."""
 LOOK_MS = 1_000
-"""The least time between two searches for sessions that are due."""
+"""The minimum interval between scans for sessions that are due."""
 
 
 class Renewal(Component):
@@ -74,7 +74,7 @@ class Renewal(Component):
         for session in due[:RENEWALS_MAX]:
             session.renew_ms = now_ms + RETRY_MS
             if session.outbound:
-                # By now the name of the target may stand for another host.
+                # The target's name may resolve to another host by now.
                 self._context.emit(Dial(str(session.remote)))
             elif _knows_renewal(session):
                 self._context.emit(Send(session.link, Renew()))

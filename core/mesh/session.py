@@ -59,7 +59,7 @@ class Session:
     by_old_password: bool = False
     """It was made with the old one of this host's two passwords."""
     addresses: str = ""
-    """What this host has said in `Hello.addresses`."""
+    """The value that this host has sent in `Hello.addresses`."""
     state: SessionState = SessionState.GREETING
     hello: Hello | None = None
     """The neighbour's Hello; None until the session is up."""
@@ -70,7 +70,7 @@ class Session:
     renew_ms: int | None = None
     """When to try next to replace it by a new session, on the monotonic clock; None while there is no reason."""
     own_need: str = LINK
-    """What this host has said that it needs the connection for."""
+    """The need that this host has announced for the connection."""
     their_need: str = LINK
     needed_ms: int = 0
     """When either end last needed it, on the monotonic clock."""
@@ -81,7 +81,7 @@ class Session:
         return LINK in (self.own_need, self.their_need)
 
     def renew_by(self, due_ms: int) -> None:
-        """Have it replaced by a new session, unless that is in progress."""
+        """Schedule a renewal, unless one is in progress."""
         if self.renew_ms is None:
             self.renew_ms = due_ms
 
@@ -94,7 +94,7 @@ class Closed:
     """The target that this host had dialled."""
     remote: HostPort
     peer: PeerName | None
-    """The neighbour; None if it was not accepted, or had not said Hello."""
+    """The neighbour; None if it was not accepted, or had not sent a Hello."""
     reason: str
     """For display."""
     code: Problem

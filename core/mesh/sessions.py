@@ -51,15 +51,15 @@ from crdt.fact import Origin
 
 HEARTBEAT_MS = 10_000
 SILENCE_MS = 30_000
-"""A neighbour that says nothing for this long is gone. Source: Weave Net."""
+"""A neighbour that is silent for this long is considered dead. Source: Weave Net."""
 FRESH_MS = 15_000
 """One and a half heartbeats. If the neighbour was heard within this time, the connection worked until its end."""
 HANDSHAKE_MS = 10_000
-"""The time to say Hello."""
+"""The timeout for the peer's Hello."""
 ANSWER_MS = 2_000
-"""The time to answer whether one is still there. A restarted machine rejects the old connection at once."""
+"""The timeout of a liveness check. A restarted machine resets the old connection at once."""
 QUEUED_MAX = 64
-"""Messages queued per waiting connection: enough for all that is said right after Hello."""
+"""The queue limit per waiting connection: enough for all messages that directly follow a Hello."""
 HOLD_MS = 60_000
 """How long a link is held. No restart or upgrade of an agent takes longer."""
 UNNEEDED_HOLD_MS = 5_000
@@ -67,7 +67,7 @@ UNNEEDED_HOLD_MS = 5_000
 CLOSED_SHOWN_MAX = 16
 """Failed inbound connections that status shows."""
 CLOSED_SHOWN_MS = 600_000
-"""How long status shows them. Whoever examines why a host cannot connect has seen it try within this time."""
+"""How long the status shows them. A host that cannot connect retries within this time, so its error stays visible."""
 
 HEARTBEAT = "mesh/heartbeat"
 HANDSHAKE = "mesh/handshake/"
@@ -87,7 +87,7 @@ class Sessions(Component):
         self._transports = transports
         self.own_links = transports.own_links
         self.listeners: tuple[SessionListener, ...] = ()
-        """Are told of each session, in this order."""
+        """Notified of each session, in this order."""
         self._sessions: dict[LinkId, Session] = {}
         self._by_peer: dict[PeerName, LinkId] = {}
         self._uid = context.entropy.getrandbits(64)
@@ -102,7 +102,7 @@ class Sessions(Component):
         self._handlers = self._list_handlers()
 
     def _list_handlers(self) -> dict[SessionState, tuple[dict[type[Message], Handler], Handler | None]]:
-        """Return for each state who handles which messages, and who handles all others; None for another part."""
+        """Return each state's handlers by message type, and its default handler (None for other components)."""
         on_session: dict[type[Message], Handler] = {
             Hello: self._hello_repeated,
             Heartbeat: self._heartbeat_received,
@@ -156,7 +156,7 @@ class Sessions(Component):
             self._context.timer(HOLD + peer, HOLD_MS)
 
     def link_up(self, event: LinkUp) -> None:
-        """Say Hello on a new connection."""
+        """Send a Hello on a new connection."""
         context = self._context
         now, link = context.at.mono_ms, event.link
         if event.outbound:
@@ -203,13 +203,13 @@ class Sessions(Component):
         )
 
     def link_down(self, event: LinkDown) -> None:
-        """End the session of a connection that has gone."""
+        """End the session of a closed connection."""
         session = self._sessions.get(event.link)
         if session is not None:
             self._end(session, event.reason, event.code)
 
     def protocol_violated(self, event: ProtocolViolated) -> None:
-        """Close the connection to a peer that broke a rule."""
+        """Close the connection to a peer that has violated the protocol."""
         session = self._sessions.get(event.link)
         if session is not None:
             self.close(session, f"protocol violation: {event.reason}", Problem.PROTOCOL_VIOLATION)
@@ -318,7 +318,7 @@ class Sessions(Component):
                 self._context.emit(Send(link, Heartbeat()))
 
     def _tell_unprobed(self) -> None:
-        """Tell neighbours that this host's prober is away and so does not answer their probes, and when it is back."""
+        """Notify neighbours while this host's prober is unavailable and cannot reply to probes, and when it is back."""
         unprobed = dict.fromkeys(peer for peer in self._transports.unprobed if peer in self._by_peer)
         for peer in dict.fromkeys((*self._told_unprobed, *unprobed)):
             link = self._by_peer.get(peer)
@@ -383,7 +383,7 @@ class Sessions(Component):
         silence = self._transports.silence(hello.peer, transport)
         record = LinkRecord(str(session.remote), session.outbound, established, transport, silence)
         if before is not None and (is_renewal or (self.own_links.is_sparse and _is_same_host(before, record))):
-            # Who has dialled, and from which port, is not worth a new fact on every host.
+            # A change of the dialling end or its port is not worth a new fact on every host.
             record = replace(before, established=established, transport=transport, silence=silence)
         if before is not None and existing is None:
             self._context.mark("sessions.held-link-resumed")
@@ -393,20 +393,20 @@ class Sessions(Component):
             listener.session_up(session.link, hello.peer)
 
     def _forget_first_attempts(self, session: Session) -> None:
-        """Do not show as failed what a caller has tried just before it got in: that was its other password."""
+        """Hide a client's failed attempts just before it connected: they used its other password."""
         for closed in tuple(self._failed_inbound):
             if closed.remote.host == session.remote.host and session.since_ms - closed.at_ms < ANSWER_MS:
                 self._failed_inbound.remove(closed)
 
     def _ask_existing(self, existing: Session, session: Session, hello: Hello) -> None:
-        """Let a new session wait, and ask the existing neighbour of that name whether it is still there."""
+        """Queue a new session, and send a liveness check to the existing neighbour of that name."""
         self._questions += 1
         session.state, session.queued, session.question = SessionState.WAITING, [hello], self._questions
         self._context.emit(Send(existing.link, Heartbeat(asks=self._questions)))
         self._context.timer(f"{ANSWER}{session.link}", ANSWER_MS)
 
     def _existing_answered(self, existing: Session, question: int) -> None:
-        """Refuse the connections that wait for this answer: they come from another host than the neighbour."""
+        """Reject the connections that were waiting for this response: they come from a duplicate of the neighbour."""
         assert existing.hello is not None, "its session is up"
         for session in tuple(self._sessions.values()):
             if session.state is SessionState.WAITING and session.question == question:
@@ -421,7 +421,7 @@ class Sessions(Component):
         self.close(session, why, Problem.NAME_CONFLICT)
 
     def _release_queued(self, peer: PeerName) -> None:
-        """Release the sessions that wait for a neighbour's answer, because it has gone."""
+        """Release the sessions that were waiting for a liveness check, because the neighbour is gone."""
         for session in self._sessions.values():
             if session.state is SessionState.WAITING and _hello_of(session).peer == peer:
                 self._context.mark("sessions.peer-restarted-unnoticed")
@@ -486,7 +486,7 @@ def _is_same_host(one: LinkRecord, other: LinkRecord) -> bool:
 
 
 def _renews(new: Session, old: Session) -> bool:
-    """Say whether a connection is encrypted, and leads the same way as an older one."""
+    """Return whether a connection is encrypted, and has the same addresses and direction as an older one."""
     return bool(new.addresses) and (new.addresses, new.outbound) == (old.addresses, old.outbound)
 
 

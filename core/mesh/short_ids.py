@@ -64,7 +64,7 @@ class ShortIds:
         self._in_kernel = number
 
     def settle(self) -> None:
-        """Give this host a short ID if it has none: its former one, or a random free one.
+        """Choose a short ID if this host has none: its former one, or a random free one.
 
         Call it only when this host knows the short IDs of the others.
         """

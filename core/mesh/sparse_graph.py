@@ -37,10 +37,10 @@ from core.types import LinkId, PeerName
 TIMER = "mesh/sparse"
 REVIEW_MS = 1_000
 WRITE_MS = 4_000
-"""The least time between two changes of this host's links, unless one brings a peer within reach."""
+"""The minimum interval between changes of this host's links, unless a change makes a peer reachable."""
 PATIENCE_MS = 10_000
-"""A chosen peer without a session for this long is passed over, and the next one on the circle is called as well. A
-restart takes less."""
+"""A chosen peer without a session for this long is skipped, and the next one on the circle is dialled as well. A
+restart takes less time."""
 PASSED_MAX = 8
 """Peers that are tried in one direction of a circle."""
 UNNEEDED_MS = 5_000
@@ -50,11 +50,11 @@ PENDING_MS = 2_000
 CUT_OFF_MS = 5_000
 """A peer is dialled for being unreachable only after this time. A joining peer is briefly unreachable, too."""
 FORMER_MAX = 24
-"""Neighbours that a host remembers."""
+"""The maximum number of former neighbours that a host remembers."""
 CALLERS = 12
-"""Hosts whose turn it is to call a peer that is cut off, on average."""
+"""The average number of hosts that dial an unreachable peer at a time."""
 TURN_MS, TURN_MAX = 15_000, 4
-"""For how long a host calls how many peers that are cut off, before it draws others."""
+"""How long a host dials one random sample of the unreachable peers, and the maximum size of that sample."""
 
 
 class SparseGraph(Component):
@@ -74,12 +74,12 @@ class SparseGraph(Component):
         self._direct_paths = DirectPaths(context)
         self._circles = context.config.circles
         self._candidates: list[tuple[PeerName, ...]] = []
-        """The next peers within reach, for each circle and direction."""
+        """The next reachable peers, for each circle and direction."""
         self._framed: frozenset[PeerName] = frozenset()
         """The peers that frames reach."""
         self._cut_off_since_ms: dict[PeerName, int] = {}
         self._missed: dict[PeerName, None] = {}
-        """Of those that are cut off: neighbours on the circles, and former ones."""
+        """The unreachable peers that are neighbours on the circles, or former neighbours."""
         self._former: dict[PeerName, None] = {}
         self._turn: list[PeerName] = []
         self._next_turn_ms = 0
@@ -94,11 +94,11 @@ class SparseGraph(Component):
         self._private_version = 0
 
     def graph_changed(self) -> None:
-        """Take in a new reading of the links between hosts."""
+        """Handle a change of the topology."""
         config, graph = self._context.config, self._topology.session_graph
         linked = [peer for peer, links in zip(graph.names, graph.adjacency, strict=True) if links]
         limit = limit_of(config)
-        # Otherwise the first hosts would use up each other's connections, and shut out all who come later.
+        # Otherwise the first hosts would exhaust each other's connection limits, and lock out later hosts.
         full_mesh_max = min(config.full_mesh_max, limit) if limit > 2 * self._circles else config.full_mesh_max
         self._links.is_sparse = config.discovery and len(linked) > full_mesh_max
         if self._links.is_sparse:
@@ -126,12 +126,12 @@ class SparseGraph(Component):
             self._publish_all()
 
     def talked(self, event: PeerTrafficSeen) -> None:
-        """Take in where frames of this host have gone."""
+        """Record the peers to which this host has sent frames."""
         numbers = dict.fromkeys(event.short_ids)
         self._direct_paths.talked(peer for peer, number in self._short_ids.of_peers().items() if number in numbers)
 
     def session_up(self, _link: LinkId, peer: PeerName) -> None:
-        """Say what the connection is needed for. This must be the first message after Hello."""
+        """Announce what the connection is needed for. This must be the first message after Hello."""
         self._tell_need(peer)
         if not self._links.is_sparse:
             self._publish_all()
@@ -142,7 +142,7 @@ class SparseGraph(Component):
             self._links.withdraw(closed.peer)
 
     def _publish_all(self) -> None:
-        """Publish the links of a full mesh, and look again later if some are not ready."""
+        """Publish the links of a full mesh, and check again later if some are not ready."""
         for peer in filter(self._sessions.links.__contains__, self._links.private()):
             if self._is_ready(peer):
                 self._links.publish(peer)
@@ -172,7 +172,7 @@ class SparseGraph(Component):
         self._detours = {}
 
     def _review(self, *, is_graph_new: bool) -> None:
-        """Choose, settle all sessions, and tell the dialler."""
+        """Choose the neighbours, update the needs of all sessions, and notify the dialler."""
         now_ms, published = self._context.at.mono_ms, self._links.published()
         self._context.timer(TIMER, REVIEW_MS)
         self._chosen = {}
@@ -210,12 +210,12 @@ class SparseGraph(Component):
         return peer not in self._sessions.links and now_ms - self._called_since_ms.get(peer, now_ms) >= PATIENCE_MS
 
     def _note_former(self, published: Iterable[PeerName]) -> None:
-        """Remember the latest neighbours: this host can call them, which may hold for nobody else."""
+        """Remember the latest neighbours, because this host may be the only one that can connect to them."""
         latest = dict.fromkeys((*published, *self._missed, *self._former))
         self._former = dict.fromkeys(islice(latest, FORMER_MAX))
 
     def _in_turn(self, cut_off: list[PeerName]) -> list[PeerName]:
-        """Return some of the peers that are cut off: so many that each is dialled by about a dozen hosts."""
+        """Return a sample of the unreachable peers, sized so that about a dozen hosts dial each."""
         context = self._context
         if cut_off and context.at.mono_ms >= self._next_turn_ms:
             self._next_turn_ms = context.at.mono_ms + TURN_MS
@@ -228,7 +228,7 @@ class SparseGraph(Component):
             return LINK
         if not self._links.is_private(peer):
             if self._session(peer).own_need == LINK and self._context.at.mono_ms < self._next_write_ms:
-                # The graph may be another one before the link can be withdrawn.
+                # The graph may change before the link can be withdrawn.
                 return LINK
             if peer not in self._detours:
                 self._detours[peer] = has_detour(self._topology.graph, self._context.me, peer, self._circles)
@@ -248,7 +248,7 @@ class SparseGraph(Component):
         """Publish and withdraw links, all in one commit: every commit goes to every host."""
         now_ms, links = self._context.at.mono_ms, self._links
         sessions = {peer: self._session(peer) for peer in self._sessions.links}
-        # Until a neighbour has gone on to other messages, it may still say that it needs less.
+        # Until a neighbour has sent other messages, it may still announce a lower need.
         heard = (peer for peer, session in sessions.items() if session.state is SessionState.ACCEPTED)
         new = [peer for peer in heard if sessions[peer].is_link and links.is_private(peer) and self._is_ready(peer)]
         self._spare = [peer for peer, session in sessions.items() if not session.is_link and not links.is_private(peer)]

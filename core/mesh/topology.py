@@ -24,9 +24,9 @@ from core.types import PeerName
 
 TIMER = "mesh/routes"
 QUIET_MS_MIN = 100
-"""The least time between two readings, as in Weave Net."""
+"""The minimum interval between two reads, as in Weave Net."""
 QUIET_MS_PER_PEER = 2
-"""A full mesh of 200 peers takes about 60 ms to read. This limits the cost to about a tenth of one processor."""
+"""A full mesh of 200 peers takes about 60 ms to read. This limits the cost to about a tenth of one CPU."""
 
 
 class Topology:
@@ -43,7 +43,7 @@ class Topology:
         self._silent: dict[PeerName, list[PeerName]] = {}
         """By peer: the other ends of the links that it reports as silent."""
         self.fallback: Fallback | None = None
-        """The routes over silent links. A new object whenever they differ."""
+        """The routes over silent links. A new object after each change."""
         self._relinked.update(dict.fromkeys(context.facts.peers()))
         self._graph = Graph.of((context.me,), ())
         self._session_graph = self._graph
@@ -53,7 +53,7 @@ class Topology:
         self._reachable: frozenset[PeerName] | None = None
 
     def refresh(self, *, is_urgent: bool = False) -> bool:
-        """Read the graphs if facts have changed, but not too soon again; say whether anything is new."""
+        """Read the graphs if facts have changed, but not too soon again; return whether anything is new."""
         if not self._is_eager:
             return False
         version = self._context.facts.version(LinkRecord, PeerRecord)
@@ -69,7 +69,7 @@ class Topology:
         return False
 
     def timer(self) -> bool:
-        """Read the graphs after the wait; say whether anything is new."""
+        """Read the graphs after the wait; return whether anything is new."""
         self._due_ms = None
         version = self._context.facts.version(LinkRecord, PeerRecord)
         return version != self._seen and self._compute(version)
@@ -117,14 +117,14 @@ class Topology:
 
     @property
     def reached(self) -> frozenset[PeerName]:
-        """The peers that messages can reach, this host included. A new object whenever they differ."""
+        """The peers that messages can reach, this host included. A new object after each change."""
         graph = self.session_graph
         if self._reachable is None:
             self._reachable = graph.reachable(self._context.me)
         return self._reachable
 
     def reachable(self, peer: PeerName) -> bool:
-        """Say whether messages can reach a peer."""
+        """Return whether messages can reach a peer."""
         return peer in self.reached
 
     @property
@@ -182,7 +182,7 @@ def reports_failure(record: LinkRecord) -> bool:
 def read_graphs(
     facts: FactIndex, before: tuple[Graph, Graph] | None = None, changed: Iterable[PeerName] = ()
 ) -> tuple[Graph, Graph]:
-    """Return the graph for frames and the graph for messages, as the facts say.
+    """Return the graph for frames and the graph for messages, built from the facts.
 
     Both contain this host and the peers that have a peer fact. If these are the peers of the graphs `before`, only the
     links of the `changed` ones are read: a thousand hosts have 12,000 links.
@@ -198,7 +198,7 @@ def read_graphs(
             if (other := indices.get(read_link_key(key), index)) != index and record.silence != DISCONNECTED:
                 says |= 1 << other
                 says_established |= record.established << other
-        # Links of which this end says what the graphs say are left to the other end.
+        # Links for which this end's report matches the graphs are left to the other end.
         for other in members((says ^ reported[index]) | (says_established ^ established[index])):
             back = facts.get(names[other], link_key(peer), LinkRecord) if says >> other & 1 else None
             _set_link(reported, index, other, is_there=back is not None and back.silence != DISCONNECTED)
@@ -220,8 +220,8 @@ def separated_peers(
     """Return the peers in parts of the network that were separated from this host's part on purpose.
 
     That is so for every part that cannot be reached and in which a peer was told to forget a peer of this part, or the
-    reverse. `neighbours` are the peers with a session, because a held link leads nowhere. `forgotten` has pairs: the
-    peer that was told, and the peer to forget. O(peers + links) for each pair.
+    reverse. `neighbours` are the peers with a session, because a held link does not prove reachability. `forgotten` has
+    pairs: the peer that was told, and the peer to forget. O(peers + links) for each pair.
     """
     own = 1 << graph.indices[me]
     rest = Graph(graph.names, graph.indices, tuple(links & ~own for links in graph.adjacency))

@@ -109,7 +109,7 @@ class _Neighbour:
     is_open: bool = True
     """The session is up. Otherwise the link is held, because the neighbour may come back."""
     keeps_fastdp: bool = False
-    """Frames take VXLAN as in the session before, unprobed, until `EncryptionChange` says otherwise."""
+    """Frames take VXLAN as in the session before, unprobed, until `EncryptionChange` ends the detour."""
     retained_until_ms: int = 0
     """The kernel uses the link until then although it is not established, on the monotonic clock."""
     has_timed_out: bool = False
@@ -140,7 +140,7 @@ class TransportSelection(Component):
     # Events.
 
     def session_up(self, peer: PeerName, policy: LinkPolicy, before: LinkRecord | None) -> tuple[bool, str]:
-        """Start with a new session; return whether its link is established, and by which transport.
+        """Add a new session; return whether its link is established, and by which transport.
 
         `before` is the link's fact, if the link was held.
         """
@@ -226,7 +226,7 @@ class TransportSelection(Component):
         self._update_link(neighbour)
 
     def end_change(self, peer: PeerName) -> None:
-        """Protect, probe and use VXLAN as the session says."""
+        """Apply the session's policy for protecting, probing and using VXLAN."""
         neighbour = self._neighbours[peer]
         neighbour.keeps_fastdp, neighbour.policy = False, replace(neighbour.policy, is_changing=False)
         self._link_policies = None

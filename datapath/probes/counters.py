@@ -21,8 +21,8 @@ from datapath.bpf import syscall, tc_filters
 TRAFFIC = "stats"
 """The name of the map."""
 _TRAFFIC_WORDS = 4
-"""Fields of `struct traffic`, 8 bytes each. The map has one struct for each processor; its first field counts packets
-sent."""
+"""The number of 8-byte fields in `struct traffic`. The map has one struct per CPU, whose first field counts sent
+packets."""
 _LOOKUP = struct.Struct("<IIQQQ")
 """Arguments of bpf(2) for a look-up: the map, and the addresses of key and value."""
 _READ_ONLY = 8
@@ -44,7 +44,7 @@ class Counters:
         self._values = (ctypes.c_uint64 * 0)()
 
     def sent_packets(self, short_ids: tuple[int, ...]) -> list[int]:
-        """Return the packet counter of each short id; takes 10 µs each. Raises: OSError."""
+        """Return the packet counter of each short ID; takes 10 µs each. Raises: OSError."""
         if self._map is None:
             raise OSError(errno.ENOENT, "the TAP device has no program with counters")
         if short_ids != self._short_ids:

@@ -30,32 +30,32 @@ INTERVAL_MS = 250
 SILENT_MS = 2_500
 """A neighbour that is silent for this long beyond the announced time counts as not heard."""
 SLOW_SILENT_MS = 9_250
-"""The same where waiting costs nothing; it makes ten seconds for a neighbour that probes once a second."""
+"""The same where slow detection is harmless: ten seconds in total for a neighbour that probes once a second."""
 IDLE_INTERVAL_MS = 2_000
 """Time between probes of a transport that has been down for `IDLE_AFTER_MS`. Recovery is still noticed in time. 0.1.0
 would take a longer pause for silence, and it may be receiving our probes."""
 IDLE_AFTER_MS = 30_000
 LATE_AFTER_MS = 750
-"""A neighbour whose probe is this late is asked for an answer…"""
+"""A reply is requested from a neighbour whose probe is this late."""
 LATE_INTERVAL_MS = 125
-"""…in this interval."""
+"""The interval between those requests."""
 ANSWER_MIN_MS = 100
-"""Shortest time between answers, so that nobody can make us send more than ten a second."""
+"""The minimum interval between replies, which limits them to ten per second."""
 EARLY_MS = 250
-"""Rare probes may be sent this much earlier, together with others…"""
+"""Infrequent probes may be sent this much earlier, to batch them with others."""
 JOINED_MS = 4_000
-"""…and those of a standby transport even earlier, together with the main one's: they wake the neighbour only once."""
+"""Standby probes may be sent this much earlier, along with the main transport's, to wake the neighbour only once."""
 GAP_MAX_MS = 1_500
 """Longest time between two probes that count as successive."""
 COUNT_EVERY_MS = 200
-"""After a silence, probes that follow one another faster count as one. Otherwise many answers within one lucky second
+"""After a silence, probes that follow one another faster count as one. Otherwise many replies within one lucky second
 would look like a working path."""
 HEARD_FIRST = 2
-"""Probes needed before a new neighbour counts as heard…"""
+"""The probes needed before a new neighbour counts as heard."""
 HEARD_AGAIN = 6
-"""…and after a silence. Frames take another transport then, and should not change back to one that keeps failing…"""
+"""The same after a silence. Frames use another transport then, and should not return to one that flaps."""
 HEARD_AGAIN_LAST = 3
-"""…but for the last resort fewer probes are enough, because there is no other transport."""
+"""The same for the transport of last resort. Fewer probes suffice, because there is no alternative."""
 
 
 class Pace(NamedTuple):
@@ -75,9 +75,9 @@ WATCHED = Pace(INTERVAL_MS, INTERVAL_MS, SILENT_MS)
 RESTING = Pace(5_000, INTERVAL_MS, SILENT_MS)
 """For a transport that would carry frames, while there are none."""
 STANDBY = Pace(10_000, 1_000, SLOW_SILENT_MS)
-"""For a transport that may have to replace another. NATs forget a path after 30 s or more, so this keeps it open."""
+"""For a transport that may have to replace another. It also refreshes NAT mappings, which last 30 s or more."""
 PATIENT = Pace(1_000, 1_000, SLOW_SILENT_MS)
-"""For a TCP stream, because TCP needs time to repeat lost segments."""
+"""For a TCP stream, because TCP needs time to retransmit lost segments."""
 
 
 class Liveness:
@@ -92,10 +92,10 @@ class Liveness:
         self.due_ms = now_ms
         """When to send the next probe."""
         self.proved_ms = now_ms
-        """When the last probe came that counted; where only answers count, the last answer."""
+        """When the last valid probe arrived; where only replies count, the last reply."""
         self._heard_ms = now_ms
         self.answers = False
-        """Whether the next probe is an answer; it says so."""
+        """Whether the next probe is flagged as a reply."""
         self._counted_ms = now_ms
         self._up_ms = now_ms
         self._sent_ms = now_ms - ANSWER_MIN_MS
@@ -133,7 +133,7 @@ class Liveness:
 
     @property
     def asks(self) -> bool:
-        """Whether the next probe should ask for an answer."""
+        """Whether the next probe should request a reply."""
         if not self.hears:
             return self._interval_ms == INTERVAL_MS and self._is_recovering
         return self._is_only_watcher or self._interval_ms == LATE_INTERVAL_MS
@@ -151,9 +151,10 @@ class Liveness:
         return min(self.due_ms, self._heard_ms + self._allowed_ms + LATE_AFTER_MS + 1)
 
     def heard(self, now_ms: int, *, hears_us: bool, asks: bool, answers: bool = False, pause_ms: int = 0) -> None:
-        """Note a probe of the neighbour; `pause_ms` is the announced time until its next one, 0 if it says nothing."""
+        """Record a received probe. `pause_ms` is the announced time until the next one; 0 if none was announced."""
         gap_ms = now_ms - self._heard_ms
-        # A probe that is no answer proves less: the neighbour may not have noticed yet that it no longer receives ours.
+        # A probe that is not a reply proves less: the neighbour may not have noticed yet that it no longer receives
+        # ours.
         if answers or not self._is_only_watcher:
             self._heard_ms = self.proved_ms = now_ms
         self._their_pause_ms = pause_ms
@@ -167,7 +168,7 @@ class Liveness:
             self.due_ms = min(self.due_ms, max(now_ms, self._sent_ms + ANSWER_MIN_MS))
 
     def note_traffic(self, now_ms: int) -> None:
-        """Note that something other than a probe came from the neighbour. It only prolongs the state "heard"."""
+        """Record that something other than a probe came from the neighbour. It only prolongs the state "heard"."""
         if self.hears:
             self._heard_ms = now_ms
 
@@ -209,11 +210,11 @@ class Liveness:
         self.due_ms = min(self.due_ms, self._sent_ms + self._interval_ms)
 
     def is_due(self, now_ms: int, early_ms: int = EARLY_MS) -> bool:
-        """Say whether to send a probe now; a rare one may come earlier."""
+        """Return whether to send a probe now; a rare one may come earlier."""
         return now_ms >= self.due_ms - (early_ms if self._interval_ms >= IDLE_INTERVAL_MS else 0)
 
     def sent(self, now_ms: int) -> None:
-        """Note that a probe was sent."""
+        """Record that a probe was sent."""
         self._sent_ms = now_ms
         self.due_ms = now_ms + self._interval_ms
         self.answers = False
@@ -225,8 +226,10 @@ class Liveness:
 
     @property
     def _allowed_ms(self) -> int:
-        """How much longer than `INTERVAL_MS` the neighbour's probes may take. An end that watches the transport asks
-        for answers, so it allows nothing."""
+        """How much longer than `INTERVAL_MS` the neighbour's probes may take.
+
+        An end that watches the transport requests replies, so it allows no extra time.
+        """
         if self._pace is WATCHED:
             return 0
         return max(0, (self._their_pause_ms or self._pace.old_interval_ms) - INTERVAL_MS)

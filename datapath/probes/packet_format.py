@@ -23,13 +23,12 @@ from hmac import compare_digest
 from datapath.sleeve import frame
 
 HEARS, ASKS, IS_FULL, HEARS_SMALL, HAS_AES, ANSWERS = 1, 2, 4, 8, 16, 32
-"""Flags of a probe. Its sender receives the other's probes; it asks for an answer; the probe has full size, or stands
-in for such a probe on an idle path; the sender receives the other's small probes; AES is fast on the sender's machine;
-the probe is an answer."""
+"""The probe flags, in order: the sender receives the other end's probes; it requests a reply; the probe has full size,
+or substitutes for one on an idle path; the sender receives small probes; it has fast AES; the probe is a reply."""
 PROBE, SIZE, SIZE_ACK, STREAM_PROBE = 1, 2, 3, 4
-"""Messages: a probe of the sleeve (its value is the flags); a datagram of this size; a datagram of this size has
-arrived; a probe of the TCP stream (flags). The last has a number of its own, so that somebody who has intercepted
-datagrams of the sleeve cannot pass as the neighbour in a stream."""
+"""The message types: a sleeve probe (its value is the flags), a path MTU probe, its acknowledgement, and a TCP stream
+probe (flags). The last has its own type, so that an attacker cannot replay captured sleeve datagrams to impersonate the
+neighbour on a stream."""
 MESSAGE = struct.Struct("!BH")
 """Kind and value of a message."""
 PAUSE = struct.Struct("!H")
@@ -59,7 +58,7 @@ class FastProbe:
     size: int
     """Payload in bytes, at least `SMALL_SIZE`."""
     pause_ms: int = 0
-    """Time until the next probe at the latest; 0 when the sender does not say."""
+    """The maximum time until the next probe; 0 if the sender does not announce it."""
 
 
 def encode(probe: FastProbe, key: bytes) -> bytes:
@@ -70,7 +69,7 @@ def encode(probe: FastProbe, key: bytes) -> bytes:
 
 
 def tag_of(payload: memoryview) -> bytes | None:
-    """Return the tag (session and direction) in a payload, not verified yet; None when it is no probe."""
+    """Return the tag (session and direction) in a payload, not verified yet; None if it is not a probe."""
     if len(payload) < SMALL_SIZE or payload[0] != VERSION:
         return None
     return bytes(payload[4:12])
@@ -93,14 +92,14 @@ def message(kind: int, flags: int, pause_ms: int) -> bytes:
 
 
 def pause_of(body: bytes) -> int:
-    """Return the time until the next probe that a message announces, in milliseconds; 0 when it does not say."""
+    """Return the time until the next probe that a message announces, in milliseconds; 0 if absent."""
     return int(PAUSE.unpack_from(body, MESSAGE.size)[0]) if len(body) >= MESSAGE.size + PAUSE.size else 0
 
 
 def frame_to(address: bytes, payload: bytes) -> bytes:
     """Return the frame for the TAP that makes the kernel send a probe to an address by VXLAN.
 
-    `address` has 4 bytes, or 16 of IPv6; these stand before the payload.
+    `address` has 4 bytes, or 16 for IPv6. An IPv6 address precedes the payload.
     """
     if len(address) == IPV6_SIZE:
         head = _ETHERNET.pack(b"\x02\x00", bytes(4), b"\x02\x01", bytes(4), frame.PROBE_TYPE_IPV6) + address
@@ -110,7 +109,7 @@ def frame_to(address: bytes, payload: bytes) -> bytes:
 
 
 def parse_frame(view: memoryview) -> tuple[bytes, memoryview] | None:
-    """Return the sender's address (4 or 16 bytes) and the payload of a probe; None when the frame is no probe."""
+    """Return the sender's address (4 or 16 bytes) and the payload of a probe; None for any other frame."""
     start = frame.VNET_SIZE
     if len(view) < start + _ETHERNET.size + SMALL_SIZE:
         return None

@@ -23,9 +23,9 @@ STEADY_LOOKS, STEADY_MS = 3, 5_000
 """A neighbour that got frames at this many checks within this time counts as in use for as long again. After a single
 frame, the path is only checked once."""
 BROADCAST = 0
-"""The short id under which broadcast and multicast frames are counted."""
+"""The short ID under which broadcast and multicast frames are counted."""
 BROADCASTS_MIN = 5
-"""So many broadcasts between two checks put all paths in use. With fewer, such as ARP requests, fast probes would cost
+"""This many broadcasts between checks mark all paths as used. With fewer, such as ARP requests, fast probes would cost
 more than the traffic that they protect."""
 
 
@@ -33,7 +33,7 @@ class Kernel(Protocol):
     """The kernel's counters, as `datapath.probes.counters.Counters` reads them."""
 
     def sent_packets(self, short_ids: tuple[int, ...]) -> list[int]:
-        """Return the packet counter of each short id. Raises: OSError."""
+        """Return the packet counter of each short ID. Raises: OSError."""
 
 
 class Usage:
@@ -48,13 +48,13 @@ class Usage:
     def look(self, neighbours: Mapping[int, Neighbour], now_ms: int) -> int:
         """Tell each neighbour whether frames have gone to it lately, if a check is due; return when the next one is.
 
-        `neighbours` are given by short id.
+        `neighbours` are given by short ID.
         """
         if not neighbours:
             return now_ms + NO_NEIGHBOURS_MS
         if now_ms < self._due_ms:
             return self._due_ms
-        # Whole multiples: probes that were sent after one look are due at another, and cost no further wake-up.
+        # Align to the interval, so that probes sent after one check are due at another and need no extra wake-up.
         self._due_ms = now_ms - now_ms % LOOK_MS + LOOK_MS
         try:
             self._read((BROADCAST, *neighbours), now_ms)

@@ -44,9 +44,8 @@ READ_MTU_MS = 1_000
 RECONNECT_MS = 5_000
 """A neighbour that is silent for this long is tried with a new socket, because its address or ours may have changed."""
 SMALL_EVERY = 4
-"""While full-size probes are not heard, a small one accompanies each fourth, to find out whether the size is the
-reason. When nothing has got through for long, small probes are the rule, and a full-size one accompanies each
-fourth."""
+"""While full-size probes are lost, a small one accompanies every fourth, to detect an MTU problem. When nothing has got
+through for a long time, probes are small, and a full-size one accompanies every fourth."""
 FULL_SIZE_EVERY = 4
 """On a path that is up and unused, only every fourth probe has full size. If that one is lost, all do."""
 SMALL_SILENT_MS = 6_000
@@ -60,15 +59,13 @@ NEWEST_RESTING_MS = 30_000
 BUSY_TICK_MS = 250
 """Longest time between two ticks of a neighbour to which frames go."""
 STREAM_FIRST_MS = 2_500
-"""If no UDP gets through to a new neighbour, it is asked for a TCP stream after this time. UDP needs a second to prove
-that it works."""
+"""If no UDP reaches a new neighbour, a TCP stream is requested after this time. Confirming UDP takes a second."""
 STREAM_AFTER_MS = 500
 """The same after UDP has stopped working. Noticing that has taken some seconds already."""
 STREAM_AGAIN_MS = 6_000
-"""Time until the next request for a stream if there is no answer; longer than a stream may take to prove itself."""
+"""The delay before an unanswered stream request is repeated; longer than it may take to confirm a stream."""
 STREAM_RETRY_MS = 2_000
-"""Time until the next request after a stream has failed or ended. The other end's process may just be starting
-again."""
+"""The delay before the next request after a stream has failed or closed. The other worker may just be restarting."""
 STREAM_LINGER_MS = 30_000
 """A stream is closed after UDP has worked for this long, so that it does not open and close with every short
 failure."""
@@ -93,13 +90,13 @@ class WorkerActions(Protocol):
         """Open a TCP stream to the neighbour. It is used once an authentic message has come through it."""
 
     def close_stream(self, neighbour: Neighbour, why: str, now_ms: int) -> None:
-        """End the neighbour's streams."""
+        """Close the neighbour's streams."""
 
     def write_frame(self, data: bytes) -> None:
         """Write a frame to the TAP."""
 
     def report(self, message: Message) -> bool:
-        """Send a message to the agent; say whether it was accepted. Without an agent it counts as accepted."""
+        """Send a message to the agent; return whether it was accepted. Without an agent it counts as accepted."""
 
 
 class Neighbour:
@@ -108,7 +105,7 @@ class Neighbour:
     def __init__(self, wanted: SetTunnel, secret: bytes | bytearray, host: str, port: int, now_ms: int) -> None:
         ours, theirs = keys.direction_of(outbound=wanted.outbound), keys.direction_of(outbound=not wanted.outbound)
         self.wanted = wanted
-        """What the agent wants."""
+        """The tunnel's configuration from the agent."""
         self._has_aes = aead.is_aegis_fast()
         # Probes tell whether both ends are fast at AES. Until then, use the cipher that is fast on every machine.
         cipher = aead.CHACHA if wanted.is_sealed else aead.PLAIN
@@ -126,7 +123,7 @@ class Neighbour:
         """The UDP socket that is connected to it."""
         self._port = port
         self.newest = wanted.newest
-        """One past the highest counter received from its current address. A higher one from elsewhere: it has moved."""
+        """One past the highest counter received from its current address. A higher one from elsewhere means roaming."""
         self._probe_keys = keys.probe_key(secret, ours), keys.probe_key(secret, theirs)
         self._fast_out = self.sending.counter
         self._fast_in = 0
@@ -165,7 +162,7 @@ class Neighbour:
         return self.sending.room - LENGTH.size - frame.L3_AT
 
     def change(self, wanted: SetTunnel, now_ms: int) -> bool:
-        """Accept new settings for the same session; say whether the socket must be connected to a new address."""
+        """Accept new settings for the same session; return whether the socket must be connected to a new address."""
         before, self.wanted, self.due_ms = self.wanted, wanted, now_ms
         self.receiving.number = wanted.number
         if before.tries_fastdp != wanted.tries_fastdp or before.mtu != wanted.mtu:
@@ -174,8 +171,8 @@ class Neighbour:
         return (before.address, before.port) != (wanted.address, wanted.port)
 
     def note_usage(self, now_ms: int, *, is_used: bool) -> None:
-        """Note whether frames go to this neighbour. A new neighbour counts as used until this says otherwise. After the
-        last frame, the path is still watched until a probe has proved that it works."""
+        """Record whether frames go to this neighbour. A new neighbour counts as used until this says otherwise. After
+        the last frame, the path is still watched until a probe has proved that it works."""
         if is_used:
             self._used_ms = now_ms
             self.due_ms = self.due_ms if self.is_used else now_ms
@@ -190,18 +187,18 @@ class Neighbour:
         return self._stream.is_up and not self._sleeve.is_up
 
     def note_traffic(self, now_ms: int, *, by_stream: bool = False) -> None:
-        """Note that an authentic datagram has come through the sleeve, or through the TCP stream."""
+        """Record that an authentic datagram has come through the sleeve, or through the TCP stream."""
         (self._stream if by_stream else self._sleeve).note_traffic(now_ms)
 
     def use_stream(self, stream: Stream, now_ms: int) -> None:
-        """Use a stream that has proved to be from this neighbour, in place of any other."""
+        """Use a stream that has been authenticated as this neighbour's, in place of any other."""
         if self.stream is None or not self._stream.is_up:
             self._stream = Liveness(now_ms)
         self.stream, self._stream_ms, self._why_no_stream = stream, now_ms, ""
         self.due_ms = now_ms
 
     def on_stream_end(self, stream: Stream | None, why: str, now_ms: int) -> None:
-        """Note that a stream has ended, or that none can be opened. An incoming stream that was never in use changes
+        """Record that a stream has ended, or that none can be opened. An incoming stream that was never in use changes
         nothing, because anybody can open one."""
         port = self.wanted.stream_port or self.wanted.port
         self.due_ms = now_ms
@@ -235,7 +232,7 @@ class Neighbour:
             self._update_capacity()
 
     def take_fast_probe(self, source: bytes, payload: memoryview, now_ms: int) -> bool:
-        """Handle a probe that came through VXLAN from an address (4 or 16 bytes); say whether it is valid."""
+        """Handle a probe that came through VXLAN from an address (4 or 16 bytes); return whether it is valid."""
         found = packet_format.decode(payload, self._probe_keys[1])
         if found is None or found.counter < self._fast_in or not self.wanted.tries_fastdp:
             return False
@@ -288,13 +285,15 @@ class Neighbour:
         return self.due_ms
 
     def excuse(self, stalled_ms: int, now_ms: int) -> None:
-        """Note that this process has not run for a while."""
+        """Record that this process has not run for a while."""
         for transport in (self._fast, self._sleeve, self._stream):
             transport.excuse(stalled_ms, now_ms)
 
     def next_remote(self, now_ms: int) -> Address | None:
-        """Return the address to connect a new socket to, if it is time. The last known address and the one that the
-        agent has given take turns."""
+        """Return the address to connect a new socket to, if that is due.
+
+        This alternates between the last known address and the configured one.
+        """
         if self._sleeve.hears:
             self._reconnect_ms, self._last_remote = now_ms + RECONNECT_MS, self.endpoint.remote
         if now_ms < self._reconnect_ms:
@@ -323,7 +322,7 @@ class Neighbour:
         self._pmtu.rest(now_ms, is_resting=is_fast or not self.is_used)
 
     def _take_probe(self, transport: Liveness, flags: int, pause_ms: int, now_ms: int) -> None:
-        """Note what a probe says, and make the next tick come soon if that changes anything."""
+        """Process a probe's contents, and schedule an early tick if the state has changed."""
         before = transport.hears, transport.is_heard
         transport.heard(
             now_ms,
@@ -348,7 +347,7 @@ class Neighbour:
         return now_ms - self._small_heard_ms < SMALL_SILENT_MS
 
     def _tick_stream(self, now_ms: int, worker: WorkerActions) -> int:
-        """Probe the TCP stream, or end it if it is silent; return when to call this again."""
+        """Probe the TCP stream, or close it if it is silent; return when to call this again."""
         liveness = self._stream
         was_heard = liveness.hears
         liveness.tick(now_ms)
@@ -384,7 +383,7 @@ class Neighbour:
         flags = _flags(fast) | packet_format.HEARS_SMALL * hears_small
         is_turn = self._probes % SMALL_EVERY == 0
         self._probes += 1
-        # Where nothing at all gets through, a small probe is enough to notice when that is over.
+        # While nothing gets through, a small probe is enough to detect recovery.
         is_hopeless = fast.is_idle and not hears_small and self._sleeve.announces_pace
         if fast.is_resting and self._probes % FULL_SIZE_EVERY:
             self._send_fast(flags | packet_format.IS_FULL, packet_format.SMALL_SIZE, worker)

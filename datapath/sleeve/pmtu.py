@@ -15,14 +15,14 @@ from datapath.sleeve.encoder import CAPACITY_MAX, CAPACITY_MIN
 INTERVAL_MS = 150
 """Time between two probes of one size."""
 TRIES_MAX = 5
-"""Probes without an answer after which a size counts as too large. At 30 % packet loss, one size in thirty is given up
+"""Unacknowledged probes after which a size counts as too large. At 30 % packet loss, one size in thirty is given up
 wrongly, until the next search."""
 CONFIRM_MS = 1_000
-"""Time between checks of the size in use…"""
+"""The interval between confirmations of the current size."""
 CONFIRM_AGAIN_MS = 250
-"""…and after a check without an answer."""
+"""The same after an unacknowledged confirmation probe."""
 MISSES_MAX = 16
-"""Checks without an answer after which the size in use counts as too large."""
+"""Unacknowledged confirmation probes after which the current size counts as too large."""
 RAISE_MS = 30_000
 """Time until larger sizes are tried again, because paths change."""
 
@@ -44,7 +44,7 @@ class PathMtu:
 
     @property
     def due_ms(self) -> int | None:
-        """When to call `tick` again; None while there is nothing to find out."""
+        """When to call `tick` again; None while no probe is needed."""
         return None if self._is_resting and self._candidate is None else self._due_ms
 
     def rest(self, now_ms: int, *, is_resting: bool) -> None:
@@ -54,7 +54,7 @@ class PathMtu:
         self._is_resting = is_resting
 
     def limit(self, room: int, now_ms: int) -> None:
-        """Set the upper limit: `room` is the payload that fits into the MTU that the kernel knows for the path."""
+        """Set the upper limit: `room` is the payload that fits into the kernel's path MTU."""
         limit = min(CAPACITY_MAX, max(CAPACITY_MIN, room & ~7))
         if limit == self._limit:
             return
@@ -63,7 +63,7 @@ class PathMtu:
         self._search(limit + 8, limit, now_ms)
 
     def resume(self, now_ms: int) -> None:
-        """Note that datagrams get through again after a break, so they did not fail because of their size."""
+        """Record that datagrams get through again after a break, so they did not fail because of their size."""
         self._misses = 0
         if self.size < self._limit:
             self._search(self._limit + 8, self._limit, now_ms)
@@ -93,7 +93,7 @@ class PathMtu:
         return self.size
 
     def acked(self, size: int, now_ms: int) -> None:
-        """Note that a probe of this size got through. Impossible sizes are ignored."""
+        """Record that a probe of this size got through. Impossible sizes are ignored."""
         if size == self.size:
             self._misses = 0
         if size % 8 or not self.size < size <= self._limit:

@@ -98,7 +98,7 @@ class Sleeve:
         self._process = process
         self._directory = directory
         self.is_over = False
-        """Set this if no agent follows, so that `close` ends the worker."""
+        """Set this if no agent follows, so that `close` stops the worker."""
         self._lock = threading.RLock()
         self._poll = select.epoll()
         self._timer = _timer(CHECK_MS)
@@ -164,15 +164,14 @@ class Sleeve:
             return True
 
     def take_stream(self, tag: bytes, connection: socket.socket) -> bool:
-        """Pass the connection of a host that asks for a TCP stream to the worker; return whether the worker accepted
-        it.
+        """Pass a connection that requests a TCP stream to the worker; return whether the worker accepted it.
 
-        `tag` identifies the tunnel. The caller's own descriptor stays open. Never waits.
+        `tag` identifies the tunnel. The caller's descriptor stays open. Never blocks.
         """
         try:
             self._send_with_fd(TakeStream(tag.hex()), connection)
         except OSError:
-            # The worker is busy or gone. The other host will ask again.
+            # The worker is busy or gone. The other host will retry.
             return False
         return True
 
@@ -191,7 +190,7 @@ class Sleeve:
         return self._poll.fileno()
 
     def read(self) -> Iterator[PathUp | PathDown]:
-        """Return the changes of paths since the last call; never waits.
+        """Return the changes of paths since the last call; never blocks.
 
         If the worker has died or hangs, all its paths are reported as down, and another worker is started.
         """
@@ -276,7 +275,7 @@ class Sleeve:
         self._started_ms = now_ms
         tap, host, port = self._arguments
         control = self._process.spawn(tap, host, str(port), str(self._directory), kind=socket.SOCK_SEQPACKET)
-        # Python's own timeout would also apply to `read`, which must not wait.
+        # Python's own timeout would also apply to `read`, which must not block.
         control.setsockopt(socket.SOL_SOCKET, socket.SO_SNDTIMEO, struct.pack("ll", SEND_S, 0))
         self._missed, self._has_begun = 0, False
         self._socket = control
@@ -313,10 +312,10 @@ class Sleeve:
             raise OSError(errno.EAGAIN, "the sleeve process is not accepting messages") from None
 
     def _send_with_fd(self, message: Message, sock: socket.socket) -> None:
-        """Send a message with a descriptor; never waits. Raises: OSError."""
+        """Send a message with a descriptor; never blocks. Raises: OSError."""
         if self._socket is None:
             raise OSError(errno.EAGAIN, "the sleeve process is not running")
-        # `socket.send_fds` ignores its flags, and would wait.
+        # `socket.send_fds` ignores its flags, and would block.
         rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", sock.fileno()))
         self._socket.sendmsg([encode(message)], [rights], socket.MSG_DONTWAIT)
 

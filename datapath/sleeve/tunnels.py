@@ -80,7 +80,7 @@ class Tunnels:
         return None
 
     def note_path(self, path: Path) -> None:
-        """Note the state of a transport that a neighbour reports."""
+        """Record the state of a transport that a neighbour reports."""
         if path.is_up:
             self._working[path.session, path.transport] = None
         else:

@@ -32,23 +32,23 @@ from sim.world.tcp_connections import Network
 FRAME_OVERHEAD = 14 + 50
 """Bytes of the inner Ethernet header, and of VXLAN, UDP, IP around it."""
 UP_US = {FASTDP: (1_200_000, 2_200_000), SLEEVE: (500_000, 1_300_000), STREAM: (3_000_000, 6_500_000)}
-"""A stream is asked for when the others have been silent for long enough, one after the other perhaps."""
+"""A stream is requested after the other transports have timed out, possibly one after the other."""
 DOWN_US = {FASTDP: (2_200_000, 2_900_000), SLEEVE: (2_200_000, 2_900_000), STREAM: (9_000_000, 11_000_000)}
-"""What TCP still repeats is not lost, so a stream's silence means less."""
+"""TCP retransmits lost segments, so a stream takes longer to count as down."""
 IDLE_DOWN_US = (2_500_000, 7_500_000)
 """The same for all transports to a stalled host, which its neighbours notice at different times if they are idle."""
 STALL_POLL_US = 100_000
 LINGER_US = (29_000_000, 31_000_000)
-"""How long a stream stays that nobody needs any more."""
+"""How long an unneeded stream stays open."""
 FIRST_US = 2_600_000
-"""How long nothing is said of a transport that was never up."""
+"""The delay before a transport that was never up is reported as down."""
 LATE_ONE_IN = 4
 LATE_US = (1_500_000, 5_500_000)
-"""How much longer the first answer takes in some sessions, where a process of the sleeve is slow to start."""
+"""The extra delay of the first reply in some sessions, in which a sleeve process is slow to start."""
 FOLLOW_US = 300_000
 """A moved neighbour sends its next probe within this time."""
 FIRST_PORT = 20_000
-"""Where NATs let the sleeve out."""
+"""The first external port that a NAT assigns to the sleeve."""
 NO_ANSWER = "no answer to probes"
 
 TRANSPORTS = (FASTDP, SLEEVE, STREAM)
@@ -58,14 +58,14 @@ Watch = tuple[int, str, str]
 
 @dataclass(slots=True)
 class _State:
-    """What one end will have found out about one transport."""
+    """The state of one transport that one end reports after the detection delay."""
 
     is_open: bool
-    """Frames get through both ways just now."""
+    """Whether frames currently get through in both directions."""
     told: bool | None = None
-    """What was reported last; None for nothing."""
+    """The last reported state; None before the first report."""
     is_spared: bool = False
-    """Of a stream: it would get through, and something faster does."""
+    """For a stream: it would work, but a faster transport does."""
 
 
 class Tunnels:
@@ -80,7 +80,7 @@ class Tunnels:
         schedule: Callable[[int, Callable[[], None]], None],
         tell: Callable[[Host, Event], None],
     ) -> None:
-        """`tell` lets an agent know what its sleeve reports."""
+        """`tell` delivers a sleeve's event to its agent."""
         self._seed = seed
         self._entropy = random.Random(f"{seed}/tunnels")
         self._stream_entropy = random.Random(f"{seed}/streams")
@@ -91,14 +91,14 @@ class Tunnels:
         self._states: dict[Watch, _State] = {}
         self._moves: dict[int, int] = {}
         self._stalls: dict[int, int] = {}
-        """By host whose sleeve process is stalled: the number of that stall."""
+        """The sequence number of the stall, for each host whose sleeve process is stalled."""
         self._stall_count = 0
         self._by_address = {of(host.index): host for host in hosts for of in (address_of, nat_address_of)}
 
-    # What frames ask.
+    # Forwarding queries.
 
     def carries_vxlan(self, source: int, target: int) -> bool:
-        """Say whether VXLAN gets from one host to another, and can be read there."""
+        """Return whether VXLAN gets from one host to another, and is accepted there."""
         network = self._network
         if network.nat(target) is not None or not network.carries(source, target, FASTDP):
             return False
@@ -106,11 +106,11 @@ class Tunnels:
         return form is not None and self._hosts[target].kernel.locks().lets_in(self.seen(source), form)
 
     def seen(self, host: int) -> str:
-        """Return the address that others see of a host."""
+        """Return a host's address as other hosts see it, after NAT."""
         return address_of(host) if self._network.nat(host) is None else nat_address_of(host)
 
     def sleeve(self, source: int, number: int) -> tuple[int, int] | None:
-        """Return which host gets what a sleeve sends to a neighbour's number, and the sender's number there."""
+        """Return the host that receives sleeve frames for a short ID, and the sender's short ID there."""
         # Of an old tunnel and a new one, whichever both ends know carries frames.
         for near in self._hosts[source].kernel.tunnels():
             target, far = self._far_end(near) if near.number == number else (-1, None)
@@ -122,10 +122,10 @@ class Tunnels:
                 return target, far.number
         return None
 
-    # What happens.
+    # Events.
 
     def look(self) -> None:
-        """Notice what has changed; call this whenever anything that decides about transports may have."""
+        """Re-evaluate all transports. Call this after any change that may affect them."""
         seen: dict[Watch, _State] = {}
         held = [{tunnel.session: tunnel for tunnel in host.kernel.tunnels()} for host in self._hosts]
         for host in self._hosts:
@@ -155,7 +155,7 @@ class Tunnels:
         self._states = seen
 
     def recheck_after(self, delay_us: int) -> None:
-        """Look again when something ends by itself."""
+        """Re-evaluate after a delay, for a condition that expires by itself."""
         self._schedule(delay_us, self.look)
 
     def stall(self, host: Host) -> None:
@@ -175,7 +175,7 @@ class Tunnels:
             end()
 
     def moved(self, host: int) -> None:
-        """Let the NAT before a host send its sleeve out of other ports, which its neighbours follow."""
+        """Change the external ports of a host's NAT mappings; its neighbours follow."""
         self._moves[host] = self._moves.get(host, 0) + 1
         for near in self._hosts[host].kernel.tunnels():
             target, far = self._far_end(near)
@@ -186,13 +186,13 @@ class Tunnels:
     # Helpers.
 
     def _state(self, watch: Watch, *, is_open: bool, is_spared: bool = False, stall: int | None = None) -> _State:
-        """Return what there will be to say of a transport, and see to it that it is said."""
+        """Return the new state of a transport, and schedule its report."""
         before = self._states.get(watch)
         if before is not None and (before.is_open, before.is_spared) == (is_open, is_spared):
             return before
         state = _State(is_open, None if before is None else before.told, is_spared)
         if is_spared and not state.told:
-            # Nobody has asked for it, so there is nothing to say.
+            # No stream was requested, so there is nothing to report.
             return state
         if state.told is not is_open:
             silent_us = LINGER_US if is_spared else DOWN_US[watch[2]]
@@ -211,7 +211,7 @@ class Tunnels:
         return state
 
     def _late_us(self, session: str) -> int:
-        """Return how much longer it takes in a session until the far end is heard first."""
+        """Return a session's extra delay until the first probe from the remote end arrives."""
         entropy = random.Random(f"{self._seed}/late/{session}")
         return 0 if entropy.randrange(LATE_ONE_IN) else entropy.randint(*LATE_US)
 
@@ -220,7 +220,7 @@ class Tunnels:
             self._tell(self._hosts[watch[0]], PathDown(watch[1], watch[2], NO_ANSWER))
 
     def _report(self, watch: Watch, state: _State, delay_us: int) -> None:
-        """Say how it is after a while, unless it is another way by then."""
+        """Report a state after a delay, unless it has changed by then."""
 
         def report() -> None:
             if self._states.get(watch) is not state:
@@ -258,12 +258,12 @@ class Tunnels:
         )
 
     def _carries_sleeve(self, source: int, target: int, far: Tunnel) -> bool:
-        """Say whether the sleeve gets from one host to another; into a NAT only if the end inside has dialled."""
+        """Return whether the sleeve gets from one host to another; into a NAT only if the end inside has dialled."""
         is_let_in = self._network.nat(target) is None or far.outbound
         return is_let_in and self._network.carries(source, target, SLEEVE)
 
     def _carries_stream(self, source: int, target: int, far: Tunnel) -> bool:
-        """Say whether a stream stands, as both ends see it, and nothing stops it just now."""
+        """Return whether a stream is established at both ends, and not currently blocked."""
         states = [self._states.get((host, far.session, STREAM)) for host in (source, target)]
         stands = all(state is not None and state.told for state in states)
         return stands and self._network.carries(source, target, STREAM)
@@ -273,7 +273,7 @@ class Tunnels:
         return host.index, next((item for item in host.kernel.tunnels() if item.session == near.session), None)
 
     def _heard_at(self, near: Tunnel, transport: str) -> str:
-        """Return where a neighbour's frames seem to come from."""
+        """Return the source address of a neighbour's frames, after NAT."""
         target, _ = self._far_end(near)
         if self._network.nat(target) is None:
             return f"{address_of(target)}:{near.port + (transport == FASTDP)}"

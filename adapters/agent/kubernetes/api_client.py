@@ -24,24 +24,24 @@ import aiohttp
 from adapters.agent.kubernetes.api_credentials import AccessError, ApiAccess
 
 PAGE_SIZE = 250
-"""Objects of one answer to a list. The text of one is parsed at once, which takes some ten milliseconds."""
+"""Objects per page of a list. Each page is parsed in one step, which takes about ten milliseconds."""
 PAGES_MAX = 100
 ANSWER_SIZE_MAX = 32 * 1024 * 1024
-"""Bytes of one answer. A node commonly has 10 KB, and 30 KB if it has many images."""
+"""The maximum response size in bytes. A Node object is typically 10 KB, or 30 KB if it has many images."""
 EVENT_SIZE_MAX = 4 * 1024 * 1024
-"""Bytes of one event of a watch. No object is larger than 1.5 MB, the limit of etcd."""
+"""The maximum size of a watch event in bytes. No object is larger than etcd's limit of 1.5 MB."""
 ERROR_SIZE_MAX = 64 * 1024
 CONNECT_S = 5.0
 ANSWER_S = 30.0
 WATCH_S = (240, 480)
-"""How long a watch lasts: random, so that agents that began together do not begin again together."""
+"""The duration of a watch. It is random, so that agents that started together do not reconnect together."""
 MISSING, GONE = 404, 410
 DENIED_STATUSES = (401, 403)
-"""Status of HTTP if the server does not know who asks, and if that one lacks the right."""
+"""The HTTP status codes for failed authentication and for missing permissions."""
 KEEPALIVE = ((socket.TCP_KEEPIDLE, 15), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3))
-"""In seconds: a watch is silent for minutes if nothing changes, so the kernel finds out whether the server lives."""
+"""In seconds. A watch may be idle for minutes, so TCP keepalive detects a dead server."""
 SILENCE_MS = 30_000
-"""How long sent data may be without confirmation."""
+"""How long sent data may remain unacknowledged."""
 HEADERS = {"Accept": "application/json", "Accept-Encoding": "identity", "User-Agent": "weavenet"}
 WATCH_TYPES = ("ADDED", "MODIFIED", "DELETED", "BOOKMARK")
 
@@ -49,12 +49,12 @@ Json = Mapping[str, Any]  # whatever the server sends
 
 
 class ApiError(Exception):
-    """The API server has not done what was asked; the text says why."""
+    """A request to the API server failed; the message says why."""
 
     def __init__(self, text: str, status: int = 0) -> None:
         super().__init__(text)
         self.status = status
-        """That of HTTP; 0 if there was no answer."""
+        """The HTTP status code; 0 if there was no response."""
 
 
 class ApiClient:
@@ -66,7 +66,7 @@ class ApiClient:
 
     @property
     def url(self) -> str:
-        """Return where the server is."""
+        """Return the server's URL."""
         return self._access.url
 
     async def close(self) -> None:
@@ -75,14 +75,14 @@ class ApiClient:
             await self._session.close()
 
     async def items(self, path: str, selector: str = "") -> tuple[list[Json], str]:
-        """Return all objects of a list, and its version, as the server has them now. Raises: ApiError.
+        """Return all objects of a list and its resource version, from a consistent read. Raises: ApiError.
 
-        `selector` is one of fields: `spec.nodeName=n1`.
+        `selector` is a field selector, such as `spec.nodeName=n1`.
         """
         query = {"limit": str(PAGE_SIZE), **({"fieldSelector": selector} if selector else {})}
         found: list[Json] = []
         for _ in range(PAGES_MAX):
-            # Without a version in the question, the answer comes from the database, and not from a cache.
+            # Without a resource version in the request, the server reads from etcd rather than from its cache.
             async with self._asked("GET", path, query, _limits()) as response:
                 answer = _object(await _body(response, ANSWER_SIZE_MAX))
             items, meta = answer.get("items"), metadata_of(answer)
@@ -96,9 +96,9 @@ class ApiClient:
         raise ApiError(f"{path} has more than {PAGES_MAX * PAGE_SIZE} objects")
 
     async def watch(self, path: str, version: str, selector: str = "") -> AsyncGenerator[tuple[str, Json], None]:
-        """Yield type and object of each change after a version; end when the server does. Raises: ApiError.
+        """Yield the type and object of each change after a version, until the server ends the watch. Raises: ApiError.
 
-        The status of the error is `GONE` if the server does not know that version any more: then list anew.
+        The error's status is `GONE` if that version has expired; the caller must then list again.
         """
         limit_s = random.randint(*WATCH_S)
         query = {
@@ -110,7 +110,7 @@ class ApiClient:
         query |= {"fieldSelector": selector} if selector else {}
         limits = _limits(limit_s)
         async with self._asked("GET", path, query, limits) as response:
-            # The server may have nothing to tell for minutes.
+            # The server may send no event for minutes.
             yield "BOOKMARK", {}
             rest = b""
             async for chunk in response.content.iter_any():
@@ -122,7 +122,7 @@ class ApiClient:
                         yield _event(path, line)
 
     async def read(self, path: str) -> Json:
-        """Return one object as the server has it now. Raises: ApiError."""
+        """Return the current state of one object. Raises: ApiError."""
         async with self._asked("GET", path, {}, _limits()) as response:
             return _object(await _body(response, ANSWER_SIZE_MAX))
 
@@ -133,7 +133,7 @@ class ApiClient:
             await _body(response, ANSWER_SIZE_MAX)
 
     async def patch(self, path: str, change: Json) -> None:
-        """Merge a change into an object. Raises: ApiError."""
+        """Apply a strategic merge patch to an object. Raises: ApiError."""
         kind = {"Content-Type": "application/strategic-merge-patch+json"}
         limits = _limits()
         async with self._asked("PATCH", path, {}, limits, json.dumps(change).encode(), kind) as response:
@@ -149,9 +149,9 @@ class ApiClient:
         body: bytes | None = None,
         more: Mapping[str, str] | None = None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
-        """Send a request and give its answer, if it is a good one. Whatever goes wrong with either is an `ApiError`."""
+        """Send a request and yield its response if it is successful. Any failure is raised as `ApiError`."""
         if self._session is None:
-            # Made here, because a session belongs to a running event loop.
+            # Created here, because a session needs a running event loop.
             connector = aiohttp.TCPConnector(socket_factory=_socket)
             self._session = aiohttp.ClientSession(connector=connector, cookie_jar=aiohttp.DummyCookieJar())
         access = self._access
@@ -167,7 +167,7 @@ class ApiClient:
                 timeout=limits,
                 ssl=True if context is None else context,
                 server_hostname=access.server_name or None,
-                # Nobody else shall see the token.
+                # A redirect must not leak the token to another server.
                 allow_redirects=False,
             ) as response:
                 if not 200 <= response.status < 300:
@@ -202,20 +202,20 @@ def _limits(watch_s: float = 0.0) -> aiohttp.ClientTimeout:
 
 
 def _why_unconnected(url: str, error: OSError) -> str:
-    """Say why there is no connection. The texts of aiohttp show objects of Python."""
+    """Return why the connection failed. aiohttp's own messages contain reprs of Python objects."""
     if isinstance(error, aiohttp.ClientSSLError | aiohttp.ClientConnectorDNSError):
         return f"cannot connect: {error.__cause__}"
     number = errno.ETIMEDOUT if isinstance(error, TimeoutError) else error.errno or errno.ECONNRESET
     why = f"cannot connect: {os.strerror(number).lower()}"
     if number not in (errno.ETIMEDOUT, errno.EHOSTUNREACH, errno.ENETUNREACH):
         return why
-    # The kernel chooses the source by the route to a service's address, before kube-proxy translates that.
+    # The kernel selects the source address by the route to the service IP, before kube-proxy's DNAT.
     host = urlsplit(url).hostname or ""
     return f"{why}{_source_text(host)}. If it is behind another network card, add a route to {host} through that"
 
 
 def _source_text(host: str) -> str:
-    """Say which source address packets to an address have; empty for a name, and without a route. Nothing is sent."""
+    """Describe the source address for a destination; empty for a host name or without a route. Sends no packets."""
     try:
         family, kind, _, _, address = socket.getaddrinfo(host, 443, 0, socket.SOCK_DGRAM, 0, socket.AI_NUMERICHOST)[0]
         with socket.socket(family, kind) as trial:
@@ -226,7 +226,7 @@ def _source_text(host: str) -> str:
 
 
 async def _body(response: aiohttp.ClientResponse, size_max: int) -> bytes:
-    """Return a whole body. Raises: ApiError."""
+    """Read the entire response body. Raises: ApiError."""
     chunks, size = [], 0
     async for chunk in response.content.iter_any():
         chunks.append(chunk)
@@ -282,5 +282,5 @@ def _socket(where: Any) -> socket.socket:  # a tuple as `getaddrinfo` returns it
 
 
 async def pause(least_s: float) -> None:
-    """Wait as long as given, or up to twice as long: agents that failed together do not ask again together."""
+    """Sleep for one to two times the given delay. The jitter keeps agents from retrying in lockstep."""
     await asyncio.sleep(least_s * random.uniform(1, 2))

@@ -24,11 +24,11 @@ from core.types import address_of
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 FILE_SIZE_MAX = 1024 * 1024
-"""Bytes of a kubeconfig, a token or a certificate."""
+"""The maximum size of a kubeconfig, token or certificate in bytes."""
 
 
 class AccessError(StartError):
-    """There is no way to the API server; the text says why and what to do."""
+    """The API server's address or credentials are unusable; the message says why and what to do."""
 
 
 @dataclass(slots=True)
@@ -36,25 +36,25 @@ class ApiAccess:
     """An API server, and the credentials for it."""
 
     url: str
-    """Without a slash at its end."""
+    """Without a trailing slash."""
     token_file: str = ""
     token: str = ""
     """Used if there is no file."""
     ca_file: str = ""
     ca: str = ""
-    """Certificates of the authority as PEM, used if there is no file; empty for those of the system."""
+    """The CA certificates as PEM, used if there is no file; empty for the system trust store."""
     certificate: tuple[str, str] = ("", "")
     """Files with the client's certificate and key; empty for none."""
     certificate_data: tuple[str, str] = ("", "")
     """The same as PEM, used if there are no files."""
     server_name: str = ""
-    """The name in the server's certificate, if it is not that of the URL."""
+    """The name in the server's certificate, if it differs from the URL's host."""
     is_verified: bool = True
-    """The server must have a certificate of the authority."""
+    """Whether the server's certificate is verified against the CA."""
     _context: tuple[tuple[str, ...], ssl.SSLContext] | None = field(default=None, repr=False)
 
     def headers(self) -> dict[str, str]:
-        """Return the headers that say who we are. Raises: AccessError."""
+        """Return the authentication headers. Raises: AccessError."""
         token = _read(self.token_file).strip() if self.token_file else self.token
         if not token:
             return {}
@@ -72,7 +72,7 @@ class ApiAccess:
         return hashlib.sha256(f"{self.url} {ca}".encode(errors="replace")).hexdigest()
 
     def context(self) -> ssl.SSLContext | None:
-        """Return how to encrypt, by the certificates as they are now; None for plain HTTP. Raises: AccessError."""
+        """Return a TLS context with the current certificates; None for plain HTTP. Raises: AccessError."""
         if not self.url.startswith("https:"):
             return None
         ca = _read(self.ca_file) if self.ca_file else self.ca
@@ -82,7 +82,7 @@ class ApiAccess:
             try:
                 self._context = texts, _context(*texts, is_verified=self.is_verified)
             except (OSError, ValueError) as error:
-                # Errors of TLS are errors of the system, too.
+                # `ssl.SSLError` is a subclass of `OSError`.
                 raise AccessError(f"the certificates for {self.url} are of no use: {error}") from error
         return self._context[1]
 
@@ -93,7 +93,7 @@ def load_api_access(options: KubernetesOptions, env: Mapping[str, str]) -> ApiAc
 
 
 def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) -> ApiAccess:
-    """Return what kubelet gives to pods. Raises: AccessError."""
+    """Return the credentials of the service account that kubelet mounts into pods. Raises: AccessError."""
     host, port = env.get("KUBERNETES_SERVICE_HOST", ""), env.get("KUBERNETES_SERVICE_PORT") or "443"
     if not host:
         raise AccessError(
@@ -104,7 +104,7 @@ def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) 
 
 
 def from_kubeconfig(path: str) -> ApiAccess:
-    """Return what the present context of a kubeconfig says. Raises: AccessError."""
+    """Return the server and credentials of a kubeconfig's current context. Raises: AccessError."""
     config = _parsed(path)
     context = _named(config, "contexts", "context", _text(config.get("current-context")), path)
     cluster = _named(config, "clusters", "cluster", _text(context.get("cluster")), path)
@@ -190,7 +190,7 @@ def _read(path: str) -> str:
 
 def _context(ca: str, certificate: str, key: str, *, is_verified: bool) -> ssl.SSLContext:
     context = ssl.create_default_context(cadata=ca or None)
-    # Authorities that kubeadm has made before 1.19 have no identifier of their key, which Python demands since 3.13.
+    # CAs created by kubeadm before 1.19 lack a key identifier, which Python requires since 3.13.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if not is_verified:
         context.check_hostname = False
@@ -206,7 +206,7 @@ def _context(ca: str, certificate: str, key: str, *, is_verified: bool) -> ssl.S
 
 
 def _bracketed(host: str) -> str:
-    """Return a host as it stands in a URL: an IPv6 address in brackets."""
+    """Format a host for a URL, with brackets around an IPv6 address."""
     try:
         address_of(host)
     except ValueError:

@@ -10,10 +10,10 @@ from adapters.agent.kubernetes.api_client import Json, metadata_of
 from core.events import ClusterNode, SetWorkload
 
 CONFIG_HASH, CONFIG_MIRROR = "kubernetes.io/config.hash", "kubernetes.io/config.mirror"
-"""Annotations of the pods that kubelet makes of files. The first has the identity by which the runtime knows them. They
-prove nothing: everybody who may create pods can write them."""
+"""Annotations of static pods. The first holds the UID by which the runtime knows the pod. They are untrusted, because
+anyone who may create pods can set them."""
 NETWORK = "NetworkUnavailable"
-"""The condition that keeps pods away from a node while it is True."""
+"""The node condition that prevents scheduling while it is True."""
 MIGRATION_LABEL, PENDING, REQUESTED = "weavenet/migration", "pending", "requested"
 """The label of a node during a migration from Weave Net, and its values while the node still runs Weave Net."""
 ADDRESSES_MAX = 16
@@ -22,19 +22,19 @@ TEXT_SIZE_MAX = 253
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A node, as far as the network needs to know it."""
+    """The fields of a Node that matter to the network."""
 
     about: ClusterNode
     created: str
-    """When it was added, as text that sorts by time."""
+    """The creation timestamp, which sorts chronologically."""
     has_agent: bool
-    """An agent can run there: it is a Linux machine."""
+    """Whether the node runs Linux, and can therefore run an agent."""
     is_marked: bool
-    """It has been said there that its network is available."""
+    """Whether the node's status already reports its network as available."""
 
 
 def node_of(item: Json) -> Node | None:
-    """Return a node; None if it has no name or identity."""
+    """Parse a Node; None if it has no name or UID."""
     about = metadata_of(item)
     name, uid = _text(about.get("name")), _text(about.get("uid"))
     if not name or not uid:
@@ -56,17 +56,17 @@ def node_of(item: Json) -> Node | None:
 
 
 def pod_of(item: Json) -> SetWorkload | None:
-    """Return what is published of a pod, without a container; None if it has no name or identity.
+    """Return a pod's published metadata, without a container ID; None if it has no name or UID.
 
-    Its identity is that by which the container runtime knows it. For most pods the API server has the same one. Pods
-    that kubelet makes of files get another one there, each time it hears of them.
+    The UID is the one that the container runtime uses. For most pods the API server has the same one, but the mirror
+    pod of a static pod gets a new UID each time it is created.
     """
     about, spec = metadata_of(item), _part(item, "spec")
     namespace, name, uid = (_text(about.get(field)) for field in ("namespace", "name", "uid"))
     if not name or not uid:
         return None
     labels = tuple(f"{key}={value}" for key, value in _part(about, "labels").items() if isinstance(value, str))
-    # A container of the beginning that never ends runs beside the others.
+    # An init container that always restarts is a sidecar, and runs alongside the others.
     early = [one for one in _list(spec, "initContainers") if one.get("restartPolicy") == "Always"]
     ports = (port for one in (*_list(spec, "containers"), *early) for port in _named_ports(one))
     if is_static(item):
@@ -86,7 +86,7 @@ def pod_address(item: Json, *, except_on: str) -> str:
 
 
 def has_host_port(item: Json) -> bool:
-    """Say whether a pod on the network asks for a port of its node."""
+    """Return whether a pod on the pod network requests a `hostPort`."""
     spec = _part(item, "spec")
     containers = () if spec.get("hostNetwork") else (*_list(spec, "containers"), *_list(spec, "initContainers"))
     return any(port.get("hostPort") for container in containers for port in _list(container, "ports"))
@@ -104,15 +104,15 @@ def string_fields(item: Json, entries: str, field: str) -> list[str]:
 
 
 def is_static(item: Json) -> bool:
-    """Say whether a pod says that kubelet has made it of a file."""
+    """Return whether a pod claims to be a static pod."""
     return CONFIG_MIRROR in _part(metadata_of(item), "annotations")
 
 
 def without_uid_conflicts(items: Iterable[Json], known: Mapping[str, SetWorkload]) -> Iterator[SetWorkload]:
-    """Yield the pods of a list without those that have the identity of another one. Their order decides nothing.
+    """Yield the pods of a list, except those that claim another pod's UID. The order of the list does not matter.
 
-    `known` are those that have been published, by identity. An identity that only static pods claim, and more than one,
-    is nobody's: the runtime tells whose it is when it attaches the pod.
+    `known` has the published pods by UID. A UID that only static pods claim, and more than one, has no owner until the
+    runtime attaches one of them.
     """
     owners, claims = dict[str, SetWorkload](), dict[str, list[SetWorkload]]()
     for item in items:
@@ -127,7 +127,7 @@ def without_uid_conflicts(items: Iterable[Json], known: Mapping[str, SetWorkload
 
 
 def is_same(pod: SetWorkload, other: SetWorkload) -> bool:
-    """Say whether two descriptions with one identity are of one pod."""
+    """Return whether two records with the same UID describe the same pod."""
     return (pod.namespace, pod.name) == (other.namespace, other.name)
 
 

@@ -34,9 +34,9 @@ class NetworkConfigWriter(AgentPart):
         offer: Callable[[], Awaitable[None]],
         note: WriteLog,
     ) -> None:
-        """`address` is the one that the host is to have; empty for any.
+        """`address` is the host's required overlay address; empty for any.
 
-        `offer` writes the configuration, or raises InstallError. `note` gets level and text for the log.
+        `offer` writes the configuration, or raises InstallError. `note` logs a message, given its level and text.
         """
         self._offer = offer
         self._ask = ask
@@ -45,7 +45,7 @@ class NetworkConfigWriter(AgentPart):
         self._note = note
 
     async def run(self) -> None:
-        """Try until it is written."""
+        """Retry until the configuration is written."""
         while True:
             reply = await self._ask(Prime())
             try:

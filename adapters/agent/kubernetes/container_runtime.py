@@ -20,26 +20,26 @@ from adapters.agent.runtimes.cni.install import NETWORKS, PLUGINS
 PROCESSES = Path("/proc")
 CONTAINERD_SOCKET = "/run/containerd/containerd.sock"
 CRI_PLUGINS = ("cri", "io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime")
-"""What has the table `cni`, in the versions 1 to 4 of containerd's configuration."""
+"""The plugins that hold the `cni` table in versions 1 to 4 of containerd's configuration."""
 GRPC_PLUGIN = "io.containerd.server.v1.grpc"
 """Has the address of the socket since version 4 of the configuration (containerd 2.3), instead of the table `grpc`."""
 STEPS_MAX = 256
-"""Parts of a path, with those of its symbolic links."""
+"""The maximum number of path components, including those of symbolic links."""
 
-Table = dict[str, Any]  # whatever people wrote
+Table = dict[str, Any]  # arbitrary TOML
 
 
 @dataclass(frozen=True, slots=True)
 class Runtime:
-    """A container runtime that runs."""
+    """A running container runtime."""
 
     name: str
     process: Path
-    """Its folder in `/proc`."""
+    """Its directory in `/proc`."""
     plugins: tuple[str, ...]
-    """Folders of the node in which it looks for plugins."""
+    """The node directories that it searches for plugins."""
     networks: str
-    """Folder of the node in which it looks for network configurations."""
+    """The node directory that it searches for network configurations."""
 
     def find(self, name: str) -> Path | None:
         """Return the plugin that it would run; None if it finds none."""
@@ -54,18 +54,18 @@ def find_runtime() -> Runtime | None:
             read = {b"containerd\n": _containerd, b"crio\n": _crio}.get((process / "comm").read_bytes())
             # Pods may have runtimes of their own.
             if read is not None and (process / "ns/net").samefile(PROCESSES / "self/ns/net"):
-                # The shim of containerd names its socket. CRI-O has another kind of parent.
+                # containerd's shim has the socket on its command line. Under CRI-O the parent is another program.
                 found = read(process, _option(_words(PROCESSES / str(os.getppid())), "-address"))
                 if found is not None:
                     return found
         except (OSError, ValueError, TypeError, AttributeError):
-            # It has ended, or its files have been broken since it read them.
+            # The process has exited, or its files have become invalid since it read them.
             continue
     return None
 
 
 def node_path(path: str) -> Path:
-    """Return where the pod sees a file of the node. The kernel would follow symbolic links into the pod's own root."""
+    """Resolve a node path inside the pod. The kernel would resolve symbolic links against the pod's own root."""
     root = here = PROCESSES / "1/root"
     left = list(PurePath(path).parts)
     for _ in range(STEPS_MAX):
@@ -113,7 +113,7 @@ def _crio(process: Path, socket: str) -> Runtime | None:
 
 
 def _tables(patterns: Iterable[PurePath]) -> list[Table]:
-    """Read the files of the node that match. Raises: OSError, ValueError."""
+    """Parse the matching files on the node. Raises: OSError, ValueError."""
     names = (one.parent / file.name for one in patterns for file in sorted(node_path(str(one.parent)).glob(one.name)))
     return [tomllib.loads(node_path(str(name)).read_text(encoding="utf-8-sig")) for name in names]
 

@@ -44,39 +44,39 @@ from core.replica import Replica
 from core.types import PeerName
 
 WORKLOAD_TIMEOUT_S = 2.0
-"""For the question about a pod that is not known yet. The runtime asks again if there is no answer."""
+"""The timeout for looking up an unknown pod. The runtime retries if the lookup fails."""
 WISH_CHECK_S = 5.0
-"""Between two looks whether the replica wants a new list of nodes."""
+"""The interval between checks whether the replica needs a new node list."""
 RETRY_S = 2.5
-"""The least time until the identity of the cluster is asked for again, or the node's status is written again."""
+"""The minimum delay before retrying the request for the cluster's identity, or the update of the node's status."""
 NODES, PODS, NAMESPACES = "/api/v1/nodes", "/api/v1/pods", "/api/v1/namespaces"
 FIRST_NAMESPACE = "kube-system"
-"""Every cluster has it from the beginning, and never gets another one: its identity is that of the cluster."""
+"""Every cluster has this namespace for its whole lifetime, so its UID identifies the cluster."""
 
 Ask = Callable[[Command], Awaitable[Ok | Refusal]]
-"""Has a command of the replica carried out, and returns the answer."""
+"""Executes a command on the replica, and returns the response."""
 
 
 class UnknownPod(Exception):
-    """Nothing is known of a pod, so it must not be attached yet; the text says why."""
+    """A pod is unknown, so it must not be attached yet; the message says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class AgentInterface:
-    """What the rest of the agent offers."""
+    """The functions that the rest of the agent provides."""
 
     ask: Ask
     report: Callable[[Event], None]
     wants_nodes: Callable[[], bool]
-    """Whether it wants a new list of nodes."""
+    """Whether the replica needs a new node list."""
     workloads: Callable[[], Iterable[SetWorkload]]
-    """What is published of the containers of this host."""
+    """The published metadata of this host's containers."""
     universe: str = ""
-    """The range that nodes of the cluster share; empty if the API server does not keep how it is divided."""
+    """The cluster's address range; empty if its division is not stored in the API server."""
     division: Callable[[], tuple[str, ...]] = tuple
-    """Among which peers it is divided, see `ClusterNodes.division`."""
+    """The peers among which the range is divided; see `ClusterNodes.division`."""
     policy_copy: Callable[[str, str], str] = lambda _key, _cluster: ""
-    """The JSON of a policy as the facts have it; empty if they have none."""
+    """Returns a policy's JSON from the facts; empty if there is no copy."""
     cluster_policies: Callable[[], ClusterPolicyHints] = ClusterPolicyHints
 
 
@@ -117,10 +117,10 @@ class NodeAgent(AgentPart):
     """Connects one agent with the API server of its cluster."""
 
     def __init__(self, access: ApiAccess, options: KubernetesOptions, agent: AgentInterface, note: WriteLog) -> None:
-        """`note` gets level and text of lines for the log."""
+        """`note` logs a message, given its level and text."""
         self.access = access
         self.with_host_port: dict[str, None] = {}
-        """The pods here that ask for a port of the node, as `namespace/name`."""
+        """The local pods that request a `hostPort`, as `namespace/name`."""
         self._client = ApiClient(access)
         self._node = node = options.node
         self._agent = agent
@@ -130,13 +130,13 @@ class NodeAgent(AgentPart):
         self._nodes: dict[str, Node] = {}
         self._said: tuple[object, ...] = ()
         self._version = 0
-        """How new the list of nodes is."""
+        """The resource version of the node list."""
         self._divided_among: tuple[str, ...] = ()
         self._division = RangeDivision(self._client, agent.universe, agent.division, self._divided, note)
         self._pods: dict[str, SetWorkload] = {}
         self._unpublished: dict[str, SetWorkload] = {}
         self._before = {one.uid: one for one in agent.workloads()}
-        """What the journal knew of pods at the start. It forgets a pod's old container before there is a new one."""
+        """The pods in the journal at startup. The journal drops a pod's old container before its new one exists."""
         self._has_news = asyncio.Event()
         self._is_unmarked = asyncio.Event()
         self._troubles: dict[str, str] = {}
@@ -166,14 +166,14 @@ class NodeAgent(AgentPart):
         )
 
     def alarm(self) -> str:
-        """Say why the API server is of no help at present; empty if it is."""
+        """Return why requests to the API server are failing; empty if they succeed."""
         why = next(iter(self._troubles.values()), "")
         if not why:
             return ". Also, ".join(filter(None, (self._division.trouble, self._policies.alarm())))
         return f"the API server at {self._client.url} is away: {why}. Pods and their network go on without it"
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run until cancelled."""
         tasks = [
             asyncio.create_task(work)
             for work in (
@@ -189,7 +189,7 @@ class NodeAgent(AgentPart):
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
-                # None of them ends by itself, so this is a bug.
+                # These tasks never return, so this is a bug.
                 task.result()
         finally:
             for task in tasks:
@@ -203,9 +203,9 @@ class NodeAgent(AgentPart):
         return self._cluster
 
     async def workload(self, namespace: str, name: str, uid: str) -> SetWorkload:
-        """Return the command that publishes what runs in a pod's containers; its `container` is empty.
+        """Return the command that publishes a pod's metadata; its `container` is empty.
 
-        `uid` is the identity that the container runtime gives; empty if it gives none. Raises: UnknownPod.
+        `uid` is the pod UID from the container runtime; empty if it passes none. Raises: UnknownPod.
         """
         known = self._known(namespace, name, uid)
         if known is not None:
@@ -220,13 +220,13 @@ class NodeAgent(AgentPart):
             items, why = [], f"the API server is of no help: {error}"
         known = self._known(namespace, name, uid)
         if known is not None:
-            # The watch was faster, and what it says may be newer than the answer.
+            # The watch delivered the pod first, and its data may be newer than the response.
             return known
         for item in items:
             pod = pod_of(item)
             if pod is None or pod.name != name:
                 continue
-            # The runtime knows which pod it is. Without its word, the annotations of another one could say so.
+            # The runtime's UID is authoritative. Without it, this pod's annotations could claim another pod's UID.
             if uid == pod.uid or (not uid and self._owner_of(pod) is None):
                 return pod
             if is_static(item):
@@ -278,7 +278,7 @@ class NodeAgent(AgentPart):
             self._is_unmarked.set()
 
     async def _renew_list(self) -> None:
-        """List all nodes anew when the replica wants to be sure."""
+        """List all nodes again when the replica requests it."""
         while True:
             await asyncio.sleep(WISH_CHECK_S)
             if self._agent.wants_nodes():
@@ -289,7 +289,7 @@ class NodeAgent(AgentPart):
         self._report_nodes(is_fresh=False)
 
     async def _mark_available(self) -> None:
-        """Say in our node's status that pods can be on the network, whenever that is not said there."""
+        """Set this node's `NetworkUnavailable` condition to `False` whenever it is not."""
         while True:
             await self._is_unmarked.wait()
             self._is_unmarked.clear()
@@ -342,11 +342,11 @@ class NodeAgent(AgentPart):
         return None
 
     def _published(self) -> dict[str, SetWorkload]:
-        """Return what is published of pods, or was at the start, by identity."""
+        """Return the pods that are published, or were at startup, by UID."""
         return {**self._before, **{one.uid: one for one in self._agent.workloads()}}
 
     def _owner_of(self, pod: SetWorkload) -> SetWorkload | None:
-        """Return the pod whose identity this one has; None if it has its own."""
+        """Return the other pod that owns this pod's UID; None if there is no conflict."""
         owner = self._published().get(pod.uid) or self._pods.get(pod.uid)
         return None if owner is None or is_same(pod, owner) else owner
 
@@ -355,7 +355,7 @@ class NodeAgent(AgentPart):
         self._has_news.set()
 
     async def _publish_pods(self) -> None:
-        """Publish what has changed, one pod after the other."""
+        """Publish the changed pods, one at a time."""
         while True:
             await self._has_news.wait()
             self._has_news.clear()
@@ -389,5 +389,5 @@ def _title(item: Json) -> str:
 
 
 def _age(node: Node) -> tuple[str, str]:
-    """Return by what nodes are sorted: the oldest first."""
+    """Return the sort key of a node: oldest first."""
     return node.created, node.about.uid

@@ -25,7 +25,7 @@ CHECK_S = 3.0
 
 
 def plugin_directories(env: Mapping[str, str], root: str = "") -> list[Path]:
-    """Return the usual folder of plugins, and those of distributions that the node has below a root, `HOST` if none."""
+    """Return the default plugin directory, and those of distributions that exist under a root (`HOST` by default)."""
     others = (Path(root or HOST, place.lstrip("/")) for place in OTHER_PLUGINS)
     return [install.plugin_directory(env), *filter(os.path.isdir, others)]
 
@@ -47,7 +47,7 @@ class NodePlugins(AgentPart):
         self._is_offered = asyncio.Event()
 
     def alarm(self) -> str:
-        """Say why pods get no network or no ports of the node; empty if they do."""
+        """Return why pod networking or `hostPort` does not work; empty if both do."""
         pods = self._with_host_port()
         if self._trouble or not pods or not self._port_trouble:
             return self._trouble
@@ -55,7 +55,7 @@ class NodePlugins(AgentPart):
         return f"the hostPort of {min(pods)}{more} does nothing: {self._port_trouble}, and restart the pods"
 
     async def offer(self) -> None:
-        """Write the files for the first time: pods can come. Raises: InstallError."""
+        """Write the files for the first time, which lets pods start. Raises: InstallError."""
         await asyncio.to_thread(self._update)
         install.mark_ready(runtime_directory(self._env))
         self._is_offered.set()
@@ -71,7 +71,7 @@ class NodePlugins(AgentPart):
                 self._trouble = f"the network configuration of pods is out of date: {error}"
 
     def _update(self) -> None:
-        """Look at the node, and write what has to change. Raises: InstallError."""
+        """Inspect the node, and update the files that are out of date. Raises: InstallError."""
         failures = list(self._install()) if self._is_pod else []
         if self._is_pod and (self._runtime is None or not self._runtime.process.exists()):
             self._runtime = find_runtime() or self._runtime
@@ -88,7 +88,7 @@ class NodePlugins(AgentPart):
         self._trouble = "; ".join((f"new pods get no network: {lack}", *failures)) if lack else ""
 
     def _install(self) -> Iterator[str]:
-        """Install the plugin where it is missing or old; yield what fails. A read-only `/usr` need not matter."""
+        """Install the plugin where it is missing or outdated; yield the errors. A read-only `/usr` may be harmless."""
         for place in plugin_directories(self._env):
             if place not in self._installed or not os.path.exists(place / PLUGIN):
                 try:
@@ -98,14 +98,17 @@ class NodePlugins(AgentPart):
                     yield str(error)
 
     def _find(self, name: str) -> Path | None:
-        """Return the plugin that the runtime would run; an unknown runtime of a pod looks in the usual folder only."""
+        """Return the plugin that the runtime would run.
+
+        In a pod, an unknown runtime is assumed to search only the default directory.
+        """
         if self._runtime is not None:
             return self._runtime.find(name)
         places = plugin_directories(self._env)[:1] if self._is_pod else plugin_directories(self._env, "/")
         return next(filter(os.path.isfile, (place / name for place in places)), None)
 
     def _lack(self, named: list[str], folders: str) -> str:
-        """Say what the runtime does not find, and what to do; empty if it finds all."""
+        """Return what the runtime cannot find, and the remedy; empty if nothing is missing."""
         runtime = self._runtime
         if self._find(PLUGIN) is None:
             advice = "name that folder in the manifest's volume 'plugins'" if self._is_pod else "run 'weave setup-cni'"

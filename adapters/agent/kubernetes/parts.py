@@ -19,7 +19,7 @@ from core.log_level import WriteLog
 
 
 def node_parts(node: NodeAgent, settings: Settings, ask: Ask, connector: Connector, note: WriteLog) -> list[AgentPart]:
-    """Return all of them, `node` included."""
+    """Return the components, including `node`."""
     options, universe = settings.of(KubernetesOptions), settings.config.universe
     assert options is not None, "this host is a node"
     plugins = NodePlugins(os.environ, lambda: node.with_host_port)

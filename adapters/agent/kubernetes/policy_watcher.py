@@ -43,9 +43,9 @@ MISSING_S = 4.0
 MISSING_PER_NODE_S = 1.0
 """The interval for each node of the cluster. A poll takes two requests, so all nodes send at most two per second."""
 DOUBT_S = 300.0
-"""How long policies outlive their kind: a server that has just started may not know its extensions yet."""
+"""How long policies are kept after their CRD disappears: a server that has just started may not serve CRDs yet."""
 OTHER_VERSION_S = 60.0
-"""Until a server that has only unknown versions is asked for the known one again."""
+"""The interval at which a server with only unknown versions is checked for the known one."""
 VERSIONS_MAX = 16
 
 
@@ -56,7 +56,7 @@ class ClusterPolicyHints:
     is_writer: bool = False
     """This node copies the policies into facts."""
     copies: tuple[str, ...] = ()
-    """The keys of the ClusterNetworkPolicies that the facts have."""
+    """The keys of the ClusterNetworkPolicies that are stored in facts."""
 
 
 class PolicyWatch:
@@ -72,9 +72,9 @@ class PolicyWatch:
         node_count: Callable[[], int] = int,
         hints: Callable[[], ClusterPolicyHints] = ClusterPolicyHints,
     ) -> None:
-        """`trouble` gets a kind and why the server does not answer; an empty text when it does again.
+        """`trouble` is called with a kind and the error of its request, and with an empty string on recovery.
 
-        `copy_of` returns the JSON of a policy as the facts have it; empty if they have none.
+        `copy_of` returns a policy's JSON from the facts; empty if there is no copy.
         """
         self._client = client
         self._report = report
@@ -85,14 +85,14 @@ class PolicyWatch:
         self._listed: dict[str, dict[str, str]] = {}
         """JSON of all objects by key, for each kind that was listed."""
         self._version = VERSION
-        """Of ClusterNetworkPolicy, as it is asked for."""
+        """The API version in which ClusterNetworkPolicy is requested."""
         self._is_missing = asyncio.Event()
-        """The server does not know that version."""
+        """Set when the server does not serve that version."""
         self._missing_since_s: float | None = None
         self._watcher = cache(self._new_watcher)
 
     def alarm(self) -> str:
-        """Say that the cluster has an unknown version; empty if it has not."""
+        """Return an alarm if the cluster serves an unknown version; otherwise an empty string."""
         if self._version in VERSIONS:
             return ""
         known = " or ".join(VERSIONS)
@@ -102,7 +102,7 @@ class PolicyWatch:
         )
 
     async def run(self) -> None:
-        """Follow them until cancelled."""
+        """Watch all kinds until cancelled."""
         async with asyncio.TaskGroup() as group:
             for kind in (NETWORK_POLICY, NAMESPACE):
                 group.create_task(self._watcher(kind, "v1").run())
@@ -119,7 +119,7 @@ class PolicyWatch:
         )
 
     async def _follow_extension(self) -> None:
-        """Follow ClusterNetworkPolicy in the version that the server has, if it has any."""
+        """Watch ClusterNetworkPolicy in the version that the server serves, if any."""
         while True:
             followed, copies = self._version, self._hints().copies
             await self._follow_version()
@@ -135,7 +135,7 @@ class PolicyWatch:
                 await self._wait_for_next_poll(copies)
 
     async def _wait_for_next_poll(self, copies: tuple[str, ...]) -> None:
-        """Wait for this node's turn, or until the facts have other copies than before the last poll."""
+        """Wait for the poll interval, or until the copies in the facts have changed since the last poll."""
         waited_s, jitter = 0.0, random.uniform(1, 2)
         while True:
             await asyncio.sleep(MISSING_S)
@@ -147,7 +147,7 @@ class PolicyWatch:
                 return
 
     async def _follow_version(self) -> None:
-        """Follow the present version until the server does not know it; an unknown one only for a while."""
+        """Watch the current version until it is no longer served; an unknown version only for a limited time."""
         watcher = self._watcher(CLUSTER_POLICY, self._version)
         following, missing = asyncio.create_task(watcher.run()), asyncio.create_task(self._is_missing.wait())
         limit_s = None if self._version in VERSIONS else OTHER_VERSION_S
@@ -157,10 +157,10 @@ class PolicyWatch:
             following.cancel()
             missing.cancel()
         if following in done:
-            # It does not end by itself, so this is a bug.
+            # The task never returns, so this is a bug.
             following.result()
         self._is_missing.clear()
-        # What happens meanwhile is in no watch.
+        # No watch covers the changes in between.
         watcher.relist()
 
     async def _served_version(self) -> str:
@@ -187,7 +187,7 @@ class PolicyWatch:
             self._kind_listed(CLUSTER_POLICY, (), 0)
 
     def _text(self, kind: str, item: Json) -> str:
-        """Return the JSON that counts for an object."""
+        """Return an object's JSON, or its last known revision if it has an unknown version and cannot be parsed."""
         key, text = key_of(kind, item), text_of(kind, item)
         if kind == CLUSTER_POLICY and self._version not in VERSIONS:
             try:
@@ -220,7 +220,7 @@ class PolicyWatch:
     def _kind_trouble(self, kind: str, why: str) -> None:
         if why and kind == CLUSTER_POLICY and self._watcher(kind, self._version).status == MISSING:
             self._is_missing.set()
-            # It has answered, so it is not away.
+            # The server has responded, so it is reachable.
             self._trouble(kind, "")
         else:
             self._trouble(kind, why)
@@ -234,7 +234,7 @@ def key_of(kind: str, item: Json) -> str:
 
 
 def text_of(kind: str, item: Json) -> str:
-    """Return what matters of an object as JSON. Objects in lists do not say their kind."""
+    """Return the relevant fields of an object as JSON. List items have no `kind` field."""
     about: dict[str, Any] = {
         name: value for name, value in metadata_of(item).items() if name in ("name", "namespace", "labels")
     }

@@ -26,18 +26,18 @@ from core.log_level import LogLevel, WriteLog
 NAMESPACE, NAME = "kube-system", "weave-net"
 FOLDER = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
 CONFLICT = 409
-"""Status of HTTP if an object has changed since it was read, or exists already."""
+"""The HTTP status code if an object has changed since it was read, or already exists."""
 TRIES_MAX = 5
-"""Each failure means that another node has written, and hardly more than one change is ever made."""
+"""Each conflict means that another node has written, and there is rarely more than one write."""
 CHECK_S = 0.5
-"""Between two looks whether this node can say how to divide the range. Pods of a new cluster wait for that."""
+"""The interval between checks whether this node can propose a division. Pods of a new cluster wait for it."""
 RETRY_S, RETRY_MAX_S = 2.5, 60.0
-"""The least and the longest wait after a failure; it doubles each time."""
+"""The minimum and maximum of the exponential backoff after a failure."""
 PEER = re.compile(rf"[0-9a-f:]{{1,64}}|{WEAVE_NET}")
 
 
 class RangeDivision:
-    """Learns how the range is divided, and has the server keep what this node knows or proposes."""
+    """Reads the division of the range from the API server, or stores the one that this node knows or proposes."""
 
     def __init__(
         self,
@@ -47,10 +47,10 @@ class RangeDivision:
         report: Callable[[tuple[str, ...]], None],
         note: WriteLog,
     ) -> None:
-        """`universe` is the range; empty if the server does not keep how it is divided.
+        """`universe` is the range; empty if its division is not stored in the API server.
 
-        `division` says what this node knows or proposes, `report` gets the division that counts whenever it is another
-        one, and `note` gets level and text for the log.
+        `division` returns what this node knows or proposes, `report` is called whenever the effective division changes,
+        and `note` logs a message, given its level and text.
         """
         self._client = client
         self._universe = universe
@@ -60,14 +60,14 @@ class RangeDivision:
         self._kept: tuple[str, ...] = ()
         self._is_doubted = asyncio.Event()
         self.trouble = ""
-        """Why the server does not keep the division, for people; empty if it does."""
+        """Why the division cannot be stored; empty if it can."""
 
     def recheck(self) -> None:
-        """Ask the server again: it has just sent all nodes anew, and may have lost what it kept."""
+        """Check again after a new node list, because the server may have lost the division."""
         self._is_doubted.set()
 
     async def run(self) -> None:
-        """Work until cancelled."""
+        """Run until cancelled."""
         while True:
             await self._is_doubted.wait()
             self._is_doubted.clear()
@@ -75,7 +75,7 @@ class RangeDivision:
                 await self._settle()
 
     async def _settle(self) -> None:
-        """Ask until there is a division."""
+        """Retry until there is a division."""
         has_asked, wait_s = False, RETRY_S
         while True:
             names = self._division()
@@ -107,11 +107,11 @@ class RangeDivision:
 
 
 async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the division that counts: the one that is kept, or else `names`, which are kept from now on.
+    """Return the stored division. If there is none, store `names` and return them.
 
     Without names nothing is written, and the result may be empty. Raises: ApiError.
     """
-    # Keys of a ConfigMap have few characters.
+    # ConfigMap keys allow only a limited character set.
     key = "divided-among." + re.sub(r"[^0-9a-z.]", "_", universe)
     for _ in range(TRIES_MAX):
         found = await _read(client)
@@ -125,7 +125,7 @@ async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tupl
                 made = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": about, "data": {key: " ".join(names)}}
                 await client.write("POST", FOLDER, made)
             else:
-                # It has the version that was read.
+                # The object includes the resource version that was read.
                 await client.write("PUT", f"{FOLDER}/{NAME}", {**found, "data": {**data, key: " ".join(names)}})
         except ApiError as error:
             if error.status != CONFLICT:
@@ -145,7 +145,7 @@ async def _read(client: ApiClient) -> Json | None:
 
 
 def _peers(text: object) -> tuple[str, ...]:
-    """Read what is kept. Raises: ApiError if somebody has written something else there."""
+    """Parse the stored division. Raises: ApiError if it is malformed."""
     names = tuple(text.split()) if isinstance(text, str) else ()
     if len(names) > NAMES_MAX or not all(map(PEER.fullmatch, names)):
         raise ApiError(f"ConfigMap {NAMESPACE}/{NAME} has no names of peers, but {str(text)[:60]!r}")

@@ -15,11 +15,11 @@ from adapters.agent.part import AgentPart
 
 PATH = "/apis/networking.k8s.io/v1/servicecidrs"
 CHECK_S, RETRY_S = 300.0, 10.0
-"""The least time until the server is asked again: after an answer, and without one."""
+"""The minimum delay before the next request: after a response, and after a failure."""
 
 
 class ServiceRanges(AgentPart):
-    """Compares the ranges of services with those of pods."""
+    """Compares the service CIDRs with the pod CIDR."""
 
     def __init__(self, client: ApiClient, pods: Sequence[str], env: Mapping[str, str]) -> None:
         self._client = client
@@ -28,7 +28,7 @@ class ServiceRanges(AgentPart):
         self._listed: list[str] = []
 
     def alarm(self) -> str:
-        """Say which ranges overlap; empty if none do."""
+        """Return an alarm that names the overlapping ranges; empty if there are none."""
         for services in self._listed or [self._first]:
             for pods in self._pods:
                 if _overlap(pods, services):
@@ -40,12 +40,12 @@ class ServiceRanges(AgentPart):
         return ""
 
     async def run(self) -> None:
-        """Ask for the ranges now and then, until cancelled."""
+        """Poll the service CIDRs until cancelled."""
         while True:
             try:
                 items, _ = await self._client.items(PATH)
             except ApiError as error:
-                # The agent's other alarms tell of a server that is away.
+                # Other alarms report an unreachable server.
                 await pause(CHECK_S if error.status in (MISSING, *DENIED_STATUSES) else RETRY_S)
             else:
                 self._listed = [cidr for item in items for cidr in ranges_of(item)]
@@ -60,5 +60,5 @@ def _overlap(pods: str, services: str) -> bool:
     try:
         return ip_network(pods, strict=False).overlaps(ip_network(services, strict=False))
     except ValueError:
-        # The server is called by a name.
+        # The server is addressed by a host name.
         return False

@@ -29,20 +29,22 @@ VARIABLE = "WEAVE_DAEMONSET"
 """Names the agent's DaemonSet, as `kube-system/weave-net`. Without it no node is cleaned."""
 MARK = "weave.removed"
 ORPHAN = "orphan"
-"""The finalizer of what is deleted without its pods. Source:
-kubernetes.io/docs/concepts/architecture/garbage-collection."""
+"""The finalizer of an object that is deleted without its pods.
+
+Source: kubernetes.io/docs/concepts/architecture/garbage-collection.
+"""
 ASK_S = 20.0
-"""How long an agent that ends asks for its rights. Kubelet kills it after 30 s, and cleaning takes some."""
+"""How long an exiting agent checks its permissions. Kubelet kills it after 30 s, and the cleanup needs time, too."""
 REFUSED_S = 10.0
-"""After so long without rights and without a new DaemonSet, the manifest is not just being replaced."""
+"""After this long without permissions or a new DaemonSet, the manifest counts as deleted rather than replaced."""
 ANSWER_S, PAUSE_S = 3.0, 0.5
 
 
 class Removal(AgentPart):
-    """Decides whether the node is cleaned when its agent has ended; `is_removed` has the result."""
+    """Decides whether to clean up the node when its agent exits; `is_removed` has the result."""
 
     def __init__(self, client: ApiClient, env: Mapping[str, str], note: WriteLog) -> None:
-        """`note` gets level and text for the log."""
+        """`note` logs a message, given its level and text."""
         self._client = client
         self._mark = _mark(env)
         self._note = note
@@ -52,11 +54,11 @@ class Removal(AgentPart):
         self._following: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Follow the DaemonSet. That goes on until `close`, also when this is cancelled."""
+        """Watch the DaemonSet. The watch continues until `close`, even if this is cancelled."""
         if not self._name:
             return
         self._mark.unlink(missing_ok=True)
-        # The agent's other alarms tell of a server that is away.
+        # Other alarms report an unreachable server.
         watcher = Watcher(
             self._client, *self._where, listed=self._listed, changed=self._changed, trouble=lambda _: None
         )
@@ -64,7 +66,7 @@ class Removal(AgentPart):
         await asyncio.shield(self._following)
 
     async def close(self, *, is_over: bool = False) -> None:
-        """Decide."""
+        """Decide whether the agent was removed, and stop watching."""
         if self._is_deleted and await self._has_lost_rights():
             self._note(LogLevel.INFO, "weavenet was removed from the cluster: cleaning this node")
             self._mark.touch()
@@ -79,7 +81,7 @@ class Removal(AgentPart):
         await self._client.close()
 
     async def _has_lost_rights(self) -> bool:
-        """Say whether the server refuses what it has allowed before, and no new DaemonSet comes."""
+        """Return whether the agent's permissions stay revoked and no new DaemonSet appears."""
         begun_s = allowed_s = time.monotonic()
         is_refused = False
         while self._is_deleted and time.monotonic() < min(begun_s + ASK_S, allowed_s + REFUSED_S):
@@ -98,7 +100,7 @@ class Removal(AgentPart):
         return False
 
     def _listed(self, items: Sequence[Json], version: int) -> None:
-        # None at all proves nothing: it may never have been there by that name.
+        # An empty list proves nothing: a DaemonSet of that name may never have existed.
         for item in items:
             self._changed("ADDED", item, version)
 
@@ -107,28 +109,28 @@ class Removal(AgentPart):
 
 
 def is_final_deletion(kind: str, daemon_set: Json) -> bool:
-    """Say whether a change of a DaemonSet is the end of its pods, too."""
+    """Return whether an event deletes a DaemonSet together with its pods."""
     about = metadata_of(daemon_set)
     return (kind == "DELETED" or bool(about.get("deletionTimestamp"))) and ORPHAN not in (about.get("finalizers") or ())
 
 
 def is_removed(env: Mapping[str, str]) -> bool:
-    """Say whether the agent that ends was removed from the cluster."""
+    """Return whether the exiting agent was removed from the cluster."""
     return bool(env.get(VARIABLE)) and _mark(env).exists()
 
 
 def remove_runtime_config(env: Mapping[str, str]) -> None:
-    """Take the network away from the container runtime; done first, so that no pod comes any more."""
+    """Remove the network from the container runtime. This comes first, so that no further pod is attached."""
     with contextlib.suppress(InstallError):
         remove_network(Path(NETWORKS))
     for place in plugin_directories(env):
-        # One that is read-only never got the plugin.
+        # The plugin was never installed in a read-only directory.
         with contextlib.suppress(InstallError):
             remove_plugin(place)
 
 
 def empty(*directories: Path) -> None:
-    """Remove all that there is in the agent's directories, which the container has from the node. Raises: OSError."""
+    """Empty the agent's directories, which are mounted from the node. Raises: OSError."""
     for path in (path for directory in directories for path in directory.iterdir()):
         if path.is_dir() and not path.is_symlink():
             shutil.rmtree(path)

@@ -14,13 +14,13 @@ from collections.abc import Callable, Sequence
 from adapters.agent.kubernetes.api_client import GONE, ApiClient, ApiError, Json, pause, version_of
 
 RETRY_S, RETRY_MAX_S = 0.5, 15.0
-"""The least and the longest wait before the server is asked again; it doubles with every failure in a row."""
+"""The minimum and maximum of the exponential backoff between failed requests."""
 STALE_MAX_S = 600.0
-"""After this long with older data only, the server has lost the newer ones."""
+"""After this long with only stale responses, the server is assumed to have lost the newer data."""
 
 
 class Watcher:
-    """Follows the objects of one path."""
+    """Watches the objects of one API path."""
 
     def __init__(
         self,
@@ -32,10 +32,10 @@ class Watcher:
         changed: Callable[[str, Json, int], None],
         trouble: Callable[[str], None],
     ) -> None:
-        """`listed` gets all objects, and how new they are; `changed` gets `ADDED`, `MODIFIED` or `DELETED`, the object,
-        and how new it is.
+        """Set the callbacks.
 
-        `trouble` is told why the server does not answer, and an empty text when it does again.
+        `listed` gets all objects and their resource version. `changed` gets `ADDED`, `MODIFIED` or `DELETED`, the
+        object and its resource version. `trouble` gets the error of a failed request, and an empty string on recovery.
         """
         self._client = client
         self._path = path
@@ -44,15 +44,15 @@ class Watcher:
         self._changed = changed
         self._trouble = trouble
         self._version = ""
-        """Where to go on; empty if a list is needed."""
+        """The resource version to resume from; empty if a list is needed."""
         self._newest = 0
         self._stale_since_s: float | None = None
         self.status = 0
-        """Status of HTTP of the last failure."""
+        """The HTTP status code of the last failure."""
         self._following: asyncio.Task[None] | None = None
 
     async def run(self) -> None:
-        """Follow the objects until cancelled."""
+        """Watch the objects until cancelled."""
         wait_s = RETRY_S
         while True:
             begun_at, begun_s = self._version, time.monotonic()
@@ -62,7 +62,7 @@ class Watcher:
             finally:
                 self._following.cancel()
             if self._following.cancelled():
-                # Somebody wants a list now.
+                # `relist` was called.
                 continue
             error = self._following.exception()
             if isinstance(error, ApiError):
@@ -72,7 +72,7 @@ class Watcher:
                     self.status = error.status
                     self._trouble(str(error))
                     if begun_at and begun_at != self._version:
-                        # The watch has worked, so this failure has nothing to do with those before.
+                        # The watch was working, so the backoff starts over.
                         wait_s = RETRY_S
                     wait_s = min(wait_s * 2, RETRY_MAX_S)
             elif error is not None:
@@ -80,22 +80,22 @@ class Watcher:
             else:
                 wait_s = RETRY_S
                 if time.monotonic() - begun_s >= RETRY_MAX_S:
-                    # The server ends each watch some time. Whoever loses the right to begin another one misses the end.
+                    # Renew an expired watch at once: if the permissions are revoked during a pause, events are missed.
                     continue
             await pause(wait_s)
 
     def relist(self) -> None:
-        """List all objects now, unless a list is under way: it may take longer than whoever asks waits."""
+        """List all objects now. A list in progress is not restarted, since it may outlast the caller's timeout."""
         if self._version and self._following is not None:
             self._following.cancel()
         self._version = ""
 
     async def _follow(self) -> None:
-        """List the objects if need be, and follow their changes to the end of one watch. Raises: ApiError."""
+        """List the objects if necessary, and process their changes until one watch ends. Raises: ApiError."""
         if not self._version:
             items, version = await self._client.items(self._path, self._selector)
             if not version:
-                # Taken for an empty list, it would delete everything: policies, for example.
+                # Treating this as an empty list would delete all objects, such as policies.
                 raise ApiError(f"{self._path}: the answer has no version, so it is no list")
             self._check_age(number_of(version))
             self._version, self._newest = version, number_of(version)
@@ -110,7 +110,7 @@ class Watcher:
                 self._changed(kind, item, self._newest)
 
     def _check_age(self, version: int) -> None:
-        """Refuse a list that is older than what is known. Raises: ApiError."""
+        """Reject a list that is older than the known state. Raises: ApiError."""
         now_s = time.monotonic()
         if version >= self._newest:
             self._stale_since_s = None
@@ -121,8 +121,8 @@ class Watcher:
 
 
 def number_of(version: str) -> int:
-    """Return a version as a number, by which versions can be compared; 0 if it is none.
+    """Return a resource version as a comparable number; 0 if it is not numeric.
 
-    They are numbers of the database's revisions in every release, and promised to be comparable since 1.35.
+    Versions are etcd revisions in every release, and guaranteed to be comparable since 1.35.
     """
     return int(version) if version.isascii() and version.isdigit() and len(version) < 20 else 0

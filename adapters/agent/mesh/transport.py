@@ -97,9 +97,9 @@ class Transport(AgentPart):
     ) -> None:
         """Prepare to listen on `port` of `host`, or of all addresses if `host` is empty.
 
-        `key` is the key derived from the password, None without a password. `keyring` gets the secrets of connections.
-        `take_stream` gets a connection that asks to carry frames as a TCP stream, with the tag of its tunnel. It must
-        duplicate the socket to keep it. `note` gets level and text of lines for the log.
+        `key` is derived from the password; None without one. `keyring` stores the secrets of connections. `take_stream`
+        is called with a connection that requests a TCP stream, and the tag of its tunnel. It must duplicate the socket
+        to keep it. `note` logs a message, given its level and text.
         """
         self._report = report
         self._note = note
@@ -389,7 +389,7 @@ def _set_socket_options(connection: socket.socket) -> None:
 async def _close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Close a connection in such a way that the peer gets all data that was sent.
 
-    If a socket is closed while it holds unread data, the kernel resets the connection, and data under way is lost. So
+    If a socket is closed while it holds unread data, the kernel resets the connection, and data in flight is lost. So
     this shuts down only our direction, and reads until the peer closes the other one.
     """
     try:

@@ -65,13 +65,13 @@ class _Entry:
     """What to commit. Without its facts if the queue was full, to free their memory."""
     done: Done
     size: int
-    """Bytes that it counts for in the queue."""
+    """Its size in the queue's accounting, in bytes."""
     refusal: str | None
     """Why it will not be written. It keeps its place in the queue, so that confirmations stay in order."""
 
 
 class Journal:
-    """Takes commits on the asyncio thread and writes them on a thread of its own."""
+    """Accepts commits on the asyncio thread, and writes them on a dedicated thread."""
 
     def __init__(
         self,
@@ -134,7 +134,7 @@ class Journal:
         with self._changed:
             assert not self._is_closed
             refusal = None
-            # A single commit may have any size: after an error of the disk, one commit saves the whole store.
+            # A single commit may have any size: after a disk error, one commit saves the whole store.
             if self._queue and self._queue_size + size > QUEUE_SIZE_MAX:
                 refusal = f"the disk is too slow or not responding: {self._queue_size} bytes are waiting to be written"
                 persist, size = Persist(persist.ticket, (), (), persist.sync), 0
@@ -147,7 +147,7 @@ class Journal:
 
     @property
     def history_trouble(self) -> str:
-        """Return why the history cannot be written, for people; empty if it can, or if there is none."""
+        """Return why the history cannot be written; empty if it can, or if it is disabled."""
         trouble = "" if self._history is None else self._history.trouble
         return f"cannot write the history: {trouble}" if trouble else ""
 
@@ -204,7 +204,7 @@ class Journal:
             self._not_in_history = []
 
     def _post_report(self, report: Callable[[], None]) -> None:
-        # After the asyncio loop has ended, nobody waits for a confirmation, but the queue is still written.
+        # After the asyncio loop has ended, confirmations have no receiver, but the queue is still written.
         with contextlib.suppress(RuntimeError):
             self._post(report)
 

@@ -70,7 +70,7 @@ class Adoption(AgentPart):
         return f"this node's migration from Weave Net is incomplete{blocked}: {self._obstacle}"
 
     async def run(self) -> None:
-        """Do what remains to be done."""
+        """Run the remaining steps."""
         if self._state.is_reported:
             return
         async with asyncio.TaskGroup() as group:

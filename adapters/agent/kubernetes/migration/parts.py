@@ -32,7 +32,7 @@ def migration_parts(
     loop: Loop,
     note: WriteLog,
 ) -> list[AgentPart]:
-    """Return all of them."""
+    """Return the migration components."""
     remote_pods = RemotePods(
         ApiClient(node.access),
         switch.cluster.node,

@@ -1,7 +1,7 @@
 """Supplies the labels of the pods on nodes that still run Weave Net, which no agent publishes.
 
 Until the migration is finished, each agent watches all pods of the cluster, as weave-npc did on the same node. The
-result stays on this node. Where an agent has published a container with the same address, that one counts.
+result stays on this node. Where an agent has published a container with the same address, that one takes precedence.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from core.events import Event, RemotePod, RemotePodsListed
 CHECK_S = 5.0
 
 Rank = tuple[bool, str]
-"""Of pods with the same address, the one that is not being deleted counts, and then the youngest."""
+"""Among pods with the same address, one that is not being deleted wins, and then the newest."""
 
 
 class RemotePods(AgentPart):
-    """Follows the pods of the other nodes."""
+    """Watches the pods of the other nodes."""
 
     def __init__(
         self,
@@ -57,7 +57,7 @@ class RemotePods(AgentPart):
         return self._failure and f"cannot watch the pods on Weave Net, so policies may deny new ones: {self._failure}"
 
     async def run(self) -> None:
-        """Follow them until the migration is finished."""
+        """Watch the pods until the migration is finished."""
         self._cluster = await self._identify()
         self._listed(self._first_list, 0)
         self._first_list.clear()
@@ -97,7 +97,7 @@ class RemotePods(AgentPart):
             self._publish(dict.fromkeys(filter(None, (address, new))))
 
     def _add(self, item: Json) -> str:
-        """Record a pod; return its address, or an empty text if it has none on another node."""
+        """Record a pod; return its address, or an empty string if it has none on another node."""
         pod, address, metadata = pod_of(item), pod_address(item, except_on=self._node), metadata_of(item)
         if pod is None or not address:
             return ""

@@ -175,7 +175,7 @@ class _Node:
         else:
             raise Failure("an earlier attempt was interrupted, or the Node has lost its label")
         if not role.is_gateway:
-            # A failed attempt may have left it, and the agent would take this node for the gateway's.
+            # A failed attempt may have left it, and the agent would mistake this node for the gateway's.
             shutil.rmtree(gateway_socket(self._data).parent, ignore_errors=True)
         preflight.set_earlier_trial_aside(self._data)
         outcome[0].save(self._data)
