@@ -8,7 +8,16 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from core.defaults import BRIDGE, CONNECTION_LIMIT, DNS_DOMAIN, DNS_TTL_S, MTU_DEFAULT, PORT
+from core.defaults import (
+    BRIDGE,
+    CONNECTION_LIMIT,
+    DNS_DOMAIN,
+    DNS_TTL_S,
+    ESP_REKEY_BYTES,
+    ESP_REKEY_MS,
+    MTU_DEFAULT,
+    PORT,
+)
 from core.ipam.address_range import Universe
 from core.types import PeerName, Subnet
 from core.version import VERSION
@@ -103,12 +112,8 @@ class Config:
     """Containers in this host's own ranges see the real source address of external clients, instead of the host's."""
     is_node: bool = False
     """The host is a Kubernetes node, and discovers its peers through the API server."""
-    rotate_ms: int = 3_600_000
-    """The lifetime of an ESP key."""
-    rotate_bytes: int = 1 << 36
-    """The volume after which an ESP key is replaced. 64 GiB are 2^32 AES blocks, which keeps AES-GCM's distinguishing
-    bound (blocks squared over 2^129) at 2^-65. Traffic until the next kernel dump, at most a minute later, costs a few
-    bits of that. It is also at most 2^30 packets, because a VXLAN packet has at least 64 bytes."""
+    rotate_ms: int = ESP_REKEY_MS
+    rotate_bytes: int = ESP_REKEY_BYTES
     name_server_addresses: tuple[str, ...] = ()
     """Where attached containers reach the DNS server, ascending; empty without one."""
     guards_macs: bool = False

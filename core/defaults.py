@@ -1,4 +1,4 @@
-"""Default names, paths and addresses that the agent, the commands and other programs on the host share.
+"""Default ports, names, paths and intervals that the agent, the commands and other programs on the host share.
 
 This module imports only the standard library, so that it adds nothing to a command's startup time.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 PORT = 6783
 """The TCP and UDP port for peers, as in Weave Net."""
 VXLAN_PORT = PORT + 1
-"""The default of `Config.vxlan_port`."""
+"""Always the port after the control port, as in Weave Net; peers derive it from each other's address."""
 HTTP_ADDRESS = "127.0.0.1:6784"
 """The web UI and the read-only API."""
 STATUS_PORT = 6782
@@ -78,3 +78,10 @@ MTU_OVERHEAD = 124
 """Bytes of an underlay packet that are reserved for headers: enough for VXLAN in ESP (87), and for the encrypted sleeve
 (114) even with eight bytes of PPPoE. With Ethernet's 1500 bytes the MTU is 1376, as in Weave Net."""
 MTU_DEFAULT = ETHERNET_MTU - MTU_OVERHEAD
+
+ESP_REKEY_MS = 3_600_000
+"""The lifetime of an ESP key."""
+ESP_REKEY_BYTES = 1 << 36
+"""The volume after which an ESP key is replaced. 64 GiB are 2^32 AES blocks, which keeps AES-GCM's distinguishing
+bound (blocks squared over 2^129) at 2^-65. Traffic until the next kernel dump, at most a minute later, costs a few
+bits of that. It is also at most 2^30 packets, because a VXLAN packet has at least 64 bytes."""
