@@ -456,7 +456,7 @@ class Neighbour:
     def _why_no_sleeve(self) -> str:
         host, port = self.endpoint.remote
         if self._sleeve.hears:
-            return f"datagrams pass one way only: {host} does not hear ours (UDP port {port} blocked?)"
+            return f"datagrams pass one way only: {host} does not receive ours (UDP port {port} blocked?)"
         # Name our port: the neighbour's datagrams come to it, while the neighbour's own port may be one that a NAT
         # chose.
         return f"nothing arrives from {host} (UDP port {self._port} blocked?)"
@@ -471,7 +471,7 @@ class Neighbour:
         if self._fast.hears and self._is_small_heard:
             return Problem.PATH_MTU, f"frames of {size} bytes do not get through to {host}, smaller ones do"
         if self._fast.hears:
-            return code, f"VXLAN arrives one way only: {host} does not hear ours ({blocked})"
+            return code, f"VXLAN arrives one way only: {host} does not receive ours ({blocked})"
         if hears_small:
             return Problem.PATH_MTU, f"frames of {size} bytes do not get through from {host}, smaller ones do"
         return code, f"no VXLAN arrives from {host} ({blocked})"

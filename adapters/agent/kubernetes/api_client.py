@@ -211,7 +211,7 @@ def _why_unconnected(url: str, error: OSError) -> str:
         return why
     # The kernel selects the source address by the route to the service IP, before kube-proxy's DNAT.
     host = urlsplit(url).hostname or ""
-    return f"{why}{_source_text(host)}. If it is behind another network card, add a route to {host} through that"
+    return f"{why}{_source_text(host)}. If it is behind another interface, add a route to {host} through it"
 
 
 def _source_text(host: str) -> str:

@@ -73,7 +73,7 @@ class Removal(AgentPart):
         elif self._is_deleted:
             self._note(
                 LogLevel.INFO,
-                f"DaemonSet {self._name} was deleted, but its rights may be there: pods keep their network",
+                f"DaemonSet {self._name} was deleted, but its RBAC objects may remain: pods keep their network",
             )
         if self._following is not None:
             self._following.cancel()

@@ -96,7 +96,7 @@ class Watcher:
             items, version = await self._client.items(self._path, self._selector)
             if not version:
                 # Treating this as an empty list would delete all objects, such as policies.
-                raise ApiError(f"{self._path}: the answer has no version, so it is no list")
+                raise ApiError(f"{self._path}: the response is not a list: it has no resourceVersion")
             self._check_age(number_of(version))
             self._version, self._newest = version, number_of(version)
             self._trouble("")

@@ -186,7 +186,7 @@ def test_why_vxlan_does_not_get_through_names_what_is_on_the_wire(is_sealed: boo
     world = World(is_sealed=is_sealed)
     world.run(20_000, lambda number, by, _: by == SLEEVE or number == 0)
     assert world.why(0) == f"no VXLAN arrives from 198.18.0.2 ({what})"
-    assert world.why(1).endswith(f"198.18.0.1 does not hear ours ({what.replace('7784', '6784')})")
+    assert world.why(1).endswith(f"198.18.0.1 does not receive ours ({what.replace('7784', '6784')})")
 
 
 def test_why_the_sleeve_does_not_get_through_names_the_port_that_datagrams_come_to() -> None:
@@ -194,7 +194,7 @@ def test_why_the_sleeve_does_not_get_through_names_the_port_that_datagrams_come_
     world.run(20_000, lambda number, _, __: number == 0)
     assert world.why(0, SLEEVE) == "nothing arrives from 198.18.0.2 (UDP port 6783 blocked?)"
     assert world.why(1, SLEEVE) == (
-        "datagrams pass one way only: 198.18.0.1 does not hear ours (UDP port 6783 blocked?)"
+        "datagrams pass one way only: 198.18.0.1 does not receive ours (UDP port 6783 blocked?)"
     )
 
 
