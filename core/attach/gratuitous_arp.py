@@ -13,7 +13,7 @@ emits `Announce` in the remaining cases:
   can report that without a session.
 - This host's bridge was missing. Once the overlay port is back in the bridge, the host repeats its own announcements,
   and rewrites a link fact to make the other hosts repeat theirs.
-- The agent has restarted, and the previous run may have exited before it announced its attachments.
+- The agent has restarted. It does not know which announcements of the previous run arrived, so all addresses are new.
 - A few seconds have passed since the first announcement, in case a path had just failed undetected.
 
 Announcements are rate-limited, so flapping links cost little: rounds start at most every `ROUND_MS`, with at most
@@ -174,6 +174,8 @@ class GratuitousArp(Component):
         """Schedule announcement rounds for peers that have become reachable, and for link changes."""
         reached = self._context.network.reached
         before, self._reached = self._reached, reached
+        if before is None:
+            self._new_until_ms.update(dict.fromkeys(self._missed_by, self._context.at.mono_ms + CACHED_MS))
         if before is not reached and self._missed_by:
             back = reached | {self._context.me} if before is None else reached - before
             self._rounds_left_of.update(dict.fromkeys(sorted(back), ROUNDS))

@@ -85,3 +85,20 @@ def test_policies_go_by_the_container_that_has_taken_an_address_from_another(new
     assert not run.play().violation
     for host in run.world.hosts:
         assert host.replica.policy.tables.holder(address_of("10.2.1.7")) == (peer_name(new_host), "c2")
+
+
+def test_an_address_that_moved_during_a_partition_is_announced_after_a_restart() -> None:
+    scenario = story(
+        2,
+        70,
+        (15_000, actions.Attach(A, "client")),
+        (15_000, actions.Attach(B, "one")),
+        (15_000, actions.Attach(B, "two")),
+        (20_000, actions.Move(B, "one", "10.2.1.1/24")),
+        (30_000, actions.Split((A,))),
+        (31_000, actions.Move(B, "two", "10.2.1.1/24")),
+        (32_000, actions.Kill(B)),
+        (32_100, actions.Start(B)),
+        (37_000, actions.Heal()),
+    )
+    assert not play(scenario).violation
