@@ -136,6 +136,8 @@ class Context:
     kernel: Kernel = field(default_factory=NoKernel)
     has_claimed: bool = True
     """Every address that local containers use has a lease. Until then, nothing may be allocated or granted."""
+    journal_error: str = ""
+    """Why the journal cannot be written at present; empty if it can."""
     saved: Delta | None = None
     """The part of this host's stream that the current event has made durable."""
     following: deque[Event] = field(default_factory=deque)

@@ -441,7 +441,7 @@ class Replica:
         excess = self._context.excess() if isinstance(command, GROWING) else ""
         if excess:
             self._context.refuse(request, excess)
-        elif self._pending_writes.trouble and isinstance(command, UNDURABLE):
+        elif self._context.journal_error and isinstance(command, UNDURABLE):
             self._context.refuse(request, self._pending_writes.refusal())
         else:
             self._command_handlers[type(command)](request, command)
@@ -453,7 +453,7 @@ class Replica:
         changed its state.
         """
         self._incarnations.start_new_if_rolled_back()
-        state = (self._context.facts.revision, *self.mesh.state())
+        state = (self._context.facts.revision, self._context.journal_error, *self.mesh.state())
         is_self_contained = isinstance(event, TimerFired) and event.name in SELF_CONTAINED_TIMERS
         if state == self._facts_seen and (is_self_contained or isinstance(event, Received | Persisted)):
             return
@@ -463,7 +463,7 @@ class Replica:
 
     def _flush(self) -> None:
         """Save the facts that were written, and release the effects that wait for no commit."""
-        if self._pending_writes.trouble:
+        if self._context.journal_error:
             self.attachments.disk_failed(self._pending_writes.refusal())
             # Undoing an attachment also removed its names.
             self.zone.facts_changed()
@@ -547,8 +547,8 @@ class Replica:
         alarms += tuple(self._mac_owners.alarms())
         if self._incarnations.alarm:
             alarms = (self._incarnations.alarm, *alarms)
-        if self._pending_writes.trouble:
-            alarms = (f"cannot write to the journal: {self._pending_writes.trouble}", *alarms)
+        if self._context.journal_error:
+            alarms = (f"cannot write to the journal: {self._context.journal_error}", *alarms)
         return Status(
             config=context.config,
             incarnation=context.facts.me.incarnation,
@@ -558,7 +558,7 @@ class Replica:
             names=self.zone.describe(),
             services=self.services.describe(),
             kernel=self.reconciler.describe(),
-            disk=self._pending_writes.trouble,
+            disk=self._context.journal_error,
             origins=len(context.store.origins()),
             facts=context.store.fact_count(),
             digest=f"{context.store.digest.root:032x}",

@@ -3,6 +3,9 @@
 There are two graphs. In the graph for frames, a link counts if both ends report it as established. In the graph for
 messages, it counts if both ends report a connection. Mostly both graphs are equal, and then they are one object.
 
+While the journal cannot be written, other hosts do not learn of this host's new links. The graph for frames then omits
+them too: a host drops broadcasts that do not arrive along the tree that it has computed, so all hosts must agree.
+
 The graphs are read from the link and peer facts when those have changed, but only once per hold time. Every fact
 changes the graph while hosts join, so the interval then grows (`core.mesh.throttle`), unless a link has failed. Hosts
 with a datapath, and hosts that discover peers, read the graphs as soon as they may; other hosts read them on demand.
@@ -16,7 +19,7 @@ from collections.abc import Iterable, Mapping
 from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import link_key, read_link_key
-from core.facts.types import LinkRecord, PeerRecord
+from core.facts.types import LinkRecord, PeerRecord, parse
 from core.mesh.routing import Graph, TreeRole, members, next_hops, trees
 from core.mesh.silent_links import DISCONNECTED, Fallback, fallback_of, is_silent
 from core.mesh.throttle import Throttle
@@ -47,6 +50,8 @@ class Topology:
         self._relinked.update(dict.fromkeys(context.facts.peers()))
         self._graph = Graph.of((context.me,), ())
         self._session_graph = self._graph
+        self._reported = (self._graph, self._session_graph)
+        """Both graphs, including the links that this host could not save."""
         self._next_hops: Mapping[PeerName, PeerName] | None = None
         self._message_hops: Mapping[PeerName, PeerName] | None = None
         self._trees: Mapping[PeerName, TreeRole] | None = None
@@ -56,7 +61,7 @@ class Topology:
         """Read the graphs if facts have changed, but not too soon again; return whether anything is new."""
         if not self._is_eager:
             return False
-        version = self._context.facts.version(LinkRecord, PeerRecord)
+        version = self._version()
         if version == self._seen:
             return False
         now_ms, last_ms = self._context.at.mono_ms, self._throttle.last_ms
@@ -71,7 +76,7 @@ class Topology:
     def timer(self) -> bool:
         """Read the graphs after the wait; return whether anything is new."""
         self._due_ms = None
-        version = self._context.facts.version(LinkRecord, PeerRecord)
+        version = self._version()
         return version != self._seen and self._compute(version)
 
     @property
@@ -137,6 +142,9 @@ class Topology:
         last_ms = self._throttle.last_ms
         return last_ms is not None and self._context.at.mono_ms < last_ms + self._quiet_ms
 
+    def _version(self) -> tuple[int, ...]:
+        return (*self._context.facts.version(LinkRecord, PeerRecord), bool(self._context.journal_error))
+
     def _take_failures(self) -> bool:
         """Return whether a peer whose links have changed since the last call reports a link failure."""
         facts, peers = self._context.facts, tuple(self._unexamined)
@@ -146,7 +154,9 @@ class Topology:
     def _compute(self, version: tuple[int, ...]) -> bool:
         facts = self._context.facts
         self._seen, self._due_ms = version, None
-        graph, session_graph = read_graphs(facts, (self._graph, self._session_graph), self._relinked)
+        graph, session_graph = self._reported = read_graphs(facts, self._reported, self._relinked)
+        if self._context.journal_error:
+            graph = self._without_unsaved_links(graph)
         for peer in self._relinked:
             self._silent[peer] = [read_link_key(key) for key, link in facts.of(peer, LinkRecord) if is_silent(link)]
         fallback = fallback_of(facts, graph, ((peer, end) for peer, ends in self._silent.items() for end in ends))
@@ -166,10 +176,23 @@ class Topology:
         self._throttle.ran(self._context.at.mono_ms, hold_min_ms=self._quiet_ms, peers=len(graph.names))
         return is_new
 
+    def _without_unsaved_links(self, graph: Graph) -> Graph:
+        me, saved = self._context.me, self._context.store.stream(self._context.facts.me)
+        if saved is None:
+            # Other hosts still route by the links of the previous incarnation.
+            return graph
+        adjacency = list(graph.adjacency)
+        for peer in graph.neighbours(me):
+            fact = saved.get(link_key(peer))
+            link = None if fact is None or fact.body is None else parse(fact.kind, fact.body)
+            is_saved = isinstance(link, LinkRecord) and link.established
+            _set_link(adjacency, graph.indices[me], graph.indices[peer], is_there=is_saved)
+        return Graph(graph.names, graph.indices, tuple(adjacency))
+
     def _read_on_demand(self) -> None:
         """Read the graphs on demand, on a host that does not read them by itself."""
         if not self._is_eager and not self._is_quiet_time:
-            version = self._context.facts.version(LinkRecord, PeerRecord)
+            version = self._version()
             if version != self._seen:
                 self._compute(version)
 

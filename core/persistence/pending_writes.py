@@ -54,8 +54,6 @@ class PendingWrites(Component):
         self._context = context
         self.own = context.store.stream(context.facts.me) or Stream.empty(context.facts.me)
         """Our stream with all numbered facts, whether or not they are durable."""
-        self.trouble = ""
-        """Why the journal fails at present; empty if it works."""
         self._under_way: dict[Ticket, Commit] = {}
         self._last_ticket = 0
         self._unsaved: dict[Origin, None] = {}
@@ -79,7 +77,7 @@ class PendingWrites(Component):
         """Merge a confirmed commit into the store. Other components see it as `Context.saved`."""
         context, commit = self._context, self._under_way.pop(event.ticket)
         if event.ticket == self._retry:
-            self._retry, self.trouble = None, ""
+            self._retry, context.journal_error = None, ""
             context.mark("commits.disk-recovered")
             context.note(LogLevel.INFO, "the journal is writable again")
         context.saved = commit.own
@@ -93,11 +91,11 @@ class PendingWrites(Component):
         commit = self._under_way.pop(event.ticket)
         self._unsaved.update((delta.origin, None) for delta in commit.foreign)
         self._undropped.update((origin, None) for origin in commit.dropped)
-        if not self.trouble:
+        if not self._context.journal_error:
             self._context.mark("commits.disk-refused")
             text = f"cannot save: {event.reason}; changes are not sent to peers until the journal recovers"
             self._context.note(LogLevel.ERROR, text)
-        self._retry, self.trouble = None, event.reason
+        self._retry, self._context.journal_error = None, event.reason
         self._context.timer(DISK, DISK_RETRY_MS)
 
     def timer(self, _name: str) -> None:
@@ -122,7 +120,7 @@ class PendingWrites(Component):
     def flush(self) -> None:
         """Commit the written and received facts, and release the effects that no longer need to wait."""
         context = self._context
-        if self.trouble:
+        if context.journal_error:
             # Received facts are already in the store, and are saved from there on the next retry.
             self._unsaved.update((delta.origin, None) for delta in context.learnt)
             self._undropped.update((origin, None) for origin in context.dropped)
@@ -203,7 +201,7 @@ class PendingWrites(Component):
         context, durable = self._context, self.durable_seq
         while self._waiting and self._waiting[0][0] <= durable:
             context.emit(self._waiting.popleft()[1])
-        while self.trouble and self._waiting:
+        while context.journal_error and self._waiting:
             _, effect = self._waiting.popleft()
             if isinstance(effect, Answer):
                 context.mark("commits.answer-unsaved")
@@ -211,7 +209,7 @@ class PendingWrites(Component):
 
     def refusal(self) -> str:
         """Return the error message for a request that was rejected without any effect."""
-        return f"cannot save: {self.trouble}; then try again"
+        return f"cannot save: {self._context.journal_error}; then try again"
 
     def unsaved(self) -> str:
         """Return the error message for a request that was in flight when the journal failed.
@@ -219,6 +217,6 @@ class PendingWrites(Component):
         Its change already has a sequence number that later changes build on, so it cannot be rolled back.
         """
         return (
-            f"not saved yet: {self.trouble}; the change takes effect as soon as the journal is writable again, see "
-            "'weave status'"
+            f"not saved yet: {self._context.journal_error}; the change takes effect as soon as the journal is writable "
+            "again, see 'weave status'"
         )

@@ -1,11 +1,13 @@
-"""A host whose disk is full takes what fits into its stream and refuses the rest; it never ends over what it took."""
+"""A host whose disk is full keeps running and forwarding, and refuses the commands that do not fit into its stream."""
 
 from __future__ import annotations
 
 import json
 
-from sim.run import play
+from sim import actions
+from sim.run import Run, play
 from sim.scenario_file import load
+from tests.sim.rare import A, C, story
 
 LABELS = ".".join(["n" * 60] * 3)
 COMMANDS = 900
@@ -17,7 +19,7 @@ def test_commands_beyond_the_limits_while_nothing_can_be_saved_end_no_host() -> 
         {"do": "add-name", "at_ms": 30_000 + number, "host": 0, "container": "web", "name": f"a{number}.{LABELS}"}
         for number in range(COMMANDS)
     ]
-    story = {
+    scenario = {
         "format": 1,
         "title": "names are added while the disk is full",
         "seed": "1",
@@ -33,5 +35,28 @@ def test_commands_beyond_the_limits_while_nothing_can_be_saved_end_no_host() -> 
         ],
         "expect": [{"at_ms": 80_000, "hosts": [0], "part": "interfaces", "shows": "web …/24 up"}],
     }
-    report = play(load(json.dumps(story)))
+    report = play(load(json.dumps(scenario)))
     assert not report.violation
+
+
+def test_broadcasts_of_a_host_that_joins_reach_a_host_with_a_full_disk() -> None:
+    """The link between them cannot be published, so both must use the route through the third host."""
+    run = Run(
+        story(
+            3,
+            80,
+            (10_000, actions.Attach(A, "old")),
+            (20_000, actions.FillDisk(A)),
+            (25_000, actions.Start(C)),
+            (35_000, actions.Attach(C, "new")),
+            (60_000, actions.EmptyDisk(A)),
+            absent=(C,),
+        )
+    )
+    traffic, hosts = run.world.traffic, run.world.hosts
+    for at_ms in (50_000, 75_000):
+        run.until(at_ms)
+        for sender, receiver in ((hosts[A], hosts[C]), (hosts[C], hosts[A])):
+            copies = traffic.broadcast(sender, traffic.plugs(sender)[0]).copies
+            assert (receiver.index, traffic.plugs(receiver)[0].endpoint) in copies
+    assert not run.play().violation
