@@ -16,21 +16,12 @@ from pathlib import Path
 
 from adapters.command.lab.hosts import Lab
 from tests.support.docker_daemon import NAME, Docker
+from tests.support.labs import consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 ADDRESS = r"10\.\d+\.\d+\.\d+"
 BARE = "weavenet-test/bare:1"
-ONE = """
-[lab]
-name = "{name}p"
-[[host]]
-name = "A"
-launch = ["--name", "7e:00:00:00:0d:01", "--ipalloc-init", "consensus=1", "--dns-listen-address", "127.0.0.1",
-          "--proxy", "--plugin=false", "--docker-api", "unix://{folder}/docker.sock", "--docker-bridge", "lo",
-          "--no-detect-tls",
-          "-H", "unix://{folder}/proxy.sock", "-H", "tcp://127.0.0.1:12375"]
-"""
 TLS_ADDRESS = "tcp://127.0.0.1:2376"
 """Of the daemon."""
 
@@ -120,7 +111,10 @@ def certificates(folder: Path) -> list[str]:
 
 def text_for(folder: Path) -> str:
     """Return the lab's file."""
-    return ONE.format(name=NAME, folder=folder)
+    launch = ("--name", "7e:00:00:00:0d:01", *consensus(1), "--dns-listen-address", "127.0.0.1", "--proxy")
+    launch += ("--plugin=false", "--docker-api", f"unix://{folder}/docker.sock", "--docker-bridge", "lo")
+    launch += ("--no-detect-tls", "-H", f"unix://{folder}/proxy.sock", "-H", "tcp://127.0.0.1:12375")
+    return lab_file(f"{NAME}p", "A", launch=launch)
 
 
 def request(docker: Proxied, method: str, target: str, body: bytes = b"") -> tuple[int, bytes]:

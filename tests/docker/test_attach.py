@@ -12,11 +12,11 @@ from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.support.docker_daemon import IMAGE, NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
-from tests.support.labs import lab_file, quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
-TWO = lab_file(NAME, "AB", launch=("--ipalloc-init", "consensus=2"), attached=("B.b1",))
+TWO = lab_file(NAME, "AB", launch=consensus(2), attached=("B.b1",))
 
 
 @pytest.fixture(scope="module")

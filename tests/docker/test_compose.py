@@ -18,7 +18,7 @@ from tests.support import debian_root
 from tests.support.docker_daemon import IMAGE, NAME, Docker
 from tests.support.docker_daemon import pytestmark as docker_marks
 from tests.support.download_cache import UnavailableError
-from tests.support.labs import quiet_lab
+from tests.support.labs import HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -26,19 +26,6 @@ pytestmark = [
     *docker_marks,
     pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed"),
 ]
-TWO = """
-[lab]
-name = "{name}c"
-[[host]]
-name = "A"
-launch = ["--ipalloc-init", "consensus=2", "--proxy", "--docker-api", "unix://{folder}/A/docker.sock"]
-[[host]]
-name = "B"
-launch = ["--ipalloc-init", "consensus=2", "--proxy", "--docker-api", "unix://{folder}/B/docker.sock"]
-[[link]]
-a = "A"
-b = "B"
-"""
 FILE = """
 version: "2.4"
 services:
@@ -47,13 +34,6 @@ services:
     command: sleep 1000
     stop_signal: KILL
     network_mode: bridge
-"""
-ONE = """
-[lab]
-name = "{name}d"
-[[host]]
-name = "C"
-launch = ["--ipalloc-init", "consensus=1", "--proxy", "--docker-api", "unix://{folder}/docker.sock"]
 """
 PROJECT = """
 x-service: &service
@@ -168,7 +148,7 @@ def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewestDocker]:
         root = debian_root.newest_docker()
     except UnavailableError as error:
         pytest.skip(f"COMPOSE 2 IS NOT TESTED: {error}")
-    text = ONE.format(name=NAME, folder=folder)
+    text = lab_file(f"{NAME}d", "C", launch=(*consensus(1), "--proxy", "--docker-api", f"unix://{folder}/docker.sock"))
     with quiet_lab(text) as lab:
         made = NewestDocker(lab, folder, root)
         try:
@@ -183,7 +163,8 @@ def newest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NewestDocker]:
 @pytest.fixture(scope="module")
 def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Composed, Composed]]:
     folder = tmp_path_factory.mktemp("compose")
-    text = TWO.format(name=NAME, folder=folder)
+    tables = {host: HostTable(launch=("--docker-api", f"unix://{folder}/{host}/docker.sock")) for host in "AB"}
+    text = lab_file(f"{NAME}c", tables, launch=(*consensus(2), "--proxy"))
     with quiet_lab(text) as lab:
         made = [Composed(lab, "A", folder, "web")]
         try:

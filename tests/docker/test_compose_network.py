@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.docker.test_plugin import LAB, Networked
+from tests.docker.test_plugin import Networked, plugin_lab
 from tests.docker.test_plugin import nothing_is_left as nothing_is_left
 from tests.support.docker_daemon import IMAGE, NAME
 from tests.support.docker_daemon import pytestmark as docker_marks
@@ -23,14 +23,6 @@ pytestmark = [
     *docker_marks,
     pytest.mark.skipif(shutil.which("docker-compose") is None, reason="docker-compose is not installed"),
 ]
-HOST = """
-[[host]]
-name = "{host}"
-launch = ["--ipalloc-init", "consensus=2", "--plugin", "--docker-api", "unix://{folder}/docker.sock",
-          "--dns-listen-address", "0.0.0.0:53",
-          "--plugin-socket", "{folder}/run/plugins/weave.sock",
-          "--plugin-mesh-socket", "{folder}/run/plugins/weavemesh.sock"]
-"""
 FILE = """
 version: "2.4"
 services:
@@ -64,8 +56,7 @@ def compose(host: Networked, *words: str) -> str:
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, Networked]]:
     folders = {host: tmp_path_factory.mktemp(host) for host in "AB"}
-    hosts = "".join(HOST.format(host=host, folder=folder) for host, folder in folders.items())
-    text = LAB.format(name=f"{NAME}n", hosts=hosts)
+    text = plugin_lab(f"{NAME}ng", folders, "0.0.0.0:53")
     with quiet_lab(text) as lab:
         made = [Networked(lab, host, folder) for host, folder in folders.items()]
         try:

@@ -17,32 +17,14 @@ from adapters.command.lab.hosts import Lab
 from tests.docker.image_world import made_image
 from tests.support.docker_daemon import IMAGE, NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
-from tests.support.labs import quiet_lab
+from tests.support.labs import NO_AGENT, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 LAB = f"{NAME}i"
 PEER = "7e:00:00:00:0a:01"
 PASSWORD = "correct horse"
-TWO = f"""
-[lab]
-name = "{LAB}"
-[[host]]
-name = "A"
-launch = false
-[[host]]
-name = "B"
-launch = ["--no-dns", "--ipalloc-init", "consensus=2"]
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "a1"
-[[container]]
-host = "B"
-name = "b1"
-"""
+TWO = lab_file(LAB, {"A": NO_AGENT, "B": {"launch": ("--no-dns", *consensus(2))}}, containers=("A.a1", "B.b1"))
 
 
 class Host(Docker):

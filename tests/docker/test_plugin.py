@@ -19,28 +19,23 @@ from adapters.command.lab.kernel import directory
 from tests.docker.systemd_socket import socket_activated
 from tests.support.docker_daemon import IMAGE, NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
-from tests.support.labs import quiet_lab
+from tests.support.labs import HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 HANG_S = 25.0
 """Docker tries for a quarter of a minute where no plugin answers, for each of the two or more calls of each test."""
-HOST = """
-[[host]]
-name = "{host}"
-launch = ["--ipalloc-init", "consensus=2", "--plugin", "--docker-api", "unix://{folder}/docker.sock",
-          "--dns-listen-address", "0.0.0.0",
-          "--plugin-socket", "{folder}/run/plugins/weave.sock",
-          "--plugin-mesh-socket", "{folder}/run/plugins/weavemesh.sock"]
-"""
-LAB = """
-[lab]
-name = "{name}g"
-{hosts}
-[[link]]
-a = "A"
-b = "B"
-"""
+
+
+def plugin_lab(name: str, directories: dict[str, Path], dns_address: str) -> str:
+    """Return a lab file of two hosts whose agents serve the plugin to the daemon in each host's directory."""
+    hosts = {}
+    for host, root in directories.items():
+        launch = ("--docker-api", f"unix://{root}/docker.sock", "--dns-listen-address", dns_address)
+        launch += ("--plugin-socket", f"{root}/run/plugins/weave.sock")
+        launch += ("--plugin-mesh-socket", f"{root}/run/plugins/weavemesh.sock")
+        hosts[host] = HostTable(launch=launch)
+    return lab_file(name, hosts, launch=(*consensus(2), "--plugin"))
 
 
 class Networked(Docker):
@@ -85,8 +80,7 @@ class Networked(Docker):
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Networked, Networked]]:
     folders = {host: tmp_path_factory.mktemp(host) for host in "AB"}
-    hosts = "".join(HOST.format(host=host, folder=folder) for host, folder in folders.items())
-    text = LAB.format(name=NAME, hosts=hosts)
+    text = plugin_lab(f"{NAME}g", folders, "0.0.0.0")
     # The agents are there first, and wait for the daemons.
     with quiet_lab(text) as lab:
         made = [Networked(lab, host, folder) for host, folder in folders.items()]

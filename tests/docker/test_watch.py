@@ -15,18 +15,9 @@ from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.docker.systemd_socket import socket_activated
 from tests.support.docker_daemon import IMAGE, NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
-from tests.support.labs import quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
-
-ONE = """
-[lab]
-name = "{name}w"
-[[host]]
-name = "A"
-launch = ["--ipalloc-init", "consensus=1", "--dns-listen-address", "127.0.0.1", "--docker-api", "{direct}",
-          "--proxy={proxy}", {listen}]
-"""
 
 
 class Watched(Docker):
@@ -68,9 +59,8 @@ class Watched(Docker):
 @pytest.fixture(scope="module")
 def docker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
     folder = tmp_path_factory.mktemp("watch")
-    direct = f"unix://{folder}/docker.sock"
-    listen = f'"-H", "unix://{folder}/proxy.sock"'
-    text = ONE.format(name=NAME, direct=direct, proxy="true", listen=listen)
+    launch = (*consensus(1), "--dns-listen-address", "127.0.0.1", "--docker-api", f"unix://{folder}/docker.sock")
+    text = lab_file(f"{NAME}w", "A", launch=(*launch, "--proxy=true", "-H", f"unix://{folder}/proxy.sock"))
     with quiet_lab(text) as lab:
         made = Watched(lab, "A", folder)
         try:

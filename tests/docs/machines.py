@@ -15,33 +15,12 @@ import threading
 import time
 import uuid
 from collections.abc import Callable
+from itertools import combinations
 from pathlib import Path
 
-from tests.support.labs import quiet_lab
+from tests.support.labs import lab_file, quiet_lab
 
 HOSTS = ("host1", "host2", "host3")
-LAB = """
-[lab]
-name = "{name}"
-[[host]]
-name = "host1"
-launch = false
-[[host]]
-name = "host2"
-launch = false
-[[host]]
-name = "host3"
-launch = false
-[[link]]
-a = "host1"
-b = "host2"
-[[link]]
-a = "host1"
-b = "host3"
-[[link]]
-a = "host2"
-b = "host3"
-"""
 MOUNTS = """
 set -e
 mount --make-rprivate /
@@ -72,8 +51,7 @@ class Machines:
     """The three hosts, from `start` to `end`."""
 
     def __init__(self, folder: Path, name: str) -> None:
-        text = LAB.format(name=name)
-        self._lab = quiet_lab(text)
+        self._lab = quiet_lab(lab_file(name, HOSTS, launch=None, links=tuple(combinations(HOSTS, 2))))
         self._folder = folder
         self._inits: dict[str, subprocess.Popen[bytes]] = {}
         self._has_docker: set[str] = set()

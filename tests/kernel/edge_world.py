@@ -8,6 +8,7 @@ import subprocess
 
 from adapters.command.lab.hosts import Lab
 from datapath.netns import run_in
+from tests.support.labs import NO_AGENT, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 
 QUIET_S = 0.6
@@ -15,49 +16,19 @@ QUIET_S = 0.6
 
 
 def text(name: str) -> str:
-    """Return the lab file. B's containers see who talks to them."""
-    return f"""
-[lab]
-name = "{name}"
-launch = ["--resolv-conf", "/dev/null", "--ipalloc-init", "consensus=3"]
-[[host]]
-name = "A"
-peers = ["B"]
-[[host]]
-name = "B"
-peers = ["A", "C"]
-launch = ["--no-masq-local"]
-[[host]]
-name = "C"
-peers = ["B"]
-[[host]]
-name = "out"
-launch = false
-[[link]]
-a = "A"
-b = "B"
-[[link]]
-a = "B"
-b = "C"
-[[link]]
-a = "A"
-b = "out"
-[[link]]
-a = "B"
-b = "out"
-[[container]]
-host = "A"
-name = "a1"
-attach = true
-[[container]]
-host = "B"
-name = "b1"
-attach = true
-[[container]]
-host = "C"
-name = "c1"
-attach = true
-"""
+    """Return the lab file. B's containers see their clients' own addresses."""
+    return lab_file(
+        name,
+        {
+            "A": {"peers": ["B"]},
+            "B": {"peers": ["A", "C"], "launch": ["--no-masq-local"]},
+            "C": {"peers": ["B"]},
+            "out": NO_AGENT,
+        },
+        launch=("--resolv-conf", "/dev/null", *consensus(3)),
+        links=("AB", "BC", ("A", "out"), ("B", "out")),
+        attached=("A.a1", "B.b1", "C.c1"),
+    )
 
 
 class World:

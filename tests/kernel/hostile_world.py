@@ -20,6 +20,7 @@ from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from datapath.bpf import syscall
 from datapath.firewall import overlay_firewall
+from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -187,19 +188,14 @@ class World:
 
 
 def _text(name: str, options: tuple[str, ...], setup: tuple[str, ...]) -> str:
-    lines = ["[lab]", f'name = "{name}"', f"launch = {json.dumps(['--ipalloc-init', 'consensus=2', *options])}"]
-    # Whoever sits on the cable of two hosts is not hindered by where a datagram should have come from.
+    # Reverse path filtering does not stop an attacker on the link between two hosts.
     loose = "sysctl -qw net.ipv4.conf.all.rp_filter=0 net.ipv4.conf.to-C.rp_filter=0"
-    lines_of = {"A": [QUIET, loose, *setup], "B": [QUIET, *setup]}
-    for host in "ABC":
-        more = f"setup = {json.dumps(lines_of[host])}" if host in lines_of else "launch = false"
-        peers = {"A": '["B"]', "B": '["A"]', "C": "[]"}[host]
-        lines += ["[[host]]", f'name = "{host}"', f"peers = {peers}", more]
-    for one, other in ("AB", "AC"):
-        lines += ["[[link]]", f'a = "{one}"', f'b = "{other}"']
-    for host in "AB":
-        lines += ["[[container]]", f'host = "{host}"', f'name = "{host.lower()}"']
-    return "\n".join(lines)
+    hosts: dict[str, HostTable] = {
+        "A": {"peers": ["B"], "setup": [QUIET, loose, *setup]},
+        "B": {"peers": ["A"], "setup": [QUIET, *setup]},
+        "C": {"peers": [], "launch": False},
+    }
+    return lab_file(name, hosts, launch=(*consensus(2), *options), links=("AB", "AC"), containers=("A.a", "B.b"))
 
 
 def worker_of(agent: int) -> int | None:

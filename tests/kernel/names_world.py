@@ -9,6 +9,7 @@ from pathlib import Path
 
 from adapters.command.lab.hosts import Lab
 from core.defaults import NAME_SERVER
+from tests.support.labs import lab_file
 from tests.support.timeouts import TIMEOUT_S
 
 SERVERS = {"A": "10.47.255.1", "B": "10.47.255.2"}
@@ -53,27 +54,8 @@ while True:
 
 
 def text(name: str, resolv_conf: str) -> str:
-    """Return a lab file: two hosts with a cable between them, a container on each."""
-    return f"""
-[lab]
-name = "{name}"
-launch = ["--resolv-conf", "{resolv_conf}"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "a1"
-attach = true
-[[container]]
-host = "B"
-name = "b1"
-attach = true
-"""
+    """Return a lab file: two linked hosts with a container on each."""
+    return lab_file(name, "AB", launch=("--resolv-conf", resolv_conf), attached=("A.a1", "B.b1"))
 
 
 def give_addresses(lab: Lab) -> None:

@@ -11,6 +11,7 @@ from collections import Counter
 
 from datapath.netns import run_in
 from tests.kernel.edge_world import World as Edges
+from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file
 from tests.support.waiting import eventually_equal
 
 WAIT_S = 1.0
@@ -20,23 +21,19 @@ CONNECTIONS = 24
 
 
 def text(name: str) -> str:
-    """Return the lab file. `out` has a cable to A and B, `far` to B and C, and D, which is no peer of theirs, to C."""
-    hosts = {"A": ["B"], "B": ["A", "C"], "C": ["B"], "D": []}
-    lines = ["[lab]", f'name = "{name}"', 'launch = ["--resolv-conf", "/dev/null"]']
-    for host, peers in hosts.items():
-        size = 3 if peers else 1
-        lines += [
-            "[[host]]",
-            f'name = "{host}"',
-            f"peers = {peers}",
-            f'launch = ["--ipalloc-init", "consensus={size}"]',
-        ]
-        lines += ["[[container]]", f'host = "{host}"', f'name = "{host.lower()}1"', "attach = true"]
-    for host in ("out", "far"):
-        lines += ["[[host]]", f'name = "{host}"', "launch = false"]
-    for one, other in (("A", "B"), ("B", "C"), ("A", "out"), ("B", "out"), ("B", "far"), ("C", "far"), ("C", "D")):
-        lines += ["[[link]]", f'a = "{one}"', f'b = "{other}"']
-    return "\n".join(lines) + "\n"
+    """Return the lab file. `out` is linked to A and B, `far` to B and C, and D, which is no peer of theirs, to C."""
+    hosts: dict[str, HostTable] = {
+        "A": {"peers": ["B"], "launch": consensus(3)},
+        "B": {"peers": ["A", "C"], "launch": consensus(3)},
+        "C": {"peers": ["B"], "launch": consensus(3)},
+        "D": {"peers": [], "launch": consensus(1)},
+        "out": NO_AGENT,
+        "far": NO_AGENT,
+    }
+    links = ("AB", "BC", ("A", "out"), ("B", "out"), ("B", "far"), ("C", "far"), "CD")
+    return lab_file(
+        name, hosts, launch=("--resolv-conf", "/dev/null"), links=links, attached=("A.a1", "B.b1", "C.c1", "D.d1")
+    )
 
 
 class World(Edges):

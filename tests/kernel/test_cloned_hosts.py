@@ -9,31 +9,17 @@ import pytest
 
 from adapters.command.lab.hosts import peer_name
 from tests.kernel.edge_world import World
-from tests.support.labs import quiet_lab
+from tests.support.labs import lab_file, quiet_lab
 from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wncl{os.getpid()}"
-TEXT = f"""
-[lab]
-name = "{NAME}"
-launch = ["--no-dns"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-peers = ["A"]
-launch = ["--name", "{peer_name(NAME, "A")}"]
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "web"
-[[container]]
-host = "B"
-name = "web"
-"""
+TEXT = lab_file(
+    NAME,
+    {"A": {}, "B": {"peers": ["A"], "launch": ["--name", peer_name(NAME, "A")]}},
+    launch=("--no-dns",),
+    containers=("A.web", "B.web"),
+)
 
 
 def test_clones_say_what_is_wrong_and_work_once_one_has_another_name() -> None:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from tests.support.labs import quiet_lab
+from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
@@ -46,14 +46,15 @@ sender.sendto(advertisement, ("ff02::1", 0, 0, socket.if_nametoindex("ethwe")))
 """
 
 
-OUTSIDE = '[[host]]\nname = "out"\nlaunch = false\n[[link]]\na = "A"\nb = "out"\n'
-"""A machine without an agent, which only A has a cable to."""
-
-
-def text_of(name: str, *options: str) -> str:
-    launch = json.dumps(["--ipalloc-init", "consensus=3", "--ipalloc-range", RANGE, *options])
-    hosts = "".join(f'[[host]]\nname = "{host}"\n[[container]]\nhost = "{host}"\nname = "c"\n' for host in HOSTS)
-    return f'[lab]\nname = "{name}"\nlaunch = {launch}\n{hosts}[[link]]\na = "A"\nb = "B"\n[[link]]\na = "B"\nb = "C"\n'
+def text_of(name: str, *options: str, has_outside: bool = False) -> str:
+    """Return A - B - C. The outside is a host without an agent that is linked only to A."""
+    hosts: dict[str, HostTable] = {host: {} for host in HOSTS}
+    links = [("A", "B"), ("B", "C")]
+    if has_outside:
+        hosts["out"] = NO_AGENT
+        links.append(("A", "out"))
+    launch = (*consensus(3), "--ipalloc-range", RANGE, *options)
+    return lab_file(name, hosts, launch=launch, links=links, containers=[f"{host}.c" for host in HOSTS])
 
 
 class Line:
@@ -85,7 +86,7 @@ class Line:
 
 @pytest.fixture(scope="module")
 def line() -> Iterator[Line]:
-    text = text_of(f"wnd{os.getpid()}") + OUTSIDE
+    text = text_of(f"wnd{os.getpid()}", has_outside=True)
     with quiet_lab(text) as lab:
         yield Line(lab)
 

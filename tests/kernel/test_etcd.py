@@ -26,7 +26,7 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from datapath.netns import run_in
-from tests.support.labs import quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -36,26 +36,6 @@ pytestmark = [
 ]
 NAME = f"wne{os.getpid()}"
 HOSTS = "ABC"
-LINE = """
-[lab]
-name = "{name}"
-launch = ["--no-discovery", "--proxy=false", "--ipalloc-init", "consensus=3"{more}]
-{hosts}
-[[link]]
-a = "A"
-b = "B"
-[[link]]
-a = "B"
-b = "C"
-"""
-HOST = """
-[[host]]
-name = "{0}"
-[[container]]
-host = "{0}"
-name = "member"
-attach = true
-"""
 WRITE_TIMEOUT_S = 30.0
 """etcd itself gives a write up sooner, and says so: when its members do not hear of each other for some seconds."""
 PAUSE_S = 0.02
@@ -99,9 +79,10 @@ class Writer:
         connection.close()
 
 
-@pytest.fixture(scope="module", params=["", ', "--password", "wfvAwt7sj"'], ids=["plain", "encrypted"])
+@pytest.fixture(scope="module", params=[(), ("--password", "wfvAwt7sj")], ids=["plain", "encrypted"])
 def lab(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    text = LINE.format(name=NAME, more=request.param, hosts="".join(map(HOST.format, HOSTS)))
+    launch = ("--no-discovery", "--proxy=false", *consensus(3), *request.param)
+    text = lab_file(NAME, HOSTS, launch=launch, attached=[f"{host}.member" for host in HOSTS])
     with quiet_lab(text) as made, ExitStack() as stack:
         places = {host: address(made, host) for host in HOSTS}
         cluster = ",".join(f"{host}=http://{place}:2380" for host, place in places.items())

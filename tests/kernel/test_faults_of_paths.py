@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
-import json
 import os
 import signal
 import socket
@@ -19,6 +18,7 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared import agent_process
 from tests.kernel.hostile_world import SLEEVE_PORT, VXLAN_PORT, Member, World, datagrams, vxlan
+from tests.support.labs import HostTable, consensus, lab_file
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
@@ -176,17 +176,14 @@ def move(world: World) -> None:
 
 
 def mixed_text(name: str) -> str:
-    """Return A with three that will call it: B, one with A's own name, and one without an agent yet."""
-    options: dict[str, list[str]] = {"A": [], "B": [], "N": ["--name", peer_name(name, "A")]}
-    lines = ["[lab]", f'name = "{name}"']
-    for host in "ABNR":
-        launch = json.dumps(["--ipalloc-init", "consensus=2", *options[host]]) if host in options else "false"
-        peers = json.dumps([] if host == "A" else ["A"])
-        lines += ["[[host]]", f'name = "{host}"', f"launch = {launch}", f"peers = {peers}"]
-    for host in "BNR":
-        lines += ["[[link]]", 'a = "A"', f'b = "{host}"']
-    lines += [f'[[container]]\nhost = "{host}"\nname = "{host.lower()}"' for host in "BR"]
-    return "\n".join(lines)
+    """Return A and three hosts that will dial it: B, one with A's peer name, and one without an agent yet."""
+    hosts: dict[str, HostTable] = {
+        "A": {"peers": []},
+        "B": {"peers": ["A"]},
+        "N": {"peers": ["A"], "launch": ["--name", peer_name(name, "A")]},
+        "R": {"peers": ["A"], "launch": False},
+    }
+    return lab_file(name, hosts, launch=consensus(2), links=("AB", "AN", "AR"), containers=("B.b", "R.r"))
 
 
 @pytest.fixture(scope="module")

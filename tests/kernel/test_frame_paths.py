@@ -7,26 +7,22 @@ import os
 import re
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from tests.support.labs import quiet_lab
+from tests.support.labs import HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NUMBERS = itertools.count()
 """Of labs: several are up at once."""
-TWO = "--ipalloc-init consensus=2"
 PING_EVERY_S = 0.1
 GAP_MAX_S = 4.0
 """The promise is three; machines that run tests are busy."""
-HOST = '[[host]]\nname = "{}"\n'
-LINK = '[[link]]\na = "{}"\nb = "{}"\n'
-CONTAINER = '[[container]]\nhost = "{}"\nname = "{}"\nattach = true\n'
 NAT = (
     "nft add table ip nat; nft 'add chain ip nat out {{ type nat hook postrouting priority srcnat; }}'; "
     "nft add rule ip nat out oifname {0} masquerade random; "
@@ -36,16 +32,14 @@ NAT = (
 """What a home router does, with its outside interface."""
 
 
-def lab_text(*parts: str, launch: str) -> str:
-    options = ", ".join(f'"{word}"' for word in launch.split())
-    return f'[lab]\nname = "wnp{os.getpid()}x{next(NUMBERS)}"\nlaunch = [{options}]\n' + "".join(parts)
+def lab_text(hosts: Sequence[str] | Mapping[str, HostTable], *launch: str, populated: str = "ABC") -> str:
+    """Return a line of hosts. Each host in `populated` has a container, named as the host in lower case."""
+    attached = [f"{host}.{host.lower()}" for host in populated]
+    return lab_file(f"wnp{os.getpid()}x{next(NUMBERS)}", hosts, launch=launch, attached=attached)
 
 
-def pair(launch: str = "", **kinds: str) -> str:
-    hosts = [HOST.format(name) + kinds.get(name, "") for name in ("A", "B")]
-    return lab_text(
-        *hosts, LINK.format("A", "B"), CONTAINER.format("A", "a"), CONTAINER.format("B", "b"), launch=f"{TWO} {launch}"
-    )
+def pair(launch: str = "", **tables: HostTable) -> str:
+    return lab_text({"A": {}, "B": {}, **tables}, *consensus(2), *launch.split(), populated="AB")
 
 
 @contextmanager
@@ -161,7 +155,7 @@ def test_loss_of_a_third_makes_nothing_flap(lab: Lab) -> None:
 
 
 def test_a_host_may_have_no_fast_path_by_option_or_environment() -> None:
-    with up(pair(A='launch = ["--no-fastdp"]\n')) as lab:
+    with up(pair(A={"launch": ["--no-fastdp"]})) as lab:
         eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "sleeve", "the sleeve")
         assert "(fastdp: disabled on this host)" in line_about(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "5000")
@@ -175,27 +169,24 @@ def test_a_host_may_have_no_fast_path_by_option_or_environment() -> None:
 
 
 def test_jumbo_frames_pass_where_the_links_have_them() -> None:
-    jumbo = 'setup = ["ip link set to-{} mtu 9000"]\n'
-    with up(pair(A=jumbo.format("B"), B=jumbo.format("A"))) as lab:
+    jumbo = "ip link set to-{} mtu 9000"
+    with up(pair(A={"setup": [jumbo.format("B")]}, B={"setup": [jumbo.format("A")]})) as lab:
         eventually(lambda: transport(lab, "A", "B") == "fastdp", "the fast path")
         assert "mtu=8876" in line_about(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "8800", "-M", "do")
 
 
 def nat_text(launch: str = "") -> str:
-    """Two hosts behind routers of their own, and one that both can call: A – NA – C – NB – B."""
-    behind = 'peers = []\nlaunch = ["{}"]\nsetup = ["ip route add default via {}"]\n'
-    router = 'launch = false\nsetup = ["sysctl -qw net.ipv4.ip_forward=1", "{}"]\n'
-    return lab_text(
-        HOST.format("A") + behind.format("198.18.0.6", "198.18.0.2"),
-        HOST.format("NA") + router.format(NAT.format("to-C")),
-        HOST.format("C") + "peers = []\n",
-        HOST.format("NB") + router.format(NAT.format("to-C")),
-        HOST.format("B") + behind.format("198.18.0.9", "198.18.0.13"),
-        *(LINK.format(*ends) for ends in (("A", "NA"), ("NA", "C"), ("C", "NB"), ("NB", "B"))),
-        *(CONTAINER.format(host, host.lower()) for host in "ABC"),
-        launch=f"--ipalloc-init consensus=3 {launch}",
-    )
+    """Two hosts behind NAT routers, and one that both can dial: A – NA – C – NB – B."""
+    router = HostTable(launch=False, setup=["sysctl -qw net.ipv4.ip_forward=1", NAT.format("to-C")])
+    hosts: dict[str, HostTable] = {
+        "A": {"peers": [], "launch": ["198.18.0.6"], "setup": ["ip route add default via 198.18.0.2"]},
+        "NA": router,
+        "C": {"peers": []},
+        "NB": router,
+        "B": {"peers": [], "launch": ["198.18.0.9"], "setup": ["ip route add default via 198.18.0.13"]},
+    }
+    return lab_text(hosts, *consensus(3), *launch.split())
 
 
 @pytest.mark.parametrize("launch", ["", "--password wfvAwt7sj"])
@@ -214,16 +205,8 @@ def test_hosts_behind_nats_meet_through_one_that_both_can_call(launch: str) -> N
 
 
 def test_a_relay_needs_no_addresses_of_its_own() -> None:
-    text = lab_text(
-        HOST.format("A") + f"launch = {TWO.split()}\n",
-        HOST.format("B") + 'launch = ["--ipalloc-range="]\n',
-        HOST.format("C") + f"launch = {TWO.split()}\n",
-        LINK.format("A", "B"),
-        LINK.format("B", "C"),
-        CONTAINER.format("A", "a"),
-        CONTAINER.format("C", "c"),
-        launch="",
-    )
+    allocating = HostTable(launch=consensus(2))
+    text = lab_text({"A": allocating, "B": {"launch": ["--ipalloc-range="]}, "C": allocating}, populated="AC")
     with up(text) as lab, rule(lab, "C", "udp dport 6784 drop"):
         eventually(lambda: transport(lab, "B", "C") == "sleeve", "the sleeve")
         assert transport(lab, "A", "B") == "fastdp"
@@ -281,7 +264,7 @@ def test_trusted_subnets_spare_the_frames_and_not_the_control() -> None:
         eventually(lambda: transport(lab, "A", "B") == "fastdp", "the fast path")
         assert "unencrypted fastdp" in line_about(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"))
-    one = pair("--password wfvAwt7sj", A='launch = ["--trusted-subnets", "198.18.0.0/15"]\n')
+    one = pair("--password wfvAwt7sj", A={"launch": ["--trusted-subnets", "198.18.0.0/15"]})
     with up(one) as lab:
         eventually(lambda: transport(lab, "A", "B") == transport(lab, "B", "A") == "sleeve", "the sleeve")
         assert "encrypted=true" in line_about(lab, "A", "B"), "one alone trusts in vain"

@@ -10,7 +10,7 @@ import pytest
 
 from adapters.command.lab.hosts import peer_name
 from tests.kernel.edge_world import World
-from tests.support.labs import quiet_lab
+from tests.support.labs import NO_AGENT, lab_file, quiet_lab
 from tests.support.waiting import eventually, eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
@@ -18,13 +18,12 @@ NAME = f"wnt{os.getpid()}"
 INSTANCES = [f"i{number}" for number in range(int(os.environ.get("WEAVE_TEST_INSTANCES", "4")))]
 """With `pytest -s`, the test prints how long each has waited for its first address."""
 PLAIN = ("--proxy=false", "--plugin=false", "--docker-api=")
-STAR = (
-    f'[lab]\nname = "{NAME}"\n[[host]]\nname = "A"\npeers = []\n[[container]]\nhost = "A"\nname = "c"\nattach = true\n'
-    + "".join(
-        f'[[host]]\nname = "{host}"\nlaunch = false\n[[link]]\na = "A"\nb = "{host}"\n'
-        f'[[container]]\nhost = "{host}"\nname = "c"\n'
-        for host in INSTANCES
-    )
+STAR = lab_file(
+    NAME,
+    {"A": {"peers": []}, **dict.fromkeys(INSTANCES, NO_AGENT)},
+    links=[("A", host) for host in INSTANCES],
+    containers=[f"{host}.c" for host in INSTANCES],
+    attached=("A.c",),
 )
 PAIR = f"""
 lab = {{name = "{NAME}"}}

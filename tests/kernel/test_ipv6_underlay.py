@@ -19,9 +19,6 @@ from datapath.netns import run_in
 from tests.kernel.forged import EVERYBODY, IPV4, MARK_SIZE, ethernet, packet
 from tests.kernel.packets_each_ms import Pings
 from tests.kernel.test_frame_paths import (
-    CONTAINER,
-    HOST,
-    LINK,
     address,
     lab_text,
     line_about,
@@ -32,27 +29,24 @@ from tests.kernel.test_frame_paths import (
     up,
 )
 from tests.kernel.test_tcp_only import BULK_PORT, SINK, SOURCE, eventually_by, text_of
+from tests.support.labs import HostTable, consensus
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
-ONLY_IPV6 = 'setup = ["ip -4 addr flush dev to-{0}", "ip addr add fd00:6783::{1}/64 dev to-{0} nodad"]\n'
-A = "peers = []\n" + ONLY_IPV6.format("B", "a")
+SETUP_A = ("ip -4 addr flush dev to-B", "ip addr add fd00:6783::a/64 dev to-B nodad")
+SETUP_B = ("ip -4 addr flush dev to-A", "ip addr add fd00:6783::b/64 dev to-A nodad")
 PREFERRED = "fd00:6783::aa"
 """Another address of A. Its kernel would send from this one, while B knows the first."""
-B = 'launch = ["{}"]\n' + ONLY_IPV6.format("A", "b")
 
 
 @pytest.fixture(scope="module")
 def line() -> Iterator[Lab]:
-    text = lab_text(
-        HOST.format("A") + A.replace('nodad"]', f'nodad", "ip addr add {PREFERRED}/64 dev to-B nodad"]'),
-        HOST.format("B") + 'peers = ["C"]\n' + B.format("[fd00:6783::a]"),
-        HOST.format("C") + "peers = []\n",
-        LINK.format("A", "B"),
-        LINK.format("B", "C"),
-        *(CONTAINER.format(host, host.lower()) for host in "ABC"),
-        launch="--ipalloc-init consensus=3",
-    )
+    hosts: dict[str, HostTable] = {
+        "A": {"peers": [], "setup": [*SETUP_A, f"ip addr add {PREFERRED}/64 dev to-B nodad"]},
+        "B": {"peers": ["C"], "launch": ["[fd00:6783::a]"], "setup": SETUP_B},
+        "C": {"peers": []},
+    }
+    text = lab_text(hosts, *consensus(3))
     with up(text) as made:
         eventually_by(made, "fastdp")
         eventually_by(made, "fastdp", "B", "C")
@@ -130,7 +124,8 @@ def test_large_packets_get_through_a_smaller_path_by_the_sleeve(line: Lab) -> No
 
 
 def test_a_password_encrypts_by_ipv6_as_well() -> None:
-    with up(pair("--password wfvAwt7sj", A=A, B="peers = []\n" + B.format("fd00:6783::a"))) as lab:
+    a, b = HostTable(peers=[], setup=SETUP_A), HostTable(peers=[], launch=["fd00:6783::a"], setup=SETUP_B)
+    with up(pair("--password wfvAwt7sj", A=a, B=b)) as lab:
         eventually_by(lab, "fastdp" if has_esp_ipv6() else "sleeve")
         assert "encrypted=true" in line_about(lab, "A", "B")
         assert reaches(lab, "A.a", address(lab, "B", "b"), "-s", "10000")

@@ -16,13 +16,13 @@ from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
 from tests.kernel.packets_each_ms import Pings
-from tests.support.labs import lab_file, quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnkp{os.getpid()}"
-TWO = lab_file(NAME, "AB", launch=("--ipalloc-init", "consensus=2"), containers=("A.a", "B.b"))
+TWO = lab_file(NAME, "AB", launch=consensus(2), containers=("A.a", "B.b"))
 KILLS = int(os.environ.get("WEAVE_TEST_KILLS", "5"))
 HANG_S = 5.0
 """Longer than silence is borne: an agent notices in time that its worker hangs."""

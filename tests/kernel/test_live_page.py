@@ -13,7 +13,7 @@ import pytest
 from adapters.command.lab.hosts import Lab, command
 from bench import browser as browsers
 from bench.browser import Browser, BrowserError
-from tests.support.labs import lab_file, quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
@@ -23,7 +23,7 @@ pytestmark = [
 ]
 NAME = f"wnp{os.getpid()}"
 URL = "http://127.0.0.1:6784/"
-TEXT = lab_file(NAME, ("ann", "bob"), launch=("--ipalloc-init", "consensus=2"), attached=("ann.web", "bob.db"))
+TEXT = lab_file(NAME, ("ann", "bob"), launch=consensus(2), attached=("ann.web", "bob.db"))
 
 
 @pytest.fixture(scope="module")

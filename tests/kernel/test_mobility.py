@@ -13,7 +13,7 @@ import pytest
 
 from datapath.netns import run_in
 from tests.kernel.edge_world import World
-from tests.support.labs import quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually_equal
 
@@ -29,15 +29,13 @@ STEADY_S = 2.0
 PORT = 4242
 PATIENCE_S = 0.1
 """For an answer."""
-TEXT = (
-    f'[lab]\nname = "{NAME}"\nlaunch = ["--ipalloc-init", "consensus=3"]\n'
-    + "".join(f'[[host]]\nname = "{host}"\n' for host in HOSTS)
-    + "".join(f'[[link]]\na = "{one}"\nb = "{other}"\n' for one, other in ("AB", "BC", "AC"))
-    + "".join(
-        f'[[container]]\nhost = "{host}"\nname = "watch"\nattach = true\naddresses = ["10.2.1.{number}/24"]\n'
-        f'[[container]]\nhost = "{host}"\nname = "mobile"\n'
-        for number, host in enumerate(HOSTS, 1)
-    )
+TEXT = lab_file(
+    NAME,
+    HOSTS,
+    launch=consensus(3),
+    links=("AB", "BC", "AC"),
+    containers=[f"{host}.mobile" for host in HOSTS],
+    attached={f"{host}.watch": [f"10.2.1.{number}/24"] for number, host in enumerate(HOSTS, 1)},
 )
 
 

@@ -12,7 +12,7 @@ import pytest
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from adapters.shared import agent_process
-from tests.support.labs import quiet_lab
+from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -23,34 +23,13 @@ OTHER = f"battery-staple-{os.getpid()}"
 
 
 def text_of(directory: Path) -> str:
-    return f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=2"]
-[[host]]
-name = "A"
-launch = ["--password", "{PASSWORD}", "--log-level", "debug", "--record", "{directory / "A"}"]
-peers = []
-[[host]]
-name = "B"
-launch = false
-[[host]]
-name = "C"
-launch = ["--password={OTHER}"]
-peers = ["A"]
-[[host]]
-name = "D"
-peers = ["A"]
-[[link]]
-a = "A"
-b = "B"
-[[link]]
-a = "A"
-b = "C"
-[[link]]
-a = "A"
-b = "D"
-"""
+    hosts: dict[str, HostTable] = {
+        "A": {"peers": [], "launch": ["--password", PASSWORD, "--log-level", "debug", "--record", f"{directory}/A"]},
+        "B": NO_AGENT,
+        "C": {"peers": ["A"], "launch": [f"--password={OTHER}"]},
+        "D": {"peers": ["A"]},
+    }
+    return lab_file(NAME, hosts, launch=consensus(2), links=("AB", "AC", "AD"))
 
 
 @pytest.fixture(scope="module")

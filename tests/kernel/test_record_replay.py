@@ -16,7 +16,7 @@ from adapters.shared import agent_process
 from core.effects import Execute
 from core.events import AttachRequested, CommandReceived, KernelDumped, OpsDone, Persisted, Received
 from sim.recording import Replay, Step, replay_recording
-from tests.support.labs import quiet_lab
+from tests.support.labs import HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -25,24 +25,8 @@ NAME = f"wnr{os.getpid()}"
 
 
 def text_of(directory: Path) -> str:
-    return f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=2"]
-[[host]]
-name = "A"
-launch = ["--record", "{directory / "A"}"]
-peers = []
-[[host]]
-name = "B"
-peers = []
-[[link]]
-a = "A"
-b = "B"
-[[container]]
-host = "A"
-name = "a1"
-"""
+    hosts: dict[str, HostTable] = {"A": {"peers": [], "launch": ["--record", f"{directory}/A"]}, "B": {"peers": []}}
+    return lab_file(NAME, hosts, launch=consensus(2), containers=("A.a1",))
 
 
 @pytest.fixture(scope="module")

@@ -13,14 +13,15 @@ import pytest
 from adapters.command.lab import kernel as lab_kernel
 from adapters.command.lab.hosts import Lab
 from tests.kernel.packets_each_ms import Pings
-from tests.support.labs import lab_file, quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 HOSTS = "ABC"
-LINE = lab_file(f"wnst{os.getpid()}", HOSTS, launch=("--ipalloc-init", "consensus=3"), containers=("A.a", "B.b"))
-TRIANGLE = LINE + '[[link]]\na = "A"\nb = "C"\n'
+TRIANGLE = lab_file(
+    f"wnst{os.getpid()}", HOSTS, launch=consensus(3), links=("AB", "BC", "AC"), containers=("A.a", "B.b")
+)
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from adapters.command.lab.hosts import Lab
-from tests.support.labs import quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
@@ -21,13 +21,8 @@ CONTAINERS = ("first", "second", "third", "claimer", "stranger")
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    launch = json.dumps(["--ipalloc-init", "consensus=2", "--ipalloc-range", RANGE])
-    hosts = "".join(
-        f'[[host]]\nname = "{host}"\n'
-        + "".join(f'[[container]]\nhost = "{host}"\nname = "{name}"\n' for name in CONTAINERS)
-        for host in "AB"
-    )
-    text = f'[lab]\nname = "wns{os.getpid()}"\nlaunch = {launch}\n{hosts}[[link]]\na = "A"\nb = "B"\n'
+    containers = [f"{host}.{name}" for host in "AB" for name in CONTAINERS]
+    text = lab_file(f"wns{os.getpid()}", "AB", launch=(*consensus(2), "--ipalloc-range", RANGE), containers=containers)
     with quiet_lab(text) as found:
         yield found
 

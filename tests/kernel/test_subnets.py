@@ -18,7 +18,7 @@ from tests.kernel import forged
 from tests.kernel.edge_world import World
 from tests.kernel.forged import ARP, EVERYBODY, IPV4, IPV6, STRANGE, TAG, claim, ethernet, heard, packet, question
 from tests.kernel.packets_each_ms import Pings
-from tests.support.labs import quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
@@ -33,21 +33,7 @@ ADDRESSES = {
     "B.plain2": ("10.32.0.2/12",),
 }
 """What containers have: two applications in subnets of their own, one container in both, and two in the default one."""
-TEXT = f"""
-[lab]
-name = "{NAME}"
-launch = ["--ipalloc-init", "consensus=2", "--no-dns"]
-[[host]]
-name = "A"
-[[host]]
-name = "B"
-[[link]]
-a = "A"
-b = "B"
-""" + "".join(
-    f'[[container]]\nhost = "{place[0]}"\nname = "{place[2:]}"\nattach = true\naddresses = {list(addresses)}\n'
-    for place, addresses in ADDRESSES.items()
-)
+TEXT = lab_file(NAME, "AB", launch=(*consensus(2), "--no-dns"), attached=ADDRESSES)
 MULTICAST, MULTICAST_MAC = "224.1.2.3", "01:00:5e:01:02:03"
 ALL_NODES, ALL_NODES_MAC = "ff02::1", "33:33:00:00:00:01"
 ELSEWHERE, DOCKERS = "172.31.0.9", "172.17.0.2"

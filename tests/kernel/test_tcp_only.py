@@ -12,9 +12,6 @@ import pytest
 
 from adapters.command.lab.hosts import Lab
 from tests.kernel.test_frame_paths import (
-    CONTAINER,
-    HOST,
-    LINK,
     Capture,
     address,
     lab_text,
@@ -26,6 +23,7 @@ from tests.kernel.test_frame_paths import (
     transport,
     up,
 )
+from tests.support.labs import consensus
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -73,13 +71,7 @@ def text_of(process: subprocess.Popen[str]) -> str:
 @pytest.fixture(scope="module")
 def line() -> Iterator[Lab]:
     """A–B–C."""
-    text = lab_text(
-        *(HOST.format(host) for host in "ABC"),
-        LINK.format("A", "B"),
-        LINK.format("B", "C"),
-        *(CONTAINER.format(host, host.lower()) for host in "ABC"),
-        launch="--ipalloc-init consensus=3",
-    )
+    text = lab_text("ABC", *consensus(3))
     with up(text) as made:
         eventually_by(made, "fastdp")
         eventually_by(made, "fastdp", "B", "C")

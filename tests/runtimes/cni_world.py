@@ -11,14 +11,14 @@ from typing import Any
 
 from adapters.agent.runtimes.cni import plugin
 from adapters.command.lab.hosts import Lab
-from tests.support.labs import lab_file, quiet_lab
+from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 
 BINARY = Path(plugin.__file__).parent / "messenger" / f"weave-net-{platform.machine()}"
 CONFIG = {"cniVersion": "1.0.0", "name": "weave", "type": "weave-net", "hairpinMode": True}
 """As Weave Net wrote it, one plugin of a list as runtimes pass it on."""
 NAME = f"cni{os.getpid() % 100_000}"
-TEXT = lab_file(NAME, "A", launch=("--ipalloc-init", "consensus=1"))
+TEXT = lab_file(NAME, "A", launch=consensus(1))
 
 
 class CniHost:

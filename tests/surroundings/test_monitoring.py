@@ -19,7 +19,7 @@ from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from tests.support import debian_root
 from tests.support.download_cache import UnavailableError
-from tests.support.labs import lab_file
+from tests.support.labs import consensus, lab_file
 from tests.support.timeouts import TIMEOUT_S
 
 WHY_NOT = debian_root.why_none()
@@ -28,7 +28,7 @@ FOLDER = Path(__file__).parents[2] / "packaging" / "monitoring"
 RULES = FOLDER / "weavenet.rules.yaml"
 ALERTS = yaml.safe_load(RULES.read_text())["groups"][0]["rules"]
 DASHBOARD = json.loads((FOLDER / "grafana-dashboard.json").read_text())
-LAB = lab_file(f"wnm{os.getpid()}", "A", launch=("--ipalloc-init", "consensus=1"))
+LAB = lab_file(f"wnm{os.getpid()}", "A", launch=consensus(1))
 TWO_HOURS = "x120"
 WELL = {
     'up{job="weave", instance="a"}': "1",

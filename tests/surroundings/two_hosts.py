@@ -16,9 +16,9 @@ from adapters.command.lab import hosts as lab_hosts
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 from datapath.bpf.programs import Programs
-from tests.support.labs import lab_file
+from tests.support.labs import consensus, lab_file
 
-LAB = lab_file(f"wns{os.getpid()}", "AB", launch=("--ipalloc-init", "consensus=2"), containers=("A.a1", "B.b1"))
+LAB = lab_file(f"wns{os.getpid()}", "AB", launch=consensus(2), containers=("A.a1", "B.b1"))
 PATIENCE_S = 240.0
 """A guest beside busy processes is some twenty times slower than this machine."""
 
