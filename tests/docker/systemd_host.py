@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-import signal
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -19,6 +18,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import waiting
+from tests.support.machine import Machine
 from tests.support.timeouts import BOOT_TIMEOUT_S
 
 ROOT = Path(__file__).parents[2]
@@ -37,9 +37,7 @@ UNIT = "system.slice/weave.service"
 TARGETS = ("sysinit", "basic", "shutdown", "network-online", "multi-user")
 ETC = ("alternatives", "docker", "group", "hosts", "ld.so.cache", "nsswitch.conf", "passwd", "ssl")
 """What programs read there; more may hold settings of this machine."""
-START = """
-set -e
-mount --make-rprivate /
+SETUP = """
 mount -t proc proc /proc
 mount -t sysfs sysfs /sys
 mount -t bpf bpf /sys/fs/bpf
@@ -50,9 +48,10 @@ mount -t tmpfs tmpfs /usr/local/bin
 ln -s "$2" /usr/local/bin/weave
 ip link set lo up
 export container=test SYSTEMD_UNIT_PATH="/etc/systemd/system:$1/units"
-exec /lib/systemd/systemd --system --unit=multi-user.target --log-target=console --show-status=0
 """
-ENTER = ("--mount", "--pid", "--net", "--ipc", "--uts", "--cgroup")
+INIT = "exec /lib/systemd/systemd --system --unit=multi-user.target --log-target=console --show-status=0"
+# systemctl would otherwise notice that its root differs from that of this machine's init process.
+ENVIRONMENT = ("-i", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "SYSTEMD_IGNORE_CHROOT=1")
 DOCKER = {
     "docker.socket": "[Socket]\nListenStream=/run/docker.sock\n[Install]\nWantedBy=multi-user.target\n",
     "docker.service": "[Unit]\nRequires=docker.socket\nAfter=docker.socket\n[Service]\nType=notify\n"
@@ -65,10 +64,14 @@ LASTING = ("adapters.dns_server", "adapters.docker_proxy", "adapters.docker_plug
 eventually = partial(waiting.eventually, timeout_s=BOOT_TIMEOUT_S)
 
 
-class SystemdHost:
-    """The host, from its first start on."""
+class SystemdHost(Machine):
+    """The host and its disk; `boot` starts it."""
+
+    namespaces = (*Machine.namespaces, "--cgroup")
+    timeout_s = BOOT_TIMEOUT_S
 
     def __init__(self, folder: Path) -> None:
+        super().__init__(folder.name, ENVIRONMENT)
         self.disk = folder
         for place in ("units", "etc/systemd/system", "etc/default", "var/lib"):
             (folder / place).mkdir(parents=True)
@@ -90,6 +93,10 @@ class SystemdHost:
         self._weave = WEAVE
         self._group = Path(str(GROUPS), f"weavenet-test-{os.getpid()}")
 
+    @property
+    def _pid(self) -> int:
+        return self.pid
+
     def add_unit(self, name: str, text: str) -> None:
         """Write a unit's file, or a file beside it."""
         file = self.disk / "units" / name
@@ -99,16 +106,8 @@ class SystemdHost:
     def boot(self) -> None:
         """Start systemd; return when it has started what is enabled."""
         self._group.mkdir()
-        inside = ("unshare", *ENTER, "--fork", "--kill-child", "sh", "-c", START, "sh", str(self.disk), self._weave)
-        joining = f'echo $$ > {self._group}/cgroup.procs; exec "$@"'
-        environment = {name: value for name, value in os.environ.items() if not name.startswith(("WEAVE_", "DOCKER_"))}
-        with (self.disk / "console").open("a") as console:
-            self._process = subprocess.Popen(
-                ("sh", "-c", joining, "sh", *inside), stdout=console, stderr=console, env=environment
-            )
-        children = Path(f"/proc/{self._process.pid}/task/{self._process.pid}/children")
-        eventually(lambda: children.read_text().strip() != "")
-        self._pid = int(children.read_text())
+        in_group = ("sh", "-c", f'echo $$ > {self._group}/cgroup.procs; exec "$@"', "sh")
+        self._power_on(SETUP, self.disk, self._weave, init=INIT, wrapper=in_group, log=self.disk / "console")
         eventually(lambda: self.run("systemctl", "is-active", "multi-user.target") == "active")
 
     def install(self, weave: str) -> None:
@@ -129,8 +128,7 @@ class SystemdHost:
 
     def crash(self) -> None:
         """End all processes at once, and forget what the kernel knows of this host."""
-        self._process.send_signal(signal.SIGKILL)
-        self._process.wait()
+        self.power_off()
         eventually(self._is_gone)
 
     def _is_gone(self) -> bool:
@@ -145,16 +143,7 @@ class SystemdHost:
     def do(self, *words: str, env: Sequence[str] = ()) -> subprocess.CompletedProcess[str]:
         """Run a command as somebody who has logged in; `env` has `NAME=VALUE`."""
         # It is in the group of this machine's process, and not in one of the host's units.
-        command = ("nsenter", f"--target={self._pid}", *ENTER, "env", *env, *words)
-        environment = {
-            "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
-            "HOME": "/root",
-            # systemctl sees that it is not where the machine's first process is.
-            "SYSTEMD_IGNORE_CHROOT": "1",
-        }
-        return subprocess.run(
-            command, capture_output=True, text=True, check=False, env=environment, timeout=BOOT_TIMEOUT_S, cwd="/"
-        )
+        return self.try_run(*env, *words)
 
     def run(self, *words: str) -> str:
         """Run a command; return what it prints, or its message if it prints nothing."""

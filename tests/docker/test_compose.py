@@ -15,7 +15,8 @@ from adapters.command.lab.hosts import Lab
 from tests.docker.orphans import WatchedHost, orphans
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.support import debian_root
-from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.busybox import IMAGE
+from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as docker_marks
 from tests.support.download_cache import UnavailableError
 from tests.support.labs import HostTable, consensus, lab_file, quiet_lab

@@ -13,7 +13,8 @@ import pytest
 
 from tests.docker.test_plugin import Networked, plugin_lab
 from tests.docker.test_plugin import nothing_is_left as nothing_is_left
-from tests.support.docker_daemon import IMAGE, NAME
+from tests.support.busybox import IMAGE
+from tests.support.docker_daemon import NAME
 from tests.support.docker_daemon import pytestmark as docker_marks
 from tests.support.labs import quiet_lab
 from tests.support.timeouts import TIMEOUT_S

@@ -15,7 +15,8 @@ import pytest
 from adapters.agent.subcommands.docker_containers import SHIM_KEPT
 from adapters.command.lab.hosts import Lab
 from tests.docker.image_world import made_image
-from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.busybox import IMAGE
+from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.labs import NO_AGENT, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S

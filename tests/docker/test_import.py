@@ -14,7 +14,8 @@ import pytest
 from core.kernel.ifnames_and_macs import host_ifname
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.orphans import watched_hosts as watched_hosts
-from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.busybox import IMAGE
+from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S

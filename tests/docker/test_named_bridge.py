@@ -8,7 +8,8 @@ import socket
 import pytest
 
 from datapath.netns import run_in
-from tests.support.docker_daemon import IMAGE, Docker, pytestmark
+from tests.support.busybox import IMAGE
+from tests.support.docker_daemon import Docker, pytestmark
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.waiting import eventually
 

@@ -17,7 +17,8 @@ import pytest
 from adapters.command.lab.hosts import Lab
 from adapters.command.lab.kernel import directory
 from tests.docker.systemd_socket import socket_activated
-from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.busybox import IMAGE
+from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.labs import HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S

@@ -14,7 +14,7 @@ import pytest
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.docker.proxied import ADDRESS, BARE, Proxied, run
-from tests.support.docker_daemon import IMAGE
+from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually

@@ -13,7 +13,7 @@ import pytest
 
 from tests.docker.image_world import MAKE_S, ROOT
 from tests.docker.swarm_world import SwarmHost, Wire
-from tests.support.docker_daemon import IMAGE
+from tests.support.busybox import IMAGE
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.waiting import eventually
 
@@ -79,7 +79,7 @@ def test_tasks_of_a_service_reach_each_other(swarm: list[SwarmHost]) -> None:
             assert "0% packet loss" in host.docker("exec", _tasks(host)[0], "ping", "-c2", "-W5", address)
     # Docker's daemons tell each other of names in their own time.
     look = ("docker", "exec", _tasks(first)[0], "nslookup", "web", "127.0.0.11")
-    eventually(lambda: all(address in first.run(*look).stdout for address in addresses))
+    eventually(lambda: all(address in first.try_run(*look).stdout for address in addresses))
     first.docker("service", "rm", "web")
     eventually(lambda: not any(_tasks(host) for host in swarm))
 
@@ -94,7 +94,7 @@ def test_the_plugin_goes_on_after_its_daemon_has_started_again(swarm: list[Swarm
     first.docker("rm", "-f", "here")
     second.docker("rm", "-f", "there")
     for host in swarm:
-        eventually(lambda host=host: "vethwepl" not in host.run("ip", "-br", "link").stdout)  # type: ignore[misc]
+        eventually(lambda host=host: "vethwepl" not in host.try_run("ip", "-br", "link").stdout)  # type: ignore[misc]
 
 
 def _install(host: SwarmHost, number: int) -> None:
@@ -104,18 +104,18 @@ def _install(host: SwarmHost, number: int) -> None:
     # All hosts have this machine's identity.
     host.docker("plugin", "set", PLUGIN, f"EXTRA_ARGS=--name 7e:00:00:00:0e:0{number}")
     # Docker gives a plugin half a minute to start, which a machine with other things to do may exceed.
-    eventually(lambda: host.run("docker", "plugin", "enable", PLUGIN).returncode == 0)
+    eventually(lambda: host.try_run("docker", "plugin", "enable", PLUGIN).returncode == 0)
 
 
 def _has_started(host: SwarmHost, name: str) -> bool:
     """Start a container, in place of one that could not be started."""
-    host.run("docker", "rm", "-f", name)
-    return host.run("docker", "run", "-d", "--net", NETWORK, "--name", name, IMAGE, "sleep", "1000").returncode == 0
+    host.try_run("docker", "rm", "-f", name)
+    return host.try_run("docker", "run", "-d", "--net", NETWORK, "--name", name, IMAGE, "sleep", "1000").returncode == 0
 
 
 def _status(host: SwarmHost) -> str:
     weave = Path(sys.executable).parent / "weave"
-    return host.run(str(weave), "status", "connections").stdout
+    return host.try_run(str(weave), "status", "connections").stdout
 
 
 def _tasks(host: SwarmHost) -> list[str]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.docker.systemd_host import DOCKER, NEEDS, SystemdHost, eventually
-from tests.support.docker_daemon import PROGRAMS
+from tests.support.busybox import busybox_image
 
 pytestmark = NEEDS
 NAME = ("--name", "7e:00:00:00:0f:01")
@@ -71,12 +70,7 @@ def reboot(host: SystemdHost) -> None:
 
 def test_after_a_reboot_all_is_there_again(host: SystemdHost) -> None:
     host.run("systemctl", "enable", "--now", "docker.service", "docker.socket")
-    image = host.disk / "image" / "bin"
-    image.mkdir(parents=True)
-    shutil.copy("/bin/busybox", image)
-    for program in PROGRAMS:
-        (image / program).symlink_to("busybox")
-    host.run("sh", "-c", f"tar -C {image.parent} -c . | docker import - busybox")
+    host("docker", "import", "-", "busybox", data=busybox_image())
     words = (*OPTIONS, "--nickname", 'the shop\'s "first" $HOST %n', "--password", "correct horse", "198.18.0.2")
     launch(host, *words, env=("WEAVE_MTU=1300",))
     host.run("sh", "-c", "eval $(weave env); docker run -d --restart=always --name web busybox sleep 10000")

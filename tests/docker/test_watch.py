@@ -13,7 +13,8 @@ from adapters.command.lab.hosts import Lab
 from tests.docker.orphans import no_orphans as no_orphans
 from tests.docker.orphans import watched_hosts as watched_hosts
 from tests.docker.systemd_socket import socket_activated
-from tests.support.docker_daemon import IMAGE, NAME, Docker
+from tests.support.busybox import IMAGE
+from tests.support.docker_daemon import NAME, Docker
 from tests.support.docker_daemon import pytestmark as pytestmark
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S

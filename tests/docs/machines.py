@@ -7,44 +7,50 @@ and host3. Images are stand-ins made of busybox: no registry is asked for them.
 
 from __future__ import annotations
 
-import io
 import subprocess
 import sys
-import tarfile
 import threading
-import time
 import uuid
-from collections.abc import Callable
 from itertools import combinations
 from pathlib import Path
 
+from adapters.command.lab.hosts import Lab
+from tests.support.busybox import busybox_image
 from tests.support.labs import lab_file, quiet_lab
+from tests.support.machine import Machine
+from tests.support.timeouts import SLOW_TIMEOUT_S
+from tests.support.waiting import eventually
 
 HOSTS = ("host1", "host2", "host3")
 MOUNTS = """
-set -e
-mount --make-rprivate /
 mount -t overlay overlay -o "lowerdir=/etc,upperdir=$1/etc,workdir=$1/work" /etc
 mkdir -p /var/lib/docker /var/lib/weave /srv
 for folder in /run /srv /var/lib/weave /var/tmp; do mount -t tmpfs tmpfs "$folder"; done
 mkdir -p /run/lock /run/netns
 mount --bind "$1/docker" /var/lib/docker
 hostname "$2"
-touch "$1/ready"
-exec sleep infinity
 """
 IMAGES = {"nginx": "httpd -f -p 80 -h /www", "alpine": "sh", "redis": "httpd -f -p 6379 -h /www"}
 """Images of the manual's examples, with what their stand-ins run."""
-PROGRAMS = ("sh", "sleep", "ip", "ping", "cat", "hostname", "httpd", "wget", "nslookup", "nc", "ls", "grep", "true")
 SETTLED = """settled() {
     until weave status connections | grep -q established; do sleep 0.1; done
     while weave status dns | grep -q withheld; do sleep 0.1; done
 }
 """
 """A command for `first`: a reader is slower than a test, and has a network by the time of the next block."""
-START_S = 120.0
 BLOCK_S = 180.0
 """Longest that a block of commands may take on a busy machine."""
+
+
+class _Host(Machine):
+    """One of the lab's hosts. Removing the lab kills its processes."""
+
+    namespaces = ("--mount", "--uts")
+
+    def __init__(self, lab: Lab, name: str, home: Path) -> None:
+        path = f"PATH={Path(sys.executable).parent}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+        super().__init__(name, ("-i", "--chdir=/srv", "HOME=/srv", "TERM=dumb", path))
+        self._power_on(MOUNTS, home, name, wrapper=lab.command(name))
 
 
 class Machines:
@@ -53,7 +59,7 @@ class Machines:
     def __init__(self, folder: Path, name: str) -> None:
         self._lab = quiet_lab(lab_file(name, HOSTS, launch=None, links=tuple(combinations(HOSTS, 2))))
         self._folder = folder
-        self._inits: dict[str, subprocess.Popen[bytes]] = {}
+        self._hosts: dict[str, _Host] = {}
         self._has_docker: set[str] = set()
 
     def start(self) -> None:
@@ -67,18 +73,15 @@ class Machines:
             (home / "etc" / "hosts").write_text("".join(("127.0.0.1 localhost\n", *others)))
             (home / "etc" / "hostname").write_text(f"{host}\n")
             (home / "etc" / "machine-id").write_text(f"{uuid.uuid4().hex}\n")
-            words = ("unshare", "--mount", "--uts", "sh", "-c", MOUNTS, "sh", str(home), host)
-            self._inits[host] = subprocess.Popen(self._lab.command(host, *words))
-        for host in HOSTS:
-            _wait((self._folder / host / "ready").exists)
+            self._hosts[host] = _Host(self._lab, host, home)
 
     def end(self) -> None:
         """Remove all of it."""
         for host in sorted(self._has_docker):
             self.run(host, "docker ps -aq | xargs -r docker rm -f")
         self._lab.down()
-        for init in self._inits.values():
-            init.wait()
+        for machine in self._hosts.values():
+            machine.power_off()
 
     def refresh(self, host: str) -> None:
         """Make a host as good as new, for the next page."""
@@ -92,23 +95,18 @@ class Machines:
 
     def command(self, host: str) -> tuple[str, ...]:
         """Return what starts a shell there."""
-        programs = f"PATH={Path(sys.executable).parent}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-        enter = ("nsenter", f"--target={self._inits[host].pid}", "--mount", "--uts", "--net")
-        return (*enter, "env", "-i", "--chdir=/srv", "HOME=/srv", "TERM=dumb", programs, "bash")
+        return self._hosts[host].command("bash")
 
     def need_docker(self, host: str) -> None:
         """Have a daemon there, with the images of the examples."""
         if host in self._has_docker:
             return
         self._has_docker.add(host)
-        daemon = ("setsid", "dockerd")
-        log = (self._folder / host / "dockerd.log").open("w")
-        subprocess.Popen((*self.command(host)[:-1], *daemon), stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-        client = (*self.command(host)[:-1], "docker")
-        _wait(lambda: subprocess.run((*client, "version"), capture_output=True, check=False).returncode == 0)
+        machine = self._hosts[host]
+        machine.spawn("dockerd", log=self._folder / host / "dockerd.log")
+        eventually(lambda: machine.succeeds("docker", "version"), f"Docker on {host}", timeout_s=SLOW_TIMEOUT_S)
         for name, program in IMAGES.items():
-            words = (*client, "import", "-c", f"CMD {program}", "-", name)
-            subprocess.run(words, input=image(), capture_output=True, check=True)
+            machine("docker", "import", "-c", f"CMD {program}", "-", name, data=busybox_image())
 
 
 class Shell:
@@ -149,26 +147,3 @@ class Shell:
         finally:
             watchdog.cancel()
         raise AssertionError(f"this failed:\n{text}\nafter it had printed:\n{''.join(lines)}")
-
-
-def image() -> bytes:
-    """Return a file system with busybox and a page that says hello."""
-    with io.BytesIO() as file:
-        with tarfile.open(fileobj=file, mode="w") as tar:
-            tar.add("/bin/busybox", "bin/busybox")
-            for program in PROGRAMS:
-                link = tarfile.TarInfo(f"bin/{program}")
-                link.type, link.linkname = tarfile.SYMTYPE, "busybox"
-                tar.addfile(link)
-            page = tarfile.TarInfo("www/index.html")
-            text = b"hello\n"
-            page.size = len(text)
-            tar.addfile(page, io.BytesIO(text))
-        return file.getvalue()
-
-
-def _wait(is_so: Callable[[], bool]) -> None:
-    until = time.monotonic() + START_S
-    while not is_so():
-        assert time.monotonic() < until, "it never came about"
-        time.sleep(0.05)

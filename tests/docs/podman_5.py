@@ -8,8 +8,9 @@ from __future__ import annotations
 import shlex
 import subprocess
 
-from tests.docs.machines import IMAGES, Machines, image
+from tests.docs.machines import IMAGES, Machines
 from tests.runtimes.podman_world import CONTAINERS, programs
+from tests.support.busybox import busybox_image
 from tests.support.download_cache import UnavailableError as UnavailableError
 
 STORAGE = """
@@ -31,7 +32,7 @@ def prepare(machines: Machines, host: str) -> str:
     first = f"{files}export PODMAN_IGNORE_CGROUPSV1_WARNING=1 {variables}\n"
     for name, program in IMAGES.items():
         words = f"{first}podman import --quiet --change 'CMD {program}' - docker.io/library/{name}:latest"
-        subprocess.run((*machines.command(host), "-c", words), input=image(), capture_output=True, check=True)
+        subprocess.run((*machines.command(host), "-c", words), input=busybox_image(), capture_output=True, check=True)
     return first
 
 

@@ -1,6 +1,6 @@
 """A cluster of Kubernetes on this machine: the control plane, three nodes, and a switch between them.
 
-Each is a `Machine`. Nodes run containerd, kubelet and kube-proxy, all of them real. The control plane has no pods; its
+Each is a `ClusterMachine`. Nodes run the real containerd, kubelet and kube-proxy. The control plane has no pods; its
 machine also has the switch. Nothing outside the cluster's folder changes, and nothing outside is reached.
 """
 
@@ -17,7 +17,7 @@ from typing import Any
 from tests.kubernetes.images import PAUSE, make_images
 from tests.kubernetes.releases import Programs
 from tests.support.namespace_machine import (
-    Machine,
+    ClusterMachine,
     eventually,
     make_control_group,
     new_folder,
@@ -197,8 +197,8 @@ class Cluster:
         """Return what holds for IPv4, and for IPv6 if the cluster has it."""
         return f"{ip4},{ip6}" if self.release.is_dual_stack else ip4
 
-    def _machine(self, name: str) -> Machine:
-        return Machine(self.folder / name, name, self._search_path)
+    def _machine(self, name: str) -> ClusterMachine:
+        return ClusterMachine(self.folder / name, name, self._search_path)
 
     def _make_switch(self) -> None:
         self.head.run("ip", "link", "add", "switch", "type", "bridge")
@@ -255,7 +255,7 @@ def has_condition(thing: dict[str, Any], kind: str) -> bool:
     return any(each["type"] == kind and each["status"] == "True" for each in thing["status"].get("conditions", ()))
 
 
-def _connect(node: Machine, switch: Machine) -> None:
+def _connect(node: ClusterMachine, switch: ClusterMachine) -> None:
     """Plug a node into the switch."""
     port = f"to-{node.name}"
     ends = ("netns", str(switch.pid), "type", "veth", "peer", "name", "eth0", "netns", str(node.pid))

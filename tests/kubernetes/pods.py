@@ -13,7 +13,7 @@ from typing import Any
 from datapath.netns import run_in
 from tests.kubernetes.cluster_world import Cluster, has_condition
 from tests.kubernetes.images import BOX, PORT
-from tests.support.namespace_machine import Machine, eventually
+from tests.support.namespace_machine import ClusterMachine, eventually
 
 PAUSE_S = 0.05
 DENIED_S = 2.0
@@ -148,7 +148,7 @@ def datagram_socket(namespace: str, port: int = 0) -> Iterator[socket.socket]:
         yield opened
 
 
-def namespace_of(node: Machine, pod_name: str) -> str:
+def namespace_of(node: ClusterMachine, pod_name: str) -> str:
     """Return the path of a pod's network namespace, by a process with the pod's host name; empty if there is none."""
     for process in Path(f"/proc/{node.pid}/root/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):

@@ -16,9 +16,9 @@ from tests.support.namespace_machine import PREFIX, eventually, remove_leftovers
 
 MAKE = """
 import sys
-from tests.support.namespace_machine import Machine, new_folder
+from tests.support.namespace_machine import ClusterMachine, new_folder
 folder, lock = new_folder()
-machine = Machine(folder / "one", "one", "")
+machine = ClusterMachine(folder / "one", "one", "")
 machine.start("sleep", "sleep", "1000")
 print(folder, machine.pid, flush=True)
 sys.stdin.read()

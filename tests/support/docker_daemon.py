@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from adapters.command.lab.hosts import Lab
+from tests.support.busybox import IMAGE, busybox_image
 from tests.support.timeouts import TIMEOUT_S
 from tests.support.waiting import eventually
 
@@ -19,8 +20,6 @@ pytestmark = [
     pytest.mark.skipif(not Path("/bin/busybox").exists(), reason="busybox-static is not installed: no image"),
 ]
 NAME = f"wnd{os.getpid()}"
-IMAGE = "weavenet-test/busybox:1"
-PROGRAMS = ("sh", "sleep", "ip", "ping", "cat", "id", "hostname", "true", "wc")
 
 
 class Docker:
@@ -36,7 +35,8 @@ class Docker:
         self._options = options or ("--bridge=none", "--iptables=false")
         self._log = (folder / "log").open("w")
         self._start()
-        self._import(folder)
+        command = ("docker", "-H", self.socket, "import", "-", IMAGE)
+        subprocess.run(command, input=busybox_image(), capture_output=True, check=True)
 
     def try_to(self, *words: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(("docker", "-H", self.socket, *words), capture_output=True, text=True, check=False)
@@ -72,12 +72,3 @@ class Docker:
             stderr=self._log,
         )
         eventually(lambda: self.try_to("version").returncode == 0)
-
-    def _import(self, folder: Path) -> None:
-        binaries = folder / "image" / "bin"
-        binaries.mkdir(parents=True)
-        shutil.copy("/bin/busybox", binaries)
-        for program in PROGRAMS:
-            (binaries / program).symlink_to("busybox")
-        tar = subprocess.run(("tar", "-C", str(folder / "image"), "-c", "."), capture_output=True, check=True).stdout
-        subprocess.run(("docker", "-H", self.socket, "import", "-", IMAGE), input=tar, capture_output=True, check=True)

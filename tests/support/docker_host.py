@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import io
 import os
 import shutil
 import subprocess
-import tarfile
 from functools import partial
 from pathlib import Path
 
 from tests.support import waiting
+from tests.support.busybox import IMAGE, busybox_image
 from tests.support.root_host import CHECKOUT, RootHost
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
-IMAGE = "weavenet-test/busybox:1"
-PROGRAMS = ("sh", "sleep", "ping", "ip", "nslookup", "hostname", "cat")
 PROXY = "unix:///var/run/weave/weave.sock"
 
 
@@ -32,7 +29,7 @@ class DockerHost(RootHost):
         self._boot()
         try:
             self.start_docker()
-            self("docker", "import", "-", IMAGE, data=image())
+            self("docker", "import", "-", IMAGE, data=busybox_image())
         except BaseException:
             self._halt()
             raise
@@ -49,8 +46,8 @@ class DockerHost(RootHost):
 
     def start_docker(self) -> None:
         """Start the daemon, and wait until it answers."""
-        self.start("dockerd", log=self._folder / "dockerd.log")
-        eventually(lambda: self.run("docker", "version").returncode == 0)
+        self.spawn("dockerd", log=self._folder / "dockerd.log")
+        eventually(lambda: self.succeeds("docker", "version"))
 
     def stop_docker(self) -> None:
         """End the daemon in good order."""
@@ -75,20 +72,8 @@ class DockerHost(RootHost):
         super().__init__(self.name, *self._places)
 
     def _halt(self) -> None:
-        self.remove()
+        self.power_off()
         subprocess.run(("ip", "netns", "delete", self.name), check=True)
-
-
-def image() -> bytes:
-    """Return the files of an image with busybox."""
-    with io.BytesIO() as file:
-        with tarfile.open(fileobj=file, mode="w") as tar:
-            tar.add("/bin/busybox", "bin/busybox")
-            for program in PROGRAMS:
-                link = tarfile.TarInfo(f"bin/{program}")
-                link.type, link.linkname = tarfile.SYMTYPE, "busybox"
-                tar.addfile(link)
-        return file.getvalue()
 
 
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)

@@ -1,8 +1,7 @@
-"""A machine for tests: namespaces of its own for network, mounts, processes and name, on the same kernel.
+"""A machine for a Kubernetes cluster, with this machine's programs behind a writable overlay.
 
-Everything in it ends with the process that has made it, also when that one is killed: the kernel takes the network, the
-mounts and all processes away. What stays then is an empty folder and empty control groups; `remove_leftovers` is called
-before a new cluster and removes them.
+It dies with the process that created it, even if that process is killed. Only a directory and empty control groups
+remain; `remove_leftovers` removes them before the next cluster starts.
 """
 
 from __future__ import annotations
@@ -10,20 +9,18 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-import signal
-import subprocess
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
 from tests.support import waiting
+from tests.support.machine import Machine
 from tests.support.timeouts import SLOW_TIMEOUT_S
 
 PREFIX = "weavenet-kubernetes-"
 """Of folders and control groups."""
 CONTROL_GROUPS = Path("/sys/fs/cgroup")
-END_S = 20.0
 MACHINE_WIDE = {
     "vm/overcommit_memory": 1,
     "vm/panic_on_oom": 0,
@@ -33,8 +30,8 @@ MACHINE_WIDE = {
     "kernel/keys/root_maxbytes": 25_000_000,
 }
 """Settings of the whole kernel that kubelet changes unless they have these values: it finds files with them."""
-SET_UP = """
-set -e
+SETUP = """
+mount -t proc proc /proc
 here=$1 name=$2
 hostname "$name"
 while read -r setting; do mount --bind "$here/sysctl/$setting" "/proc/sys/$setting"; done <"$here/settings"
@@ -57,19 +54,16 @@ done
 # As systemd has it, so that containers can see what is mounted later.
 mount --make-rshared /
 ip link set lo up
-touch "$here/ready"
-# The first process collects those that have lost their parent; bash does.
-sleep infinity & while :; do wait; done
 """
 
 
-class Machine:
-    """One of them, with its files in a folder."""
+class ClusterMachine(Machine):
+    """A node or the control plane, with its files in `folder`."""
 
     def __init__(self, folder: Path, name: str, search_path: str) -> None:
+        path = f"{search_path}{os.pathsep}{os.environ['PATH']}"
+        super().__init__(name, ("-u", "DOCKER_HOST", f"PATH={path}", f"HOME={folder}"))
         self.folder = folder
-        self.name = name
-        self._search_path = search_path
         for part in ("run/netns", "cni", "plugins", "log"):
             (folder / part).mkdir(parents=True)
         (folder / "id").write_text(f"{folder.name}{name}".encode().hex()[:32].ljust(32, "0") + "\n")
@@ -78,18 +72,7 @@ class Machine:
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_text(f"{value}\n")
         (folder / "settings").write_text("".join(f"{setting}\n" for setting in MACHINE_WIDE))
-        own = ("--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc")
-        with (folder / "log/machine").open("w") as log:
-            self._holder = subprocess.Popen(
-                ("setpriv", "--pdeathsig", "KILL", "unshare", *own, "bash", "-c", SET_UP, "machine", folder, name),
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        eventually(lambda: (folder / "ready").exists(), f"machine {name}; see {folder}/log/machine")
-        holder = self._holder.pid
-        self.pid = int(Path(f"/proc/{holder}/task/{holder}/children").read_text())
-        """Of its first process, as everybody else sees it."""
+        self._power_on(SETUP, folder, name, wrapper=("setpriv", "--pdeathsig", "KILL"), log=folder / "log/machine")
 
     @property
     def network(self) -> str:
@@ -98,22 +81,14 @@ class Machine:
 
     def run(self, *words: str, text: str | None = None, is_sure: bool = True) -> str:
         """Run a command there; return what it prints."""
-        done = subprocess.run(
-            self._command(words), input=text or "", capture_output=True, text=True, check=False, timeout=SLOW_TIMEOUT_S
-        )
+        done = self.try_run(*words, data=(text or "").encode())
         assert done.returncode == 0 or not is_sure, f"{self.name}: {' '.join(words)}: {done.stderr or done.stdout}"
         return done.stdout
-
-    def succeeds(self, *words: str) -> bool:
-        """Say whether a command there does."""
-        return subprocess.run(self._command(words), capture_output=True, check=False).returncode == 0
 
     def start(self, name: str, *words: str) -> None:
         """Start a program that stays; its log is `log/NAME`."""
         script = 'echo $$ >"$0"; exec "$@"'
-        command = self._command(("sh", "-c", script, f"{self.folder}/{name}.pid", *words))
-        with (self.folder / "log" / name).open("a") as log:
-            subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+        self.spawn("sh", "-c", script, f"{self.folder}/{name}.pid", *words, log=self.folder / "log" / name)
         eventually(lambda: (self.folder / f"{name}.pid").exists(), f"{name} on {self.name}")
 
     def stop(self, name: str) -> None:
@@ -126,15 +101,9 @@ class Machine:
 
     def die(self) -> None:
         """End everything on it at once. Others notice soon, because the kernel closes the connections of what ends."""
-        self.run("sh", "-c", "kill -KILL -1", is_sure=False)
-        self._holder.send_signal(signal.SIGKILL)
-        self._holder.wait(END_S)
-        eventually(lambda: not Path(f"/proc/{self.pid}").exists(), f"the end of {self.name}")
-
-    def _command(self, words: Sequence[str]) -> Sequence[str]:
-        enter = ("nsenter", "--target", str(self.pid), "--net", "--mount", "--uts", "--ipc", "--pid", "--wd=/")
-        path = f"{self._search_path}{os.pathsep}{os.environ['PATH']}"
-        return (*enter, "env", f"PATH={path}", f"HOME={self.folder}", *words)
+        if self._unshare is not None:
+            self.try_run("sh", "-c", "kill -KILL -1")
+        self.power_off()
 
 
 eventually = partial(waiting.eventually, timeout_s=SLOW_TIMEOUT_S)

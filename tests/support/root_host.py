@@ -1,17 +1,14 @@
-"""Hosts with the files of another Debian suite: namespaces of their own for network, files, processes and names.
+"""A machine whose root file system is another Debian suite.
 
-What a host writes is in memory, and gone with it; the root folder stays as it is. When a host's first process ends, all
-others go with it, daemons and containers included.
+Its writes go to a tmpfs overlay, so the root directory stays unchanged. Cutting the power kills all its processes,
+including daemons and containers.
 """
 
 from __future__ import annotations
 
-import os
-import select
-import subprocess
 from pathlib import Path
 
-from tests.support.timeouts import SLOW_TIMEOUT_S
+from tests.support.machine import Machine
 
 CHECKOUT = Path(__file__).parents[2]
 PRODUCT = "/opt/weavenet"
@@ -27,8 +24,8 @@ ENVIRONMENT = {
     # There is no registry.
     "DOCKER_SERVICE_PREFER_OFFLINE_IMAGE": "1",
 }
-START = f"""
-set -eu
+SETUP = f"""
+set -u
 root=$1 packages=$2 checkout=$3 name=$4 memory=$5 disk=$6
 mount -t tmpfs none $memory
 mkdir $memory/upper $memory/work $memory/root
@@ -55,57 +52,19 @@ chmod +x $r/usr/local/bin/weave
 cd $r
 pivot_root . old
 umount -l /old
-echo ready
-exec /usr/bin/tini-static -- sleep infinity
 """
+INIT = "exec /usr/bin/tini-static -- sleep infinity"
 
 
-class RootHost:
-    """A host in a network namespace that there is already."""
+class RootHost(Machine):
+    """A host in the existing network namespace of the same name."""
+
+    namespaces = ("--mount", "--uts", "--ipc", "--pid")
 
     def __init__(
         self, name: str, root: Path, packages: Path, folder: Path, checkout: Path = CHECKOUT, disk: Path | None = None
     ) -> None:
-        """Start its first process, and wait until its files are there.
-
-        `folder` is an empty one to mount them at. `disk` is a folder for /var/lib, if that is to outlast the host.
-        """
-        self.name = name
-        enter = ("nsenter", f"--net=/run/netns/{name}")
-        own = ("unshare", "-m", "-u", "-i", "-p", "-f", "--kill-child", "--propagation", "private")
-        started = ("sh", "-c", START, "start", root, packages, checkout, name, folder, disk or "")
-        self._outer = subprocess.Popen((*enter, *own, *started), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)
-        assert self._outer.stdout is not None
-        assert self._outer.stdout.readline() == b"ready\n", f"host {name} did not start"
-        children = Path(f"/proc/{self._outer.pid}/task/{self._outer.pid}/children")
-        self._first = children.read_text().split()[0]
-        self._ended = os.pidfd_open(int(self._first))
-
-    def run(
-        self, *words: str, data: bytes = b"", timeout_s: float = SLOW_TIMEOUT_S
-    ) -> subprocess.CompletedProcess[str]:
-        """Run a command there, and wait for its end."""
-        done = subprocess.run(self._command(words), input=data, capture_output=True, timeout=timeout_s, check=False)
-        return subprocess.CompletedProcess(words, done.returncode, done.stdout.decode(), done.stderr.decode())
-
-    def __call__(self, *words: str, data: bytes = b"") -> str:
-        """Return what a command there says; it must succeed."""
-        done = self.run(*words, data=data)
-        assert done.returncode == 0, f"{self.name}: {' '.join(words)}: {done.stdout}{done.stderr}"
-        return done.stdout.strip()
-
-    def start(self, *words: str, log: Path) -> None:
-        """Start a command there that ends with the host."""
-        with log.open("w") as file:
-            subprocess.Popen(self._command(words), stdin=subprocess.DEVNULL, stdout=file, stderr=file)
-
-    def remove(self) -> None:
-        """End all that runs there."""
-        self._outer.kill()
-        self._outer.wait()
-        select.select([self._ended], [], [], SLOW_TIMEOUT_S)
-        os.close(self._ended)
-
-    def _command(self, words: tuple[str, ...]) -> tuple[str, ...]:
-        enter = ("nsenter", f"--target={self._first}", "-m", "-u", "-i", "-n", "-p", "-r", "-w")
-        return (*enter, "env", "-i", *(f"{name}={value}" for name, value in ENVIRONMENT.items()), *words)
+        """Boot it. `folder` is an empty mount point; `disk` is a directory for a /var/lib that outlasts the host."""
+        super().__init__(name, ("-i", *(f"{variable}={value}" for variable, value in ENVIRONMENT.items())))
+        args = (root, packages, checkout, name, folder, disk or "")
+        self._power_on(SETUP, *args, init=INIT, wrapper=("nsenter", f"--net=/run/netns/{name}"))

@@ -13,7 +13,7 @@ import pytest
 from tests.support import debian_root
 from tests.support.docker_host import DockerHost
 from tests.support.download_cache import UnavailableError
-from tests.support.namespace_machine import Machine
+from tests.support.namespace_machine import ClusterMachine
 from tests.surroundings import python_packages
 from tests.surroundings.test_newest_docker import python_version
 
@@ -27,13 +27,13 @@ class InstalledDockerHost(DockerHost):
         self.name, self._folder = "installed", folder
 
     def _boot(self) -> None:
-        self._machine = Machine(self._folder / "disk", self.name, str(Path(sys.executable).parent))
+        self._machine = ClusterMachine(self._folder / "disk", self.name, str(Path(sys.executable).parent))
 
     def _halt(self) -> None:
         self._machine.die()
 
-    def _command(self, words: tuple[str, ...]) -> tuple[str, ...]:
-        return tuple(self._machine._command(("env", "-u", "DOCKER_HOST", *words)))
+    def command(self, *args: str) -> tuple[str, ...]:
+        return self._machine.command(*args)
 
 
 @contextmanager

@@ -10,7 +10,8 @@ from typing import NamedTuple
 import pytest
 
 from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER
-from tests.support.docker_host import IMAGE, PROXY, DockerHost
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import PROXY, DockerHost
 from tests.support.waiting import eventually, eventually_equal
 from tests.surroundings.both_dockers import DOCKERS, docker_host
 from tests.surroundings.test_newest_docker import pytestmark as pytestmark
@@ -63,7 +64,7 @@ def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
         host(
             "sh", "-c", f"echo nameserver {UPSTREAM} >/run/resolv.conf; mount --bind /run/resolv.conf /etc/resolv.conf"
         )
-        host.start("python3", "-c", UPSTREAM_SERVER, log=folder / "upstream.log")
+        host.spawn("python3", "-c", UPSTREAM_SERVER, log=folder / "upstream.log")
         host(*LAUNCH)
         yield host
 
@@ -71,16 +72,16 @@ def launched(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 @pytest.fixture
 def host(launched: DockerHost) -> Iterator[DockerHost]:
     yield launched
-    launched.run("docker", "rm", "-f", *launched("docker", "ps", "-aq").split())
+    launched.try_run("docker", "rm", "-f", *launched("docker", "ps", "-aq").split())
 
 
 def address_of(host: DockerHost, container: str) -> str:
     """Return a container's address on the network; empty while it has none."""
-    return "".join(host.run("weave", "ps", container).stdout.split()[2:3]).partition("/")[0]
+    return "".join(host.try_run("weave", "ps", container).stdout.split()[2:3]).partition("/")[0]
 
 
 def inside(host: DockerHost, container: str, script: str) -> str:
-    return host.run("docker", "exec", container, "sh", "-c", script).stdout.strip()
+    return host.try_run("docker", "exec", container, "sh", "-c", script).stdout.strip()
 
 
 def servers(host: DockerHost, container: str) -> list[str]:
@@ -124,7 +125,7 @@ def test_projects_in_groups_never_reach_each_other_and_the_doctor_reports_the_ot
     assert address_of(host, "blog-db-1") in inside(host, "shop-app-1", "ping -c1 db.blog")
     for project in ("shop", "blog"):
         start(project, "cache")
-    (finding,) = (line for line in host.run("weave", "doctor").stdout.splitlines() if "Compose projects" in line)
+    (finding,) = (line for line in host.try_run("weave", "doctor").stdout.splitlines() if "Compose projects" in line)
     assert "cache.weave.local resolves to containers of several Compose projects: blog, shop" in finding
 
 
@@ -148,7 +149,7 @@ def test_own_hostnames_and_own_resolv_conf_files_outlast_the_agent(host: DockerH
     eventually_equal(lambda: sorted(inside(host, "es1", "hostname -i").split()), resolved["es1"])
     host("docker", "rename", "vpn", "tunnel")
     # The proxy renames a container only after it has attached it.
-    eventually(lambda: host.run("weave", "dns-lookup", "tunnel").stdout.strip())
+    eventually(lambda: host.try_run("weave", "dns-lookup", "tunnel").stdout.strip())
     assert servers(host, "tunnel") == ["127.0.0.9"]
 
 
@@ -176,7 +177,7 @@ def test_why_and_the_doctor_name_a_published_port_whose_server_listens_on_the_ho
         host.proxied("run", "-d", f"--name={name}", f"-p{port}:3000", IMAGE, "sh", "-c", script)
     eventually(lambda: "published port 8080 of next refuses connections" in host("weave", "why", "next"))
     assert "published port" not in host("weave", "why", "fine")
-    doctor = host.run("weave", "doctor").stdout
+    doctor = host.try_run("weave", "doctor").stdout
     assert "published port 8080 of next" in doctor
     assert "-e HOSTNAME=0.0.0.0" in doctor
     assert "8081" not in doctor

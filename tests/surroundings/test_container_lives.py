@@ -10,7 +10,8 @@ import pytest
 
 from tests.support import debian_root
 from tests.support import download_cache as cache
-from tests.support.docker_host import IMAGE, PROXY, DockerHost, eventually
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import PROXY, DockerHost, eventually
 from tests.surroundings import python_packages
 from tests.surroundings.test_newest_docker import pytestmark as pytestmark
 from tests.surroundings.test_newest_docker import python_version
@@ -43,7 +44,7 @@ def host(launched: DockerHost) -> Iterator[DockerHost]:
 
 
 def finds(host: DockerHost, container: str, name: str) -> bool:
-    return host.run("docker", "exec", container, "ping", "-c1", "-W2", name).returncode == 0
+    return host.try_run("docker", "exec", container, "ping", "-c1", "-W2", name).returncode == 0
 
 
 def settings(found: dict[str, Any]) -> Any:
@@ -86,7 +87,7 @@ def test_compose_replaces_a_container_with_a_fixed_address_and_a_rival_is_told_w
     host.proxied("run", "-d", "-e", fixed, *SLEEPING)
     host("docker", "start", "shop-db-1")
     assert host("docker", "wait", "shop-db-1") == "137"
-    assert "10.32.7.7 is already owned" in host.run("docker", "logs", "shop-db-1").stderr
+    assert "10.32.7.7 is already owned" in host.try_run("docker", "logs", "shop-db-1").stderr
 
 
 def test_a_container_that_joins_a_network_of_docker_s_finds_the_names_of_both(host: DockerHost) -> None:
@@ -131,11 +132,11 @@ def test_containers_that_bypass_the_proxy_are_named_and_with_all_containers_atta
     host("docker", "rename", "new", "renamed")
     host("docker", "restart", "-t0", "lost")
     eventually(lambda: finds(host, "lost", "renamed"))
-    assert host.run("weave", "ps", "closed", "declined").stdout == ""
+    assert host.try_run("weave", "ps", "closed", "declined").stdout == ""
     rival = host("docker", "run", "-d", f"-eWEAVE_CIDR={host('weave', 'ps', 'web').split()[-1]}", *SLEEPING)
-    eventually(lambda: "already owned" in host.run("docker", "logs", rival).stderr)
+    eventually(lambda: "already owned" in host.try_run("docker", "logs", rival).stderr)
     host("docker", "kill", "web")
-    eventually(lambda: "10.32." in host.run("weave", "ps", rival).stdout)
+    eventually(lambda: "10.32." in host.try_run("weave", "ps", rival).stdout)
 
 
 def test_the_agent_starts_what_docker_failed_to_and_nothing_that_was_stopped(host: DockerHost) -> None:

@@ -10,7 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from adapters.shared.docker.stuck_allocations import PATIENCE_S
-from tests.support.docker_host import IMAGE, PROXY, DockerHost
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import PROXY, DockerHost
 from tests.support.timeouts import SLOW_TIMEOUT_S
 from tests.support.waiting import eventually
 from tests.surroundings.both_dockers import docker_host
@@ -42,7 +43,7 @@ def test_a_compose_project_of_30_services_started_before_the_quorum_comes_up_who
     file = json.dumps({"services": {f"s{number}": service for number in range(SERVICES)}}).encode()
     compose = ("env", f"DOCKER_HOST={PROXY}", "docker-compose", "-p", "big", "-f", "-")
     with ThreadPoolExecutor(1) as pool:
-        up = pool.submit(newest.run, *compose, "up", "-d", data=file, timeout_s=3 * SLOW_TIMEOUT_S)
+        up = pool.submit(newest.try_run, *compose, "up", "-d", data=file, timeout_s=3 * SLOW_TIMEOUT_S)
         eventually(lambda: up.done() or waiting() == SERVICES, timeout_s=SLOW_TIMEOUT_S)
         # All of them now query the agent about why they wait.
         time.sleep(2 * PATIENCE_S)
@@ -54,7 +55,7 @@ def test_a_compose_project_of_30_services_started_before_the_quorum_comes_up_who
 
 def test_members_of_the_docker_group_can_use_env_and_config_but_not_the_control_socket(newest: DockerHost) -> None:
     def as_user(groups: str, script: str) -> tuple[int, str]:
-        done = newest.run("setpriv", "--reuid=1000", "--regid=1000", groups, "env", "HOME=/tmp", "sh", "-c", script)
+        done = newest.try_run("setpriv", "--reuid=1000", "--regid=1000", groups, "env", "HOME=/tmp", "sh", "-c", script)
         return done.returncode, done.stdout + done.stderr
 
     member = f"--groups={newest('stat', '-c', '%g', PROXY.removeprefix('unix://'))}"

@@ -14,7 +14,8 @@ import pytest
 
 from tests.support import debian_root
 from tests.support import download_cache as cache
-from tests.support.docker_host import IMAGE, DockerHost, eventually
+from tests.support.busybox import IMAGE
+from tests.support.docker_host import DockerHost, eventually
 from tests.support.root_host import PRODUCT, RootHost
 
 WHY_NOT = debian_root.why_none()
@@ -74,7 +75,7 @@ def host(packages: tuple[Path, Path], tmp_path: Path) -> Iterator[RootHost]:
         yield made
     finally:
         if made is not None:
-            made.remove()
+            made.power_off()
         subprocess.run(("ip", "netns", "delete", NAME), check=False)
 
 
@@ -99,11 +100,11 @@ def test_apt_installs_upgrades_and_removes_it(host: RootHost, packages: tuple[Pa
     assert NEXT in host("weave", "version")
     assert address.partition("/")[0] in host("weave", "ps", "weave:expose")
     apt(host, "remove", "weavenet")
-    assert host.run("test", "-e", "/usr/lib/weavenet").returncode == 1, "nothing is left of the program"
+    assert host.try_run("test", "-e", "/usr/lib/weavenet").returncode == 1, "nothing is left of the program"
     assert "adapters" not in host("sh", "-c", "cat /proc/[0-9]*/cmdline | tr '\\0' ' '"), "nothing of it runs"
-    assert host.run("test", "-d", "/var/lib/weave").returncode == 0, "the state stays until it is purged"
+    assert host.try_run("test", "-d", "/var/lib/weave").returncode == 0, "the state stays until it is purged"
     apt(host, "purge", "weavenet")
-    assert host.run("test", "-e", "/var/lib/weave").returncode == 1
+    assert host.try_run("test", "-e", "/var/lib/weave").returncode == 1
 
 
 @pytest.fixture

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import debian_root
-from tests.support.docker_host import IMAGE, PROXY, eventually, image
+from tests.support.busybox import IMAGE, busybox_image
+from tests.support.docker_host import PROXY, eventually
 from tests.support.download_cache import UnavailableError
 from tests.support.root_host import PRODUCT, RootHost
 from tests.surroundings import python_packages
@@ -36,15 +37,15 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hosts]:
         plug_together(*names)
         for name in names:
             made.append(RootHost(name, root, packages, tmp_path_factory.mktemp(name)))
-            made[-1].start("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
+            made[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
         for host, other in zip(made, reversed(ADDRESSES), strict=True):
-            eventually(lambda host=host: host.run("docker", "version").returncode == 0)
-            host("docker", "import", "-", IMAGE, data=image())
+            eventually(lambda host=host: host.try_run("docker", "version").returncode == 0)
+            host("docker", "import", "-", IMAGE, data=busybox_image())
             host("weave", "launch", "--ipalloc-init", "consensus=2", other)
         yield made[0], made[1]
     finally:
         for host in made:
-            host.remove()
+            host.power_off()
         for name in names:
             subprocess.run(("ip", "netns", "delete", name), check=False)
 
@@ -70,7 +71,7 @@ def plug_together(one: str, other: str) -> None:
 
 def pings(host: RootHost, container: str, target: str) -> bool:
     """Say whether a container gets an answer."""
-    return host.run("docker", "exec", container, "ping", "-c1", "-W2", target).returncode == 0
+    return host.try_run("docker", "exec", container, "ping", "-c1", "-W2", target).returncode == 0
 
 
 def test_containers_started_through_the_proxy_find_each_other_by_name(hosts: Hosts) -> None:
@@ -99,7 +100,7 @@ def test_the_plugins_network_comes_back_and_names_are_there_from_the_first_momen
     a("docker", "stop", "old")
     a("docker", "rm", "-f", "one")
     assert "weave" in a("docker", "network", "prune", "-f").split()
-    eventually(lambda: a.run("docker", "start", "old").returncode == 0)
+    eventually(lambda: a.try_run("docker", "start", "old").returncode == 0)
     server = a("weave", "dns-args").removeprefix("--dns=").split()[0]
     asking = f"nslookup own.weave.local {server} && nslookup host.weave.local {server}"
     a("docker", "run", "--rm", "--net=weave", "--name=own", "--hostname=host.weave.local", IMAGE, "sh", "-c", asking)
@@ -117,12 +118,12 @@ def test_the_newest_containerd_puts_containers_on_the_network_by_cni(hosts: Host
 
 
 def test_the_doctor_finds_nothing_to_mend(hosts: Hosts) -> None:
-    assert hosts[0].run("weave", "doctor").returncode == 0
+    assert hosts[0].try_run("weave", "doctor").returncode == 0
 
 
 def test_the_newest_python_and_libraries_pass_the_tests_that_use_them(hosts: Hosts) -> None:
     words = ("-m", "pytest", "-p", "no:cacheprovider", f"--rootdir={PRODUCT}", *python_packages.TESTS)
-    done = hosts[0].run("env", f"--chdir={PRODUCT}", "python3", *words, timeout_s=900)
+    done = hosts[0].try_run("env", f"--chdir={PRODUCT}", "python3", *words, timeout_s=900)
     assert done.returncode == 0, done.stdout[-8000:]
 
 
@@ -132,7 +133,7 @@ def test_a_start_fails_with_the_reason_when_the_hosts_disagree_about_addresses(h
     b("weave", "reset", "--force")
     b("weave", "launch", "--name", "7e:00:00:00:09:03", "--ipalloc-range", "10.99.0.0/16", ADDRESSES[0])
     for words in (("-H", PROXY, "run"), ("run", "--net=weave")):
-        refused = b.run("docker", *words, "-d", IMAGE, "sleep", "1000")
+        refused = b.try_run("docker", *words, "-d", IMAGE, "sleep", "1000")
         assert refused.returncode != 0
         assert "launched with different --ipalloc-range" in refused.stderr
     assert b("docker", "ps", "-q") == ""

@@ -10,10 +10,11 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support import debian_root
+from tests.support.busybox import IMAGE, busybox_image
 from tests.support.download_cache import UnavailableError
 from tests.support.root_host import CHECKOUT, PRODUCT, RootHost
 from tests.support.waiting import eventually
-from tests.surroundings.test_newest_docker import ADDRESSES, IMAGE, image, plug_together
+from tests.surroundings.test_newest_docker import ADDRESSES, plug_together
 
 UNTESTED = "THE SCRIPT FOR OLDER SYSTEMS IS NOT TESTED"
 WHY_NOT = debian_root.why_none()
@@ -40,19 +41,19 @@ def hosts(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[RootHost]]:
         for name in names:
             made.append(RootHost(name, root, nothing, tmp_path_factory.mktemp(name), CHECKOUT / "build"))
             made[-1]("rm", "/usr/local/bin/weave")
-            made[-1].start("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
+            made[-1].spawn("dockerd", log=tmp_path_factory.getbasetemp() / f"{name}.log")
         yield made
     finally:
         for host in made:
-            host.remove()
+            host.power_off()
         for name in names:
             subprocess.run(("ip", "netns", "delete", name), check=False)
 
 
 def test_it_says_what_is_missing(hosts: list[RootHost]) -> None:
-    assert "is not installed" in hosts[0].run(f"{PRODUCT}/weave", "status").stderr
+    assert "is not installed" in hosts[0].try_run(f"{PRODUCT}/weave", "status").stderr
     for file in ("/nothing.tar", "/etc/passwd"):
-        done = hosts[0].run(*INSTALL, file)
+        done = hosts[0].try_run(*INSTALL, file)
         assert (done.returncode, f"{file} is not the image" in done.stderr) == (1, True)
 
 
@@ -61,13 +62,13 @@ def test_containers_reach_each_other_by_name_also_after_an_upgrade(hosts: list[R
     assert one("python3", "-V").startswith("Python 3.9.")
     for host, other in zip(hosts, reversed(ADDRESSES), strict=True):
         host(*INSTALL)
-        eventually(lambda host=host: host.run("docker", "version").returncode == 0)
-        host("docker", "import", "-", IMAGE, data=image())
+        eventually(lambda host=host: host.try_run("docker", "version").returncode == 0)
+        host("docker", "import", "-", IMAGE, data=busybox_image())
         host("weave", "launch", "--password", "correct horse", other)
     one("sh", "-c", f"eval $(weave env); docker run -d --name web {IMAGE} sleep 1000")
     ping = ("sh", "-c", f"eval $(weave env); docker run --rm {IMAGE} ping -c1 -W2 web")
-    eventually(lambda: two.run(*ping).returncode == 0)
+    eventually(lambda: two.try_run(*ping).returncode == 0)
     one(*INSTALL)
     one("env", "WEAVE_PASSWORD=correct horse", "weave", "upgrade")
-    eventually(lambda: two.run(*ping).returncode == 0)
+    eventually(lambda: two.try_run(*ping).returncode == 0)
     assert one("weave", "expose").startswith("10."), "the host has no nft, but the image has"

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 from tests.docker.image_world import made_image
-from tests.support.docker_host import IMAGE, image
+from tests.support.busybox import IMAGE, busybox_image
 from tests.support.root_host import PRODUCT
 from tests.surroundings.both_dockers import docker_host
 from tests.surroundings.test_newest_docker import pytestmark as pytestmark
@@ -19,7 +19,7 @@ def test_the_agent_runs_in_a_container_and_commands_wait_for_its_restart(tmp_pat
         host("tee", "/etc/subuid", "/etc/subgid", data=b"daemon:200000:65536\n")
         host("sh", "-ec", "mkdir -p /etc/docker; cat >/etc/docker/daemon.json", data=b'{"userns-remap": "daemon"}')
         host.start_docker()
-        host("docker", "import", "-", IMAGE, data=image())
+        host("docker", "import", "-", IMAGE, data=busybox_image())
         host("docker", "load", "-q", "-i", agent_image)
         host("weave", "launch", "--container")
         host.proxied("run", "-d", "--name=web", IMAGE, "sleep", "1000")
