@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-import time
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -19,9 +19,8 @@ import pytest
 from adapters.command.lab.hosts import Lab
 from adapters.shared.agent_client import RouteNotFound, ask
 from core.kernel.ifnames_and_macs import host_ifname
+from tests.support.waiting import eventually_equal
 
-WITHIN_S = 60.0
-"""Machines are slow at times; what stays longer stays."""
 DOCKER_ID = re.compile("[0-9a-f]{64}")
 
 
@@ -52,13 +51,13 @@ def no_orphans(watched_hosts: Sequence[WatchedHost]) -> Iterator[None]:
     """Look at all hosts twice: with the containers that the test has left, and without any."""
     yield
     for host in watched_hosts:
-        _until_none(host)
+        eventually_equal(partial(orphans, host), [])
     for host in watched_hosts:
         ids = _docker(host, "ps", "-aq").split()
         if ids:
             _docker(host, "rm", "-f", *ids)
     for host in watched_hosts:
-        _until_none(host)
+        eventually_equal(partial(orphans, host), [])
 
 
 def orphans(host: WatchedHost) -> list[str]:
@@ -94,13 +93,6 @@ def _names(host: WatchedHost) -> str:
         return _asked(host, "/name")
     except RouteNotFound:
         return "[]"  # launched with --no-dns
-
-
-def _until_none(host: WatchedHost) -> None:
-    until = time.monotonic() + WITHIN_S
-    while found := orphans(host):
-        assert time.monotonic() < until, found
-        time.sleep(0.1)
 
 
 def _is_over(name: str, running: dict[str, str]) -> bool:

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 from adapters.command.lab.hosts import Lab
 from core.defaults import NAME_SERVER
 from tests.support.labs import lab_file
 from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually_contains
 
 SERVERS = {"A": "10.47.255.1", "B": "10.47.255.2"}
 """What the bridges get for addresses, far from those that are given to containers."""
@@ -63,22 +62,13 @@ def give_addresses(lab: Lab) -> None:
     for host, address in SERVERS.items():
         assert lab.run(host, "ip", "addr", "add", f"{address}/12", "dev", "weave").returncode == 0
     for host, address in SERVERS.items():
-        wait_for(lambda host=host: weave(lab, host, "dns-args"), f"--dns={address} ")
+        eventually_contains(lambda host=host: weave(lab, host, "dns-args"), f"--dns={address} ")
 
 
 def weave(lab: Lab, host: str, *words: str) -> str:
     """Return what a command said."""
     done = lab.run(host, "weave", *words, timeout_s=TIMEOUT_S)
     return done.stdout + done.stderr
-
-
-def wait_for(said: Callable[[], str], wanted: str) -> str:
-    """Return what was said once it is that."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while wanted not in (answer := said()):
-        assert time.monotonic() < deadline, answer
-        time.sleep(0.1)
-    return answer
 
 
 def dig(lab: Lab, place: str, *words: str) -> list[str]:

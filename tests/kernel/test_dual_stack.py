@@ -15,6 +15,7 @@ import pytest
 from adapters.command.lab.hosts import Lab
 from tests.support.labs import NO_AGENT, HostTable, consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 HOSTS = ("A", "B", "C")
@@ -165,11 +166,9 @@ def test_status_and_report_tell_of_both(line: Line) -> None:
 
 
 def test_a_router_advertisement_of_a_container_changes_nothing(line: Line) -> None:
-    until = time.monotonic() + TIMEOUT_S
-    while "tentative" in line.lab.run("A.c", "ip", "-6", "addr", "show", "ethwe", "scope", "link").stdout:
-        # The kernel makes link-local addresses itself, and asks first; without one, no router is believed.
-        assert time.monotonic() < until, "there never is a link-local address"
-        time.sleep(0.1)
+    # The kernel accepts router advertisements only after duplicate address detection of the link-local address.
+    show = ("ip", "-6", "addr", "show", "ethwe", "scope", "link")
+    eventually(lambda: "tentative" not in line.lab.run("A.c", *show).stdout, "a link-local address")
     done = line.lab.run("A.c", sys.executable, "-c", ROUTER)
     assert done.returncode == 0, done.stderr
     # What comes after it has been heard: the ping.

@@ -31,10 +31,10 @@ from tests.kernel.names_world import (
     dig,
     give_addresses,
     text,
-    wait_for,
     weave,
 )
 from tests.support.labs import quiet_lab
+from tests.support.waiting import eventually_contains
 
 pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root"),
@@ -120,8 +120,8 @@ def lab(resolv_conf: Path) -> Iterator[Lab]:
         weave(made, "A", "dns-add", *MANY, "-h", "Many.weave.local")
         weave(made, "A", "dns-add", "10.46.1.1", "fd00::1", "-h", "web.weave.local", "--ttl", "7")
         weave(made, "B", "dns-add", "10.46.1.2", "-h", "db.weave.local", "--port", "_sql._tcp=5432,1,2", "--txt", "a b")
-        wait_for(lambda: " ".join(dig(made, "A", "db")), "10.46.1.2")
-        wait_for(lambda: " ".join(dig(made, "B", "web") + dig(made, "B", "many")), MANY[-1])
+        eventually_contains(lambda: " ".join(dig(made, "A", "db")), "10.46.1.2")
+        eventually_contains(lambda: " ".join(dig(made, "B", "web") + dig(made, "B", "many")), MANY[-1])
         yield made
 
 
@@ -183,7 +183,7 @@ def test_every_resolver_finds_names_outside_while_the_first_server_is_silent(
         assert upstream.stdout is not None
         assert upstream.stdout.readline() == "serves\n"
         resolv_conf.write_text(f"\ufeff# Saved on Windows\r\nnameserver\t{SILENT}\r\nnameserver {TALKING}\r\n")
-        wait_for(lambda: weave(lab, "A", "status"), f"{SILENT}:53, [{TALKING}]:53")
+        eventually_contains(lambda: weave(lab, "A", "status"), f"{SILENT}:53, [{TALKING}]:53")
         many = resolvers.run("A.a1", resolvers.musl, "many.example.org").split()
         assert len(many) > 20
         assert set(many) <= set(OUTSIDE)
@@ -202,14 +202,14 @@ def test_names_are_answered_behind_a_firewall_that_drops_everything_of_container
     found = dig(lab, "A.a1", "web") + dig(lab, "A.a1", "web", "+tcp")
     lab.run("A", "nft", "flush", "ruleset")
     assert found == ["10.46.1.1"] * 2
-    wait_for(lambda: str(dig(lab, "A", "web", "+tcp")), "10.46.1.1")
+    eventually_contains(lambda: str(dig(lab, "A", "web", "+tcp")), "10.46.1.1")
 
 
 def test_another_name_server_can_start_and_gets_the_queries_for_the_host(lab: Lab, resolvers: Resolvers) -> None:
     with lab.start("A", sys.executable, "-c", OTHER_SERVER) as other:
         try:
             assert other.stdout.readline() == "serves\n"
-            wait_for(lambda: str(dig(lab, "A", "web")), "192.0.2.99")
+            eventually_contains(lambda: str(dig(lab, "A", "web")), "192.0.2.99")
             assert weave(lab, "A", "dns-args").startswith(f"--dns={NAME_SERVER} ")
             assert dig(lab, "A.a1", "web") == ["10.46.1.1"]
             own = {"server": DNS_NO_RECURSION_ADDRESS, "options": f"nameserver {SERVERS['A']}"}
@@ -218,25 +218,25 @@ def test_another_name_server_can_start_and_gets_the_queries_for_the_host(lab: La
             assert "REFUSED" in lab.run("A.a1", "dig", "+tcp", f"@{DNS_NO_RECURSION_ADDRESS}", "example.org").stdout
         finally:
             other.kill()
-    wait_for(lambda: str(dig(lab, "A", "web")), "10.46.1.1")
+    eventually_contains(lambda: str(dig(lab, "A", "web")), "10.46.1.1")
 
 
 def test_an_address_of_the_bridge_is_served_as_long_as_it_is_there(lab: Lab) -> None:
     lab.run("A", "ip", "addr", "add", "192.0.2.7/32", "dev", "weave")
-    wait_for(lambda: lab.run("A", "dig", "@192.0.2.7", "+short", "web").stdout, "10.46.1.1")
+    eventually_contains(lambda: lab.run("A", "dig", "@192.0.2.7", "+short", "web").stdout, "10.46.1.1")
     lab.run("A", "ip", "addr", "del", "192.0.2.7/32", "dev", "weave")
-    wait_for(lambda: str("192.0.2.7" in weave(lab, "A", "status")), "False")
+    eventually_contains(lambda: str("192.0.2.7" in weave(lab, "A", "status")), "False")
 
 
 def test_names_are_answered_by_ipv6_and_under_a_policy_that_allows_nothing(lab: Lab, tmp_path: Path) -> None:
     (tmp_path / "closed.yaml").write_text(CLOSED)
     assert "fd00:1::5" in weave(lab, "A", "attach", "fd00:1::5/64", str(lab_kernel.Namespace(NAME, "A", "a1").path))
     weave(lab, "A", "policy", "apply", str(tmp_path / "closed.yaml"))
-    wait_for(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, "100% packet loss")
+    eventually_contains(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, "100% packet loss")
     found = [lab.run("A.a1", "dig", f"@{one}", "+short", "web").stdout for one in (NAME_SERVER, NAME_SERVER_IPV6)]
     weave(lab, "A", "policy", "rm", "closed")
     assert found == ["10.46.1.1\n"] * 2
-    wait_for(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, " 0% packet loss")
+    eventually_contains(lambda: lab.run("A.a1", "ping", "-c1", "-W1", SERVERS["B"]).stdout, " 0% packet loss")
 
 
 @pytest.mark.parametrize("is_known", [True, False])
@@ -272,27 +272,27 @@ def test_the_server_answers_arp_although_its_namespace_has_inherited_arp_ignore(
     assert NAME_SERVER in lab.run("A", "sh", "-c", script).stdout
     assert lab.run("A", "ip", "link", "del", "weave-names").returncode == 0
     assert lab.run("A.a1", "ip", "neigh", "flush", "dev", "ethwe").returncode == 0
-    wait_for(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
+    eventually_contains(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
 
 
 def test_a_deleted_port_of_the_name_server_is_made_again(lab: Lab) -> None:
     assert lab.run("A", "ip", "link", "del", "weave-names").returncode == 0
-    wait_for(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
+    eventually_contains(lambda: str(dig(lab, "A.a1", "web")), "10.46.1.1")
 
 
 def test_a_restarted_agent_serves_its_names_and_those_of_others(lab: Lab) -> None:
     weave(lab, "B", "stop")
     assert "refused" in dig(lab, "B", "db"), "the server has gone with its agent"
     lab.launch("B")
-    wait_for(lambda: " ".join(dig(lab, "B", "many")), MANY[-1])
-    wait_for(lambda: " ".join(dig(lab, "B", "db") + dig(lab, "A", "db")), "10.46.1.2 10.46.1.2")
+    eventually_contains(lambda: " ".join(dig(lab, "B", "many")), MANY[-1])
+    eventually_contains(lambda: " ".join(dig(lab, "B", "db") + dig(lab, "A", "db")), "10.46.1.2 10.46.1.2")
 
 
 def test_each_half_resolves_its_own_side_and_all_names_are_back_after_the_heal(lab: Lab) -> None:
     begin = time.monotonic()
     lab.cut("A", "B")
-    wait_for(lambda: str(dig(lab, "A", "db")), "[]")
-    wait_for(lambda: str(dig(lab, "B", "web")), "[]")
+    eventually_contains(lambda: str(dig(lab, "A", "db")), "[]")
+    eventually_contains(lambda: str(dig(lab, "B", "web")), "[]")
     withheld_s = time.monotonic() - begin
     while time.monotonic() - begin < CUT_S:
         assert dig(lab, "A.a1", "web") == ["10.46.1.1"]
@@ -315,13 +315,13 @@ def test_an_address_that_is_taken_is_fatal_only_if_it_was_asked_for(lab: Lab) ->
         said = weave(lab, "B", "launch", *name, "--dns-listen-address", SERVERS["B"])
         assert f"Unable to start dns server: listen {SERVERS['B']}:53: Address already in use" in said
         lab.launch("B")
-        wait_for(lambda: weave(lab, "B", "status"), f"Trouble: {SERVERS['B']}:53: Address already in use")
+        eventually_contains(lambda: weave(lab, "B", "status"), f"Trouble: {SERVERS['B']}:53: Address already in use")
         holder.kill()
-    wait_for(lambda: str(dig(lab, "B", "db")), "10.46.1.2")
+    eventually_contains(lambda: str(dig(lab, "B", "db")), "10.46.1.2")
 
 
 def test_names_are_answered_while_an_agent_is_replaced_or_dies_and_is_launched_again(lab: Lab) -> None:
-    wait_for(lambda: str(dig(lab, "A", "db") + dig(lab, "A", "web")), "10.46.1.2', '10.46.1.1")
+    eventually_contains(lambda: str(dig(lab, "A", "db") + dig(lab, "A", "web")), "10.46.1.2', '10.46.1.1")
     upgraded = longest_gaps(lab, lambda: weave(lab, "A", "upgrade", "--force"))
     pid = agent_process.running_pid(lab_kernel.directory(NAME, "A") / "run")
     assert pid is not None
@@ -342,7 +342,7 @@ def longest_gaps(lab: Lab, replace: Callable[[], object]) -> tuple[float, ...]:
         assert asker.stdout.readline() == "answered\n"
         replace()
         # Neighbours are heard again after the command is done.
-        wait_for(lambda: weave(lab, "A", "status", "connections"), "established")
+        eventually_contains(lambda: weave(lab, "A", "status", "connections"), "established")
         time.sleep(AFTER_S)
         asker.terminate()
         return tuple(float(word) for word in asker.stdout.readline().split())

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ipaddress
 import json
 import os
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -13,6 +12,7 @@ import pytest
 from adapters.command.lab.hosts import Lab
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually, eventually_contains
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 RANGE = "10.32.0.0/24,fd00:10:32::/64"
@@ -45,10 +45,7 @@ def plug_in(lab: Lab, host: str, *addresses: str) -> str:
         assert done.returncode == 0, (words, done.stderr)
         return done.stdout
 
-    until = time.monotonic() + TIMEOUT_S
-    while lab.run(host, "ip", "link", "show", "weave").returncode:
-        assert time.monotonic() < until, "the agent makes no bridge"
-        time.sleep(0.1)
+    eventually(lambda: lab.run(host, "ip", "link", "show", "weave").returncode == 0, "the bridge")
     netns = lab.namespace(host, "stranger").path.name
     do(host, "link", "add", "odd", "type", "veth", "peer", "name", "eth0", "netns", netns)
     do(host, "link", "set", "odd", "master", "weave", "up")
@@ -68,10 +65,7 @@ def test_what_strangers_have_is_passed_over_refused_and_shown(lab: Lab) -> None:
     mac = plug_in(lab, "A", f"{after(four, 1)}/24", f"{after(six, 2)}/64")
     # A stranger far away, for what comes next: it answers across the overlay.
     far = plug_in(lab, "B", f"{after(four, 3)}/24")
-    until = time.monotonic() + TIMEOUT_S
-    while "established" not in weave(lab, "A", "status", "connections"):
-        assert time.monotonic() < until
-        time.sleep(0.1)
+    eventually_contains(lambda: weave(lab, "A", "status", "connections"), "established")
     assert attach(lab, "A", "second") == [after(four, 2), after(six, 1)]
     assert attach(lab, "A", "third") == [after(four, 4), after(six, 3)]
     shown = weave(lab, "A", "status", "ipam")

@@ -8,7 +8,6 @@ import contextlib
 import os
 import socket
 import subprocess
-import time
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
@@ -27,6 +26,7 @@ from tests.kernel.kube_proxy_rules import Service, by_iptables, by_nftables
 from tests.kernel.services_world import GATE, GATE_SIX, RANGE, WAIT_S, World, said
 from tests.kernel.sleeve_world import await_carrier
 from tests.kernel.tap_relay import TapRelay
+from tests.support.waiting import eventually_equal
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 RANGE_SIX = "fd00:32::/64"
@@ -79,10 +79,7 @@ def made() -> Iterator[World]:
 
 def await_link_local_address(place: Namespace, device: str) -> None:
     """Wait until the kernel has checked the address that it gives each link: before, it looks for no neighbours."""
-    until = time.monotonic() + TIMEOUT_S
-    while place.sh("ip", "-6", "addr", "show", "dev", device, "tentative").stdout:
-        assert time.monotonic() < until, f"{device} still has no link-local address"
-        time.sleep(0.05)
+    eventually_equal(lambda: place.sh("ip", "-6", "addr", "show", "dev", device, "tentative").stdout, "")
 
 
 def load(place: Namespace, script: str, *words: str) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -14,6 +14,7 @@ from adapters.command.lab.hosts import Lab, peer_name
 from adapters.shared.agent_client import ask
 from tests.support.labs import lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
+from tests.support.waiting import eventually_contains
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="agents and namespaces need root")
 NAME = f"wnb{os.getpid()}"
@@ -36,30 +37,22 @@ def request(host: str, method: str, path: str) -> str:
     return ask(Path(f"/run/weavenet-lab/{NAME}/{host}/run/control.sock"), method, path)
 
 
-def wait_for(said: Callable[[], str], text: str) -> str:
-    deadline = time.monotonic() + TIMEOUT_S
-    while text not in (answer := said()):
-        assert time.monotonic() < deadline, answer
-        time.sleep(0.2)
-    return answer
-
-
 def test_a_third_host_tells_now_and_then_how_an_address_came_to_its_holder(lab: Lab) -> None:
-    wait_for(lambda: weave(lab, "C", "status", "peers"), "(A)")
+    eventually_contains(lambda: weave(lab, "C", "status", "peers"), "(A)")
     # Half of the range is B's: the last ones come by a gift.
     address = [request("A", "POST", f"/ip/c{index}") for index in range(9)][-1].partition("/")[0]
-    now = wait_for(lambda: weave(lab, "C", "why", address), f"{address} is held by c8 on A")
+    now = eventually_contains(lambda: weave(lab, "C", "why", address), f"{address} is held by c8 on A")
     assert any("A claimed" in line and "given by B to A on its request" in line for line in now.splitlines())
     assert "belonged to B: 10.32.0.0/28 was divided among " in now, "the order of names differs between runs"
     cited = json.loads(weave(lab, "C", "why", "--json", address))["steps"][0]["fact"]
     assert cited.startswith(f"{peer_name(NAME, 'A')}@")
-    wait_for(lambda: weave(lab, "C", "at", "-0s", "status", "ipam"), "(A)")
-    wait_for(lambda: weave(lab, "C", "at", "-0s", "why", address), f"{address} is held by c8 on A")
+    eventually_contains(lambda: weave(lab, "C", "at", "-0s", "status", "ipam"), "(A)")
+    eventually_contains(lambda: weave(lab, "C", "at", "-0s", "why", address), f"{address} is held by c8 on A")
     then = str(time.time())
     time.sleep(1.1)
     request("A", "DELETE", "/ip/c8")
     request("A", "POST", "/ip/d0")
-    now = wait_for(lambda: weave(lab, "C", "why", address), f"{address} is held by d0 on A")
+    now = eventually_contains(lambda: weave(lab, "C", "why", address), f"{address} is held by d0 on A")
     assert "previously, A allocated it to c8 (allocate)" in now
     assert f"{address} is held by c8 on A" in weave(lab, "C", "at", then, "why", address)
     shares = weave(lab, "C", "status", "ipam")

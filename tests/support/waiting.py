@@ -24,3 +24,12 @@ def eventually_equal(read: Callable[[], object], expected: object, *, timeout_s:
     while (actual := read()) != expected:
         assert time.monotonic() < deadline, f"timed out after {timeout_s:g} s: got {actual!r}, expected {expected!r}"
         time.sleep(POLL_INTERVAL_S)
+
+
+def eventually_contains(read: Callable[[], str], expected: str, *, timeout_s: float = TIMEOUT_S) -> str:
+    """Poll until the text that `read` returns contains `expected`, and return that text. Raises: AssertionError."""
+    deadline = time.monotonic() + timeout_s
+    while expected not in (actual := read()):
+        assert time.monotonic() < deadline, f"timed out after {timeout_s:g} s: {expected!r} is not in {actual!r}"
+        time.sleep(POLL_INTERVAL_S)
+    return actual

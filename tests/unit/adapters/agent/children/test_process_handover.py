@@ -9,8 +9,8 @@ import signal
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,6 +20,7 @@ from adapters.agent.children.handover import PROXY, ROOT, PersistentProcess, fin
 from adapters.shared.agent_process import is_alive
 from adapters.shared.children.control_socket import LEAVING, READY, SERVING, STARTING
 from tests.support.timeouts import UNIT_TIMEOUT_S
+from tests.support.waiting import eventually
 
 CODE = f"""
 import select, sys, time
@@ -61,11 +62,7 @@ def process_of(folder: Path, *words: str, alone_s: float = 100.0) -> PersistentP
     return PersistentProcess(PROXY, command, folder, alone_s=alone_s)
 
 
-def until(is_so: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + UNIT_TIMEOUT_S
-    while not is_so():
-        assert time.monotonic() < deadline, "it never came about"
-        time.sleep(0.01)
+until = partial(eventually, timeout_s=UNIT_TIMEOUT_S)
 
 
 def states(folder: Path) -> dict[int, str]:
