@@ -83,11 +83,13 @@ def misplaced_addresses(members: list[Host], expected: ExpectedState) -> Iterato
         for user in expected.users[host.index].values():
             assigned.update(dict.fromkeys(text for text in user.addresses if not is_managed(host, text)))
     for address in assigned:
-        places = [
-            f"{item.container} at {host.name}"
+        holders = [
+            (host, item)
             for host in members
             for item in host.kernel.using(address)
             if isinstance(item, ContainerAddress)
         ]
-        if len(places) != 1:
+        # If the hosts' ranges differ, the address may be an allocated one for some of them. I2 covers that case.
+        if len(holders) != 1 and not any(is_managed(host, address) for host, _ in holders):
+            places = [f"{item.container} at {host.name}" for host, item in holders]
             yield f"I12: {address} is on {' and '.join(places) or 'no interface'}"
