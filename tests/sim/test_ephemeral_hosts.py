@@ -7,11 +7,12 @@ from dataclasses import replace
 
 import pytest
 
+from core.facts.keys import read_retired_key
 from core.facts.types import EphemeralRecord, RetiredRecord, RingClaim
 from core.ipam import owned_ranges
 from sim.actions import ConnectTo, CutPower, Heal, HostIndex, Kill, RemovePeers, ShutDown, Split, Start, Take
 from sim.generate import autoscaling
-from sim.run import play
+from sim.run import Run
 from tests.sim.turnover import TIMEOUT_S, Network
 
 H0, H1, H2, H3, H4, H5 = map(HostIndex, range(6))
@@ -208,6 +209,14 @@ def test_there_is_a_warning_when_unreachable_hosts_own_most_of_the_range() -> No
 def test_instances_come_and_vanish_under_partitions_and_all_space_returns() -> None:
     """With `WEAVE_TEST_INSTANCES=500` this takes a quarter of an hour or more."""
     count = int(os.environ.get("WEAVE_TEST_INSTANCES", "20"))
-    report = play(autoscaling("many", count), profile="autoscaling")
+    run = Run(autoscaling("many", count), profile="autoscaling")
+    report = run.play()
     assert not report.violation
-    assert report.marks["takeover.peer-removed"] >= count * 3 // 4
+    permanent = {run.world.hosts[index].config.peer for index in run.scenario.core}
+    replica = run.world.hosts[0].replica
+    removed = {read_retired_key(key) for _, key, _ in replica.facts.all(RetiredRecord)}
+    print(f"{count} instances, {len(removed)} joined and were removed; responses: {report.outcomes}")
+    assert removed == set(replica.facts.peers()) - permanent
+    assert {peer for peer, share in replica.allocator.ring.view().shares().items() if share} == permanent
+    # The other instances came and vanished while the permanent hosts were partitioned from them.
+    assert len(removed) >= count * 2 // 3
