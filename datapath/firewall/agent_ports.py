@@ -67,16 +67,25 @@ def observe(bridges: ContainerBridges, rules: NftablesCache) -> tuple[AgentPortF
 
 
 def ensure(wanted: AgentPortFirewall, bridges: ContainerBridges, rules: NftablesCache) -> None:
-    """Replace the table in one transaction. Raises: OSError."""
-    current = rules.recall(_read, TABLE)
-    nftables.define_table(
-        TABLE, _script(wanted, _bridges_to_filter(bridges, current[1] if current else (), wanted.peers))
-    )
+    """Bring the table up to date in one transaction. Raises: OSError."""
+    table, filtered = rules.recall(_read, TABLE) or (None, [])
+    to_filter = _bridges_to_filter(bridges, filtered, wanted.peers)
+    if table is not None and to_filter == filtered and _only_adds_peers(wanted, table):
+        # Replacing the table would count as a deletion, after which the agent dumps all objects of the host.
+        sets = _peer_sets(sorted(set(wanted.peers) - set(table.peers)))
+        nftables.change_table(TABLE, [_add("element", name=name, elem=peers) for name, _, peers in sets if peers])
+        rules.replaced((wanted, filtered), TABLE)
+    else:
+        nftables.define_table(TABLE, _script(wanted, to_filter))
 
 
 def remove() -> bool:
     """Remove the table; return whether it existed. Raises: OSError."""
     return nftables.remove_table(FAMILY, TABLE)
+
+
+def _only_adds_peers(wanted: AgentPortFirewall, table: AgentPortFirewall) -> bool:
+    return replace(table, peers=wanted.peers) == wanted and set(table.peers) < set(wanted.peers)
 
 
 def _bridges_to_filter(bridges: ContainerBridges, filtered: Iterable[str], peers: Collection[str]) -> list[str]:
@@ -105,14 +114,19 @@ def _script(wanted: AgentPortFirewall, bridges: Iterable[str]) -> list[Command]:
     return [
         *({verb: table} for verb in ("add", "delete", "add")),
         _set("bridges", "ifname", list(bridges)),
-        _set("peers_ip", "ipv4_addr", [peer for peer in wanted.peers if ":" not in peer]),
-        _set("peers_ip6", "ipv6_addr", [peer for peer in wanted.peers if ":" in peer]),
+        *(_set(*each) for each in _peer_sets(wanted.peers)),
         *(_add("chain", name=hook, type="filter", hook=hook, prio=PRIORITY) for hook in ("input", "forward")),
         *(
             _add("rule", chain=chain, comment=str(wanted.port), expr=[*conditions, *drop])
             for chain, conditions in _conditions(wanted.port)
         ),
     ]
+
+
+def _peer_sets(peers: Collection[str]) -> Iterator[tuple[str, str, list[str]]]:
+    """Yield the name, the type and the elements of the set for each address family."""
+    yield "peers_ip", "ipv4_addr", [peer for peer in peers if ":" not in peer]
+    yield "peers_ip6", "ipv6_addr", [peer for peer in peers if ":" in peer]
 
 
 def _conditions(port: int) -> Iterator[tuple[str, tuple[dict[str, Any], ...]]]:
