@@ -151,6 +151,7 @@ class KernelDriver:
         """Close all descriptors. The kernel goes on forwarding."""
         self.name_server_namespace.close()
         self.loops.close()
+        self.untracked_vxlan.close()
         if self._sleeve is not None:
             self._sleeve.close()
         if self._opened_programs is not None:

@@ -20,11 +20,13 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
+from pyroute2.netlink.rtnl import RTMGRP_LINK
+
 from datapath.devices import bridge_link
 from datapath.devices.container_interfaces import FORWARDING
 from datapath.devices.host_devices import is_overlay
 from datapath.devices.interfaces import Interface, find, find_by_index, interfaces
-from datapath.netlink import changes
+from datapath.netlink import changes, client
 
 BLOCKED = 1
 """`BR_STATE_LISTENING`. Without STP, the kernel immediately reverts `BR_STATE_BLOCKING`, and never sets this state
@@ -37,7 +39,7 @@ WAIT_S = 0.2
 LOST_MIN, LOST_MAX = 3, 8
 """Consecutive probes that must be lost before a port is unblocked."""
 LIST_EVERY = 5
-"""Checks between scans for external ports; a host may have thousands of interfaces."""
+"""Checks between scans for external ports, while links change; a host may have thousands of interfaces."""
 
 
 @dataclass(slots=True)
@@ -62,11 +64,14 @@ class LoopDetector:
         self._lock = threading.Lock()
         self._ports: dict[int, _Port] = {}
         self._checks = 0
+        self._link_changes = client.Notifications(socket.NETLINK_ROUTE, RTMGRP_LINK)
+        self._needs_scan = True
         self._socket: socket.socket | None = None
 
     def close(self) -> None:
-        """Close the socket. Blocked ports stay blocked."""
+        """Close the sockets. Blocked ports stay blocked."""
         with self._lock:
+            self._link_changes.close()
             if self._socket is not None:
                 self._socket.close()
 
@@ -74,7 +79,7 @@ class LoopDetector:
         """Probe all ports and block or unblock them; return a warning if any is blocked. Raises: OSError."""
         with self._lock:
             if has_new_port or self._checks % LIST_EVERY == 0:
-                self._ports = {index: self._ports.get(index) or _Port() for index in self._external_ports()}
+                self._update_ports()
             self._checks += 1
             if links := self._links():
                 self._probe(links)
@@ -85,6 +90,12 @@ class LoopDetector:
             f"the link to {', '.join(names)} creates a loop, because another host or link connects the network to the "
             "same LAN; it is blocked, and takes over if the other one fails"
         )
+
+    def _update_ports(self) -> None:
+        self._needs_scan |= self._link_changes.take() != []
+        if self._needs_scan:
+            self._ports = {index: self._ports.get(index) or _Port() for index in self._external_ports()}
+            self._needs_scan = False
 
     def _external_ports(self) -> Iterator[int]:
         bridge = find(self._bridge)

@@ -12,6 +12,7 @@ import socket
 import struct
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import lru_cache
 
 from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETLINK, RTM_GETROUTE, RTM_GETRULE, RTMGRP_LINK, rt_scope
 from pyroute2.netlink.rtnl.fibmsg import fibmsg
@@ -205,10 +206,7 @@ def route_to(address: str, mark: int = 0) -> tuple[int, str]:
 
     Raises: OSError, also if there is no route.
     """
-    target = ipaddress.ip_address(address.partition("%")[0])
-    family = socket.AF_INET if target.version == 4 else socket.AF_INET6
-    selectors = (("RTA_DST", str(target)), ("RTA_MARK", mark))
-    route = iproute.get(RTM_GETROUTE, iproute.message(rtmsg, selectors, family=family, dst_len=target.max_prefixlen))
+    route = iproute.decode(rtmsg, client.get(socket.NETLINK_ROUTE, RTM_GETROUTE, _route_request(address, mark)))
     return route.get_attr("RTA_OIF", 0), route.get_attr("RTA_PREFSRC", "")
 
 
@@ -244,6 +242,15 @@ def parse(body: bytes) -> Interface:
         port_state=state[0] if state else None,
         settings=attributes(info.get(IFLA_INFO_DATA, b"")),
     )
+
+
+@lru_cache(4_096)
+def _route_request(address: str, mark: int) -> bytes:
+    """Encoding takes pyroute2 longer than the lookup and its response, and each neighbour is looked up regularly."""
+    target = ipaddress.ip_address(address.partition("%")[0])
+    family = socket.AF_INET if target.version == 4 else socket.AF_INET6
+    selectors = (("RTA_DST", str(target)), ("RTA_MARK", mark))
+    return iproute.encode(iproute.message(rtmsg, selectors, family=family, dst_len=target.max_prefixlen))
 
 
 def _get(request: bytes) -> Interface | None:

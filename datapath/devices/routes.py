@@ -1,14 +1,16 @@
 """Inspects the host's routes for overlaps with the container address range, and for the underlay's addresses and MTU.
 
-The agent does this at startup and when its neighbours change, and `weave doctor` on demand.
+The agent does this at startup and when its neighbours or its routes change, and `weave doctor` on demand.
 """
 
 from __future__ import annotations
 
 import ipaddress
 import socket
+import time
 from collections.abc import Iterable
 
+from pyroute2.netlink import rtnl
 from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TEMPORARY
 
 from core.defaults import BRIDGE, ETHERNET_MTU
@@ -24,6 +26,7 @@ from datapath.devices.interfaces import (
     route_to,
     routes,
 )
+from datapath.netlink import client
 
 ANYWHERE = "198.51.100.1"
 """A documentation address (RFC 5737), which matches only the default route."""
@@ -31,6 +34,48 @@ OUR_ALIASES = "weave"
 """Prefix of all our aliases: on containers' interfaces, on the sleeve's device, and on links to other bridges."""
 LOCAL_KINDS = ("bridge", "dummy")
 """Devices whose addresses are often the same on all hosts, such as `docker0` and `kube-ipvs0`."""
+RTNLGRP_NEXTHOP = 32
+"""Source: linux/rtnetlink.h."""
+UNDERLAY_GROUPS = sum(
+    1 << group - 1
+    for group in (
+        *(rtnl.RTNLGRP_LINK, RTNLGRP_NEXTHOP),
+        *(rtnl.RTNLGRP_IPV4_IFADDR, rtnl.RTNLGRP_IPV4_ROUTE, rtnl.RTNLGRP_IPV4_RULE, rtnl.RTNLGRP_IPV4_NETCONF),
+        *(rtnl.RTNLGRP_IPV6_IFADDR, rtnl.RTNLGRP_IPV6_ROUTE, rtnl.RTNLGRP_IPV6_RULE, rtnl.RTNLGRP_IPV6_NETCONF),
+    )
+)
+"""The notifications of everything that `read_underlay` depends on."""
+CACHE_S = 60.0
+"""The kernel reports some changes just before they take effect, so a cached result may be stale and has to expire."""
+
+
+class UnderlayCache:
+    """Remembers the result of `read_underlay` until the kernel reports a change. Calls must not overlap."""
+
+    def __init__(self, bridge: str) -> None:
+        self._bridge = bridge
+        self._changes = client.Notifications(socket.NETLINK_ROUTE, UNDERLAY_GROUPS)
+        self._egress: dict[str, int] = {}
+        """The index of the egress interface of each neighbour."""
+        self._uplinks: tuple[int, ...] | None = None
+        """The egress interfaces for which `_result` is valid."""
+        self._result: tuple[tuple[str, ...], int] = ((), 0)
+        self._expires_s = 0.0
+
+    def close(self) -> None:
+        """Unsubscribe."""
+        self._changes.close()
+
+    def read(self, neighbours: Iterable[str]) -> tuple[tuple[str, ...], int]:
+        """Return what `read_underlay` would. A new neighbour costs one route lookup. Raises: OSError."""
+        if self._changes.take() != [] or time.monotonic() >= self._expires_s:
+            self._egress, self._uplinks, self._expires_s = {}, None, time.monotonic() + CACHE_S
+        self._egress = {host: self._egress.get(host) or egress_ifindex(host) for host in neighbours}
+        one_per_uplink = {index: host for host, index in self._egress.items()}
+        if tuple(one_per_uplink) != self._uplinks:
+            self._result = read_underlay(one_per_uplink.values(), self._bridge)
+            self._uplinks = tuple(one_per_uplink)
+        return self._result
 
 
 def overlapping_route(subnet: str, *, ignore_device: str) -> str | None:

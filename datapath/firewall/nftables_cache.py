@@ -122,7 +122,7 @@ class NftablesCache:
             except OSError:
                 is_all = False
                 continue
-            tables.update((_table(kind, body[NFT_HEADER_SIZE:]), None) for kind, body in messages(data))
+            tables.update((_cached_table(kind, body), None) for kind, body in messages(data))
 
     def _read_generation(self) -> int | None:
         """Return the current generation; None when the kernel has no nftables. Raises: OSError."""
@@ -149,10 +149,15 @@ def forward_chains(rules: NftablesCache) -> tuple[tuple[str, list[str]], ...]:
     return read() if has_legacy() else rules.recall(read, FOREIGN_TABLE)
 
 
-def _table(kind: int, body: bytes) -> str:
+def table_of(kind: int, body: bytes) -> str:
+    """Return the table that a notification is about; empty if it only marks the end of a transaction."""
+    return "" if kind == NEW_GENERATION else text_of(body[NFT_HEADER_SIZE:], NFT_TABLE)
+
+
+def _cached_table(kind: int, body: bytes) -> str:
     """Return the table that a notification is about; empty when the change does not matter."""
-    table = text_of(body, NFT_TABLE) if kind != NEW_GENERATION else ""
+    table = table_of(kind, body)
     if table != FOREIGN_TABLE:
         return table
     attribute = NFT_CHAIN_NAME if kind in CHAINS else NFT_CHAIN_OF_RULE
-    return table if text_of(body, attribute) == CHAIN else ""
+    return table if text_of(body[NFT_HEADER_SIZE:], attribute) == CHAIN else ""

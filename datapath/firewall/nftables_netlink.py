@@ -6,9 +6,7 @@ from pyroute2.netlink import NETLINK_NETFILTER
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
 from pyroute2.netlink.nfnetlink.nftsocket import (
     NFT_MSG_DELTABLE,
-    NFT_MSG_GETGEN,
     NFT_MSG_GETTABLE,
-    nft_gen_msg,
     nft_table_msg,
 )
 
@@ -21,12 +19,6 @@ NFT_TABLE = 1
 """The attribute with the table's name, which has the same number in all message types."""
 FAMILIES = {"inet": 1, "ip": 2, "ip6": 10}
 """`NFPROTO_*`. Source: linux/netfilter.h."""
-
-
-def generation() -> int:
-    """Return the ruleset's generation ID, which changes with every transaction. Raises: OSError."""
-    response = iproute.get(NFTABLES | NFT_MSG_GETGEN, iproute.message(nft_gen_msg), NETLINK_NETFILTER)
-    return int(response.get_attr("NFTA_GEN_ID"))
 
 
 def has_table(family: str, table: str) -> bool:

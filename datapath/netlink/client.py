@@ -41,6 +41,8 @@ BACKLOG_SIZE_MAX = 4 * 1024 * 1024
 """Receive buffer size for notifications; enough for a few thousand interfaces that change at once."""
 DUMPS_MAX = 5
 """Maximum attempts for one dump."""
+READS_MAX = 64
+"""Maximum datagrams of notifications that are read from a socket in one call."""
 TIMEOUT_S = 5
 """Timeout for a response. The kernel handles requests synchronously, but may have to wait for the RTNL lock."""
 
@@ -151,6 +153,41 @@ def subscribe(family: int, groups: int) -> socket.socket:
         sock.close()
         raise
     return sock
+
+
+class Notifications:
+    """A subscription for a periodic job, which can skip its work while the kernel reports no change."""
+
+    def __init__(self, family: int, groups: int) -> None:
+        self._family = family
+        self._groups = groups
+        self._socket: socket.socket | None = None
+
+    def take(self) -> list[tuple[int, bytes]] | None:
+        """Return type and body of the notifications since the last call; never blocks.
+
+        None means that anything may have changed: this is the first call, or there were too many. Raises: OSError.
+        """
+        if self._socket is not None:
+            received: list[tuple[int, bytes]] = []
+            try:
+                for _ in range(READS_MAX):
+                    received += messages(self._socket.recv(RECEIVE_SIZE))
+            except BlockingIOError:
+                return received
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:
+                    raise
+        # A new socket discards the backlog without reading it.
+        self.close()
+        self._socket = subscribe(self._family, self._groups)
+        return None
+
+    def close(self) -> None:
+        """Unsubscribe, until the next call of `take`."""
+        sock, self._socket = self._socket, None
+        if sock is not None:
+            sock.close()
 
 
 def messages(data: bytes) -> Iterator[tuple[int, bytes]]:

@@ -44,7 +44,7 @@ from datapath.firewall.nftables_cache import (
 from datapath.firewall.nftables_netlink import NFT_TABLE
 from datapath.firewall.overlay_firewall import TABLE as OVERLAY_FIREWALL_TABLE
 from datapath.firewall.services import TABLE as SERVICES_TABLE
-from datapath.netlink.client import RECEIVE_SIZE, messages, subscribe, text_of, value_of
+from datapath.netlink.client import READS_MAX, RECEIVE_SIZE, messages, subscribe, text_of, value_of
 
 GROUPS = sum(
     1 << group - 1
@@ -57,8 +57,6 @@ NETCONFMSG_SIZE = 4
 NETCONFA_IFINDEX, NETCONFA_FORWARDING = 1, 2
 ALL_INTERFACES, DISABLED = b"\xff\xff\xff\xff", bytes(4)
 """Values of these attributes. Source: linux/netconf.h."""
-READS_MAX = 64
-"""Maximum datagrams read from a socket in one call."""
 OUR_PREFIX = HOST_IFNAME_PREFIX
 OUR_TABLES = (OVERLAY_FIREWALL_TABLE, NAT_TABLE, SERVICES_TABLE, egress_policy.TABLE, agent_ports.TABLE)
 

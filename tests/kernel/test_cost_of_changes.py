@@ -1,0 +1,175 @@
+"""A new host costs the same number of kernel operations however many there are, and an idle host needs none."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
+from types import ModuleType
+
+import pytest
+
+from core.kernel.anti_spoofing import AgentPortFirewall
+from core.kernel.objects import NextHop
+from core.kernel.scope import HOST_SCOPE, NOTHING
+from core.types import ShortId
+from datapath.devices import bridge_loops, routes
+from datapath.firewall import agent_ports, conntrack, nftables, nftables_netlink, stateful_rules, untracked_vxlan
+from datapath.netlink import client
+from datapath.netlink.events import Monitor
+from tests.kernel.datapath_world import PORT, Host, devices
+
+pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
+NEIGHBOURS = tuple(f"192.0.2.{number}" for number in range(2, 7))
+NEW = "192.0.2.7"
+PORTS = AgentPortFirewall(PORT - 1, NEIGHBOURS)
+TRACKING = "table inet tracks { chain input { type filter hook input priority 0; ct state invalid drop; }; }"
+
+
+@pytest.fixture
+def host() -> Iterator[Host]:
+    created = Host(1)
+    created.create(*devices(1))
+    add_link(created, "eth0", "192.0.2.1/24", mtu=1500)
+    yield created
+    created.remove()
+
+
+def run(host: Host, *words: str) -> None:
+    result = host.sh(*words)
+    assert result.returncode == 0, result.stderr
+
+
+def add_link(host: Host, name: str, cidr: str, *, mtu: int) -> None:
+    """Add a link without IPv6, whose autoconfiguration would cause notifications later."""
+    run(host, "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1", "net.ipv6.conf.default.disable_ipv6=1")
+    run(host, "ip", "link", "add", name, "up", "mtu", str(mtu), "type", "veth", "peer", f"{name}-far")
+    run(host, "ip", "link", "set", f"{name}-far", "up")
+    run(host, "ip", "addr", "add", cidr, "dev", name)
+    # Reading a link makes the kernel report a pending change of its carrier now.
+    run(host, "sh", "-c", f"ip link show {name}; ip link show {name}-far")
+
+
+def calls_of(monkeypatch: pytest.MonkeyPatch, module: ModuleType, name: str) -> list[tuple[object, ...]]:
+    """Return a list that receives the arguments of each call of a function."""
+    calls: list[tuple[object, ...]] = []
+    function = getattr(module, name)
+
+    def recorded(*args: object, **kwargs: object) -> object:
+        calls.append(args)
+        return function(*args, **kwargs)
+
+    monkeypatch.setattr(module, name, recorded)
+    return calls
+
+
+def add_neighbours(host: Host, *addresses: str) -> None:
+    for address in addresses:
+        number = ShortId(int(address.rpartition(".")[2]))
+        host.create(NextHop(number, number, address, PORT))
+
+
+def exempted(host: Host) -> list[str]:
+    """Run the periodic check, and return the neighbours in the table."""
+    assert host.run(host.driver.untracked_vxlan.check) == ""
+    listing = host.sh("nft", "list", "table", "inet", untracked_vxlan.TABLE).stdout
+    return [address for address in (*NEIGHBOURS, NEW) if f"{address} . " in listing]
+
+
+def test_new_peers_enter_the_firewall_without_causing_a_dump(host: Host) -> None:
+    host.create(PORTS)
+    with closing(host.run(Monitor)) as monitor:
+        larger = replace(PORTS, peers=(*NEIGHBOURS, NEW, "2001:db8::1"))
+        host.create(larger)
+        assert monitor.read() == NOTHING
+        assert larger in host.observe()
+        host.restart()
+        assert larger in host.observe(), "the kernel must agree with the cache"
+        host.create(PORTS)
+        assert monitor.read() == HOST_SCOPE
+        assert PORTS in host.observe()
+
+
+def test_a_damaged_firewall_is_replaced_when_a_peer_is_added(host: Host) -> None:
+    host.create(PORTS)
+    run(host, "nft", "flush", "chain", "inet", agent_ports.TABLE, "input")
+    larger = replace(PORTS, peers=(*NEIGHBOURS, NEW))
+    host.create(larger)
+    host.restart()
+    assert larger in host.observe()
+
+
+def test_only_a_new_neighbour_is_probed_for_nat_until_the_rules_change(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(untracked_vxlan, "DUTY_CYCLE", float("inf"))
+    run(host, "nft", TRACKING)
+    host.create(PORTS)
+    add_neighbours(host, *NEIGHBOURS)
+    assert exempted(host) == list(NEIGHBOURS)
+    probes = calls_of(monkeypatch, conntrack, "trace")
+    analyses = calls_of(monkeypatch, stateful_rules, "needs_tracking")
+
+    host.create(replace(PORTS, peers=(*NEIGHBOURS, NEW)))
+    add_neighbours(host, NEW)
+    assert exempted(host) == exempted(host) == [*NEIGHBOURS, NEW]
+    assert ([address for address, *_ in probes], len(analyses)) == ([NEW], 0)
+
+    requests, tools = calls_of(monkeypatch, client, "get"), calls_of(monkeypatch, nftables, "run_tool")
+    exempted(host)
+    assert (requests, tools) == ([], [])
+
+    host.run(lambda: nftables_netlink.delete_table("inet", untracked_vxlan.TABLE))
+    assert exempted(host) == [*NEIGHBOURS, NEW]
+
+    snat = f"type nat hook postrouting priority 100; ip daddr {NEIGHBOURS[0]} snat ip to 192.0.2.99"
+    run(host, "nft", f"table inet theirs {{ chain base {{ {snat}; }}; }}")
+    assert exempted(host) == [*NEIGHBOURS[1:], NEW]
+
+
+def test_a_renewal_probes_all_neighbours_and_rewrites_the_table(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(untracked_vxlan, "DUTY_CYCLE", float("inf"))
+    monkeypatch.setattr(untracked_vxlan, "RENEW_S", 0)
+    run(host, "nft", TRACKING)
+    add_neighbours(host, *NEIGHBOURS)
+    exempted(host)
+    probes, writes = calls_of(monkeypatch, conntrack, "trace"), calls_of(monkeypatch, nftables, "define_table")
+    assert exempted(host) == list(NEIGHBOURS)
+    assert (len(probes), len(writes)) == (len(NEIGHBOURS), 1)
+
+
+def test_routes_are_looked_up_only_for_new_neighbours_until_they_change(
+    host: Host, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add_link(host, "wg0", "100.64.0.1/24", mtu=1420)
+    with closing(routes.UnderlayCache("weave")) as underlay:
+        assert host.run(lambda: underlay.read(NEIGHBOURS)) == (("192.0.2.1/24", "100.64.0.1/24"), 1500)
+        requests = calls_of(monkeypatch, client, "get")
+        host.run(lambda: underlay.read(NEIGHBOURS))
+        assert requests == []
+        assert host.run(lambda: underlay.read((*NEIGHBOURS, NEW)))[1] == 1500
+        assert len(requests) == 1
+        assert host.run(lambda: underlay.read((*NEIGHBOURS, "100.64.0.2")))[1] == 1420
+
+        run(host, "ip", "route", "add", NEIGHBOURS[0], "dev", "wg0")
+        assert host.run(lambda: underlay.read(NEIGHBOURS))[1] == 1420
+        run(host, "ip", "link", "set", "wg0", "mtu", "1400")
+        assert host.run(lambda: underlay.read(NEIGHBOURS))[1] == 1400
+        for number in range(2 * client.READS_MAX):
+            run(host, "ip", "route", "add", f"203.0.113.{number}", "dev", "wg0")
+        run(host, "ip", "route", "del", NEIGHBOURS[0], "dev", "wg0")
+        assert host.run(lambda: underlay.read(NEIGHBOURS))[1] == 1500
+
+
+def test_bridge_ports_are_scanned_only_after_a_link_has_changed(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    def scans_in_a_period() -> int:
+        scans.clear()
+        for _ in range(bridge_loops.LIST_EVERY):
+            host.run(host.driver.loops.check)
+        return len(scans)
+
+    scans = calls_of(monkeypatch, bridge_loops, "interfaces")
+    assert [scans_in_a_period(), scans_in_a_period()] == [1, 0]
+    run(host, "ip", "link", "set", "eth0-far", "master", "weave")
+    assert scans_in_a_period() == 1
