@@ -52,6 +52,7 @@ class Loop:
         self._is_started = False
         self._is_busy = False
         self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._waiters: dict[asyncio.Event, Callable[[], bool]] = {}
         self._kernel = kernel = KernelThread(driver, report=self.report, fail=self.fail, note=note)
         self._handlers: dict[type[Effect], Callable[[Any], None]] = {  # each takes the effect of its kind
             Persist: lambda effect: journal.submit(effect, self._on_committed),
@@ -87,6 +88,9 @@ class Loop:
             while self._events:
                 for effect in self._replica.apply(self._events.popleft(), now()):
                     self._handlers[type(effect)](effect)
+            for waiter, condition in self._waiters.items():
+                if condition():
+                    waiter.set()
         except Exception as error:
             # This is a bug. The replica's state may be inconsistent, so the agent cannot continue.
             self.fail(error, "the replica failed")
@@ -96,6 +100,17 @@ class Loop:
     async def run(self) -> None:
         """Wait until the loop is stopped. Raises: the exception of a bug, if one ended the loop."""
         await self._end
+
+    async def wait_for(self, condition: Callable[[], bool]) -> None:
+        """Wait until a condition is true. It is tested after each event, so it must be cheap."""
+        if condition():
+            return
+        waiter = asyncio.Event()
+        self._waiters[waiter] = condition
+        try:
+            await waiter.wait()
+        finally:
+            del self._waiters[waiter]
 
     async def run_on_kernel_thread(self, work: Callable[[], T]) -> T:
         """Run `work` on the kernel thread, after the work that is already queued. Raises: what `work` raises."""

@@ -99,7 +99,7 @@ from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_feat
 from datapath.devices import container_interfaces, gateway_link, host_addresses, interfaces, tap
 from datapath.devices.duplicate_address_detection import Prober
 from datapath.devices.neighbour_table import raise_limits
-from datapath.devices.routes import overlapping_route, read_underlay, underlay_mtu
+from datapath.devices.routes import UnderlayCache, overlapping_route, underlay_mtu
 from datapath.driver import KernelDriver
 from datapath.firewall import agent_ports, dns_redirect, published_ports
 from datapath.firewall.dns_redirect import RedirectTable
@@ -248,14 +248,14 @@ async def _serve(
             note=log.write,
         ),
         KernelWatch(Monitor(config.bridge, config.vxlan_port), loop.report),
-        ForeignRulesWatch(driver, legacy_fingerprint, loop.report),
+        ForeignRulesWatch(driver, legacy_fingerprint, loop),
         RuntimeBridges(settings.proxy, driver, loop.report),
         SleeveWatch(sleeve, loop.report, log.write),
         AddressProber(Prober(config.bridge), loop.report, log.write),
-        TrafficWatch(replica, driver.take_active_destinations, loop.report),
+        TrafficWatch(replica, driver.take_active_destinations, loop),
         Checker(loop.report),
         Housekeeping(replica, log, loop.report),
-        UnderlayWatch(replica, read_underlay, loop.report),
+        UnderlayWatch(replica, UnderlayCache(config.bridge), loop),
         *user_facing_parts(settings, replica, journal, loop, driver, log, *periodic_jobs, configuration, switch=switch),
         *recording,
     ]

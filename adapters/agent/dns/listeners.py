@@ -70,6 +70,8 @@ class Listeners:
         self._redirect = redirect
         self.host = host
         self._inherited_inodes: tuple[int, ...] = ()
+        self._hosts: tuple[str, ...] = ()
+        self._docker = ""
         self.sockets: Mapping[str, socket.socket] = {}
         """By name. A socket that is removed from here is closed when its last reference is dropped."""
         self.addresses: tuple[SocketAddress, ...] = ()
@@ -85,12 +87,20 @@ class Listeners:
             if inside := sockets.get(socket_names((host, DNS_PORT))[0]):
                 self._namespace.adopt(inside)
 
-    def update(self, *, is_serving: bool) -> None:
-        """Reconcile the sockets with the host's addresses. Raises: OSError.
+    @property
+    def needs_polling(self) -> bool:
+        """Whether other programs can affect the result of `update` without changing an address."""
+        return bool(self._hosts or self._docker or self.trouble)
+
+    def update(self, *, is_serving: bool, has_new_addresses: bool) -> None:
+        """Reconcile the sockets with the host's addresses, which are read again if they may be new. Raises: OSError.
 
         Queries are redirected only once the server `is_serving`; until then a previous one may be serving port 53.
         """
-        options, hosts = self._options, host_addresses(self._options, self.host)
+        options = self._options
+        if has_new_addresses:
+            self._hosts, self._docker = host_addresses(options, self.host), docker_address(options, self.host)
+        hosts, docker = self._hosts, self._docker
         is_redirected = bool(hosts) and not options.host and options.port == DNS_PORT and self._redirect.is_supported()
         sockets, addresses, problems = dict[str, socket.socket](), list[SocketAddress](), list[str]()
         for host in (*hosts, *self._fixed):
@@ -110,7 +120,6 @@ class Listeners:
         self.sockets, self.addresses, self.trouble = sockets, tuple(addresses), "; ".join(problems)
         if is_serving:
             redirected = tuple(host for host, _ in addresses if is_redirected and host in hosts)
-            docker = docker_address(options, self.host)
             # Docker's containers reach any address of the host.
             usable = (host for host in hosts if ":" not in host and not host.startswith("127."))
             self._redirect.ensure(redirected, options.docker_bridge, docker and next(usable, docker))

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import os
 import socket
 import time
@@ -24,6 +25,7 @@ from adapters.agent.children.supervisor import Supervisor
 from adapters.agent.dns.host_addresses import HostAddresses, host_addresses
 from adapters.agent.dns.listeners import Listeners
 from adapters.agent.part import AgentPart, StartError
+from adapters.shared.clock import until_tick_s
 from adapters.shared.dns.control import packed, send_sockets, unpacker
 from adapters.shared.dns.resolv_conf import ResolvConf
 from adapters.shared.dns.sockets import SocketAddress, host_port_text, open_sockets, socket_names
@@ -40,7 +42,7 @@ ORPHAN_TIMEOUT_S = 86_400.0
 UNSENT_MAX = 100_000
 """The maximum number of queued messages. Beyond that, the worker is considered hung and is killed."""
 READ_SIZE = 65_536
-UPSTREAMS_CHECK_S, LISTENERS_CHECK_S = 1.0, 3.0
+UPSTREAMS_CHECK_S, LISTENERS_CHECK_S = 1, 3
 """How often `resolv.conf` is reread, and how often to check whether another program took a port or removed our
 rules."""
 FREE_TRIES, FREE_WAIT_S = 10, 0.2
@@ -156,7 +158,7 @@ class DnsServerProcess(AgentPart):
         try:
             # This must precede the first kernel dump, which would create another namespace.
             self._listeners.inherit(await asyncio.to_thread(self._process.find_existing))
-            await self._update_listeners()
+            await self._update_listeners(has_new_addresses=True)
         except OSError as error:
             raise DnsServerError(f"Unable to start dns server: {error.strerror}") from error
         self._supervisor.start()
@@ -178,8 +180,8 @@ class DnsServerProcess(AgentPart):
             try:
                 while True:
                     self._is_update_due.clear()
-                    await self._update_listeners()
-                    await self._follow_upstreams()
+                    await self._update_listeners(has_new_addresses=True)
+                    await self._poll()
             finally:
                 self._asyncio.remove_reader(notifications)
 
@@ -198,12 +200,12 @@ class DnsServerProcess(AgentPart):
             notifications.recv(READ_SIZE)
         self._is_update_due.set()
 
-    async def _update_listeners(self) -> None:
+    async def _update_listeners(self, *, has_new_addresses: bool) -> None:
         """Update the sockets to match the addresses, and retire previous workers once ours is receiving the queries."""
         listeners, is_serving = self._listeners, self._is_serving
         sockets, trouble = listeners.sockets, listeners.trouble
         try:
-            await asyncio.to_thread(listeners.update, is_serving=is_serving)
+            await asyncio.to_thread(listeners.update, is_serving=is_serving, has_new_addresses=has_new_addresses)
         except RuntimeError as error:
             raise BlockingIOError(f"the host has reached its process limit: {error}") from error
         finally:
@@ -218,18 +220,21 @@ class DnsServerProcess(AgentPart):
                 self._is_ready.set()
             self._update_upstreams()
 
-    async def _follow_upstreams(self) -> None:
-        """Poll `resolv.conf` until the listeners are due to be checked again."""
-        for _ in range(round(LISTENERS_CHECK_S / UPSTREAMS_CHECK_S)):
+    async def _poll(self) -> None:
+        """Check what the kernel sends no notifications for, until an update is due."""
+        for tick in itertools.count(UPSTREAMS_CHECK_S, UPSTREAMS_CHECK_S):
             try:
-                async with asyncio.timeout(UPSTREAMS_CHECK_S):
+                async with asyncio.timeout(until_tick_s(UPSTREAMS_CHECK_S)):
                     await self._is_update_due.wait()
                     return
             except TimeoutError:
                 self._update_upstreams()
+            if tick % LISTENERS_CHECK_S == 0 and self._listeners.needs_polling:
+                await self._update_listeners(has_new_addresses=False)
 
     def _update_upstreams(self) -> None:
-        servers = self._resolv_conf.servers(time.monotonic_ns() // 1_000_000, self._listeners.addresses)
+        # Whole seconds, so that a late tick does not make the next one seem too early for another check.
+        servers = self._resolv_conf.servers(int(time.monotonic()) * 1000, self._listeners.addresses)
         if servers != self._upstreams:
             self._upstreams = servers
             self._send(memoryview(packed(["upstreams", servers])))

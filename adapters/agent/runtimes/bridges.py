@@ -8,6 +8,7 @@ after it has created the bridge. `datapath/firewall/agent_ports.py` writes the r
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import socket
 from collections.abc import Callable, Iterator
@@ -25,11 +26,10 @@ from adapters.shared.options.docker_proxy import ProxyOptions
 from core.events import Event, KernelChanged
 from core.kernel.scope import HOST_SCOPE
 
-POLL_S = 0.5
-POLLS_MAX = 60
-"""The longest interval between two queries to the runtimes, in polls."""
+PAUSE_MIN_S, PAUSE_MAX_S = 0.5, 30.0
+"""The bounds of the interval between two queries to the runtimes."""
 NOTIFICATIONS_MAX = 4_096
-"""Link notifications discarded in one poll."""
+"""Link notifications discarded at a time."""
 DOCKER_TIMEOUT_S = 5.0
 FILE_SIZE_MAX = 1024 * 1024
 BRIDGE_NAME_OPTION = "com.docker.network.bridge.name"
@@ -66,36 +66,41 @@ class RuntimeBridges(AgentPart):
 
     async def _follow(self, notifications: socket.socket) -> None:
         present, reported = tuple[str, ...](), tuple[str, ...]()
-        polls = 0
+        asyncio_loop = asyncio.get_running_loop()
+        due_s, pause_s = 0.0, PAUSE_MIN_S
         while True:
-            before = present
-            if _drain(notifications) or not polls:
-                present = await asyncio.to_thread(self._driver.bridge_names)
-            polls = polls + 1 if present == before else 1
-            if reported != present and (polls.bit_count() == 1 or polls % POLLS_MAX == 0):
+            _drain(notifications)
+            present, before = await asyncio.to_thread(self._driver.bridge_names), present
+            if present != before:
+                due_s, pause_s = 0.0, PAUSE_MIN_S
+            if reported != present and asyncio_loop.time() >= due_s:
                 names = await asyncio.to_thread(self._query)
+                due_s, pause_s = asyncio_loop.time() + pause_s, min(2 * pause_s, PAUSE_MAX_S)
                 reported, known = tuple(name for name in present if name in names), reported
                 if reported != known:
                     self._driver.set_runtime_bridges(reported)
                     self._report(KernelChanged(HOST_SCOPE))
-            await asyncio.sleep(POLL_S)
+            await asyncio.sleep(PAUSE_MIN_S)
+            # The timeout and lost notifications (ENOBUFS) are both reasons to look again.
+            with contextlib.suppress(OSError):
+                async with asyncio.timeout_at(None if reported == present else due_s):
+                    await asyncio_loop.sock_recv(notifications, 1)
 
     def _query(self) -> list[str]:
         docker = () if self._docker is None else docker_bridges(self._docker)
         return [*docker, *configured_bridges(Path(podman.NETWORKS), Path(cni.NETWORKS))]
 
 
-def _drain(notifications: socket.socket) -> bool:
-    """Discard queued notifications; return whether there were any."""
-    for count in range(NOTIFICATIONS_MAX):
+def _drain(notifications: socket.socket) -> None:
+    """Discard queued notifications."""
+    for _ in range(NOTIFICATIONS_MAX):
         try:
             notifications.recv(1)
         except BlockingIOError:
-            return count > 0
+            return
         except OSError:
-            # ENOBUFS: the kernel has dropped some, which also means that links have changed.
+            # ENOBUFS: the kernel has dropped some.
             continue
-    return True
 
 
 def docker_bridges(options: ProxyOptions) -> list[str]:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from adapters.agent.part import AgentPart
+from adapters.shared.clock import until_tick_s
 from adapters.shared.docker.sandbox import is_namespace
 from adapters.shared.log import MAINTENANCE_S, Log
 from core.events import ContainerGone, Event
@@ -26,5 +27,5 @@ class Housekeeping(AgentPart):
             for container, netns in tuple(self._replica.attachments.namespaces()):
                 if not is_namespace(netns):
                     self._report(ContainerGone(container))
-            await asyncio.sleep(MAINTENANCE_S)
+            await asyncio.sleep(until_tick_s(MAINTENANCE_S))
             self._log.maintain()

@@ -9,7 +9,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Protocol
 
+from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart
+from adapters.shared.clock import until_tick_s
 from core.events import Event, KernelChanged
 from core.kernel.scope import HOST_SCOPE, Part
 
@@ -63,18 +65,19 @@ class Exposed(Protocol):
 class ForeignRulesWatch(AgentPart):
     """Polls for changes to the iptables-legacy rules, on which an exposed host depends."""
 
-    def __init__(self, host: Exposed, fingerprint: Callable[[], object], report: Callable[[Event], None]) -> None:
+    def __init__(self, host: Exposed, fingerprint: Callable[[], object], loop: Loop) -> None:
         """`fingerprint` returns a value that changes whenever these rules do."""
         self._host = host
         self._fingerprint = fingerprint
-        self._report = report
+        self._loop = loop
 
     async def run(self) -> None:
         """Poll while the host is exposed. Trigger reconciliation on the first poll and after each change."""
         before = None
         while True:
-            await asyncio.sleep(FOREIGN_RULES_CHECK_S)
+            await self._loop.wait_for(lambda: self._host.has_nat_rules)
+            await asyncio.sleep(until_tick_s(FOREIGN_RULES_CHECK_S))
             rules = self._fingerprint() if self._host.has_nat_rules else None
             if rules is not None and rules != before:
-                self._report(KernelChanged(HOST_SCOPE))
+                self._loop.report(KernelChanged(HOST_SCOPE))
             before = rules

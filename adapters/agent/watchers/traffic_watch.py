@@ -5,25 +5,28 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart
-from core.events import Event, PeerTrafficSeen
+from adapters.shared.clock import until_tick_s
+from core.events import PeerTrafficSeen
 from core.replica import Replica
 
 INTERVAL_S = 1.0
 
 
 class TrafficWatch(AgentPart):
-    """Polls the datapath once a second."""
+    """Polls the datapath once a second, while the network is large."""
 
-    def __init__(self, replica: Replica, take: Callable[[], tuple[int, ...]], report: Callable[[Event], None]) -> None:
+    def __init__(self, replica: Replica, take: Callable[[], tuple[int, ...]], loop: Loop) -> None:
         """`take` returns the short IDs to which frames were sent since its last call."""
-        self._replica = replica
+        self._links = replica.mesh.sessions.own_links
         self._take = take
-        self._report = report
+        self._loop = loop
 
     async def run(self) -> None:
         """Run until cancelled. Raises: OSError."""
         while True:
-            await asyncio.sleep(INTERVAL_S)
-            if self._replica.mesh.sessions.own_links.is_sparse and (short_ids := self._take()):
-                self._report(PeerTrafficSeen(short_ids))
+            await self._loop.wait_for(lambda: self._links.is_sparse)
+            await asyncio.sleep(until_tick_s(INTERVAL_S))
+            if self._links.is_sparse and (short_ids := self._take()):
+                self._loop.report(PeerTrafficSeen(short_ids))

@@ -6,49 +6,70 @@ Reading interfaces can block for seconds on a busy host, so all of it runs on wo
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import threading
+import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from typing import Protocol
 
+from adapters.agent.loop import Loop
 from adapters.agent.part import AgentPart
+from adapters.shared.clock import until_tick_s
 from adapters.shared.options.settings import MTU_OVERHEAD
-from core.events import Event, UnderlayChanged
+from core.events import UnderlayChanged
 from core.log_level import LogLevel, WriteLog
 from core.mesh.underlay_and_mtu import ADDRESSES_MAX
 from core.replica import Replica
 
-STEP_S = 0.5
-"""The interval at which the set of neighbours is checked; a change triggers a new read of the underlay."""
-STEPS_MAX = 10
-"""After this many intervals the underlay is read regardless, because routes and addresses can change."""
+BATCH_S = 0.5
+"""The minimum interval between two reads while neighbours change."""
+POLL_S = 5.0
+"""The interval of reads otherwise, because routes and addresses can change. Such a read is cheap if none has."""
 
-ReadUnderlay = Callable[[Iterable[str], str], tuple[tuple[str, ...], int]]
-"""See `read_underlay` in `datapath/devices/routes.py`."""
+
+class Underlay(Protocol):
+    """`UnderlayCache` in `datapath/devices/routes.py`."""
+
+    def read(self, neighbours: Iterable[str]) -> tuple[tuple[str, ...], int]:
+        """Return this host's CIDRs, and the smallest MTU towards the neighbours. Raises: OSError."""
+
+    def close(self) -> None:
+        """Close all sockets."""
 
 
 class UnderlayWatch(AgentPart):
     """Reports this host's addresses, and the overlay MTU that the underlay allows, to the replica."""
 
-    def __init__(self, replica: Replica, read: ReadUnderlay, report: Callable[[Event], None]) -> None:
-        self._replica = replica
-        self._read = read
-        self._report = report
+    def __init__(self, replica: Replica, underlay: Underlay, loop: Loop) -> None:
+        self._selection = replica.mesh.transport_selection
+        self._underlay = underlay
+        self._loop = loop
 
     async def run(self) -> None:
         """Report each change."""
-        selection, previous = self._replica.mesh.transport_selection, None
+        previous = None
         while True:
-            links = selection.link_policies
+            links = self._selection.link_policies
             neighbours = [link.remote.host for link in links.values()]
-            addresses, mtu = await asyncio.to_thread(self._read, neighbours, self._replica.config.bridge)
+            addresses, mtu = await asyncio.to_thread(self._underlay.read, neighbours)
             event = UnderlayChanged(tuple(sorted(addresses[:ADDRESSES_MAX])), max(0, mtu - MTU_OVERHEAD))
             if event != previous:
-                self._report(event)
+                self._loop.report(event)
             previous = event
-            for _ in range(STEPS_MAX):
-                await asyncio.sleep(STEP_S)
-                if selection.link_policies is not links:
-                    break
+            await self._wait_for_change(links)
+
+    async def close(self, *, is_over: bool = False) -> None:
+        """Stop watching the kernel."""
+        self._underlay.close()
+
+    async def _wait_for_change(self, links: object) -> None:
+        """Wait until the neighbours are no longer `links`, or the next poll is due."""
+        earliest_s = time.monotonic() + BATCH_S
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(until_tick_s(POLL_S)):
+                await self._loop.wait_for(lambda: self._selection.link_policies is not links)
+                await asyncio.sleep(earliest_s - time.monotonic())
 
 
 class PeriodicJob(AgentPart):

@@ -28,6 +28,7 @@ from adapters.agent.runtimes.connector import Connector
 from adapters.agent.runtimes.netavark.configuration import RUNTIME, Json, created, uses_dns, wanted
 from adapters.agent.runtimes.netavark.podman_dns import user_dns_servers
 from adapters.agent.runtimes.netavark.published_ports import PublishedPorts, listeners_of
+from adapters.shared.clock import until_tick_s
 from adapters.shared.container_ids import with_short_ids
 from adapters.shared.dns.container_resolv_conf import name_servers
 from adapters.shared.options.settings import Settings
@@ -144,7 +145,7 @@ class NetavarkPlugin(AgentPart):
     async def run(self) -> None:
         """Periodically remove stale published ports."""
         while True:
-            await asyncio.sleep(CLEANUP_S)
+            await asyncio.sleep(until_tick_s(CLEANUP_S))
             await self.unpublish_stale()
 
     async def unpublish_stale(self) -> None:
