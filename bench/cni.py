@@ -18,7 +18,7 @@ import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from adapters.agent.runtimes.cni.install import MESSENGER, PLUGIN
+from adapters.agent.runtimes.cni.install import BINARY_DIRECTORY, PLUGIN
 from adapters.command.lab.file import parse
 from adapters.command.lab.hosts import Lab
 
@@ -82,7 +82,7 @@ def _sandboxes(lab: Lab) -> Iterator[tuple[str, str]]:
 
 
 def _add_ms(lab: Lab, config: Mapping[str, object], container: str, netns: str) -> float:
-    own = MESSENGER / f"{PLUGIN}-{platform.machine()}"
+    own = BINARY_DIRECTORY / f"{PLUGIN}-{platform.machine()}"
     program = own if config["type"] == PLUGIN else REFERENCE
     variables = {"CNI_COMMAND": "ADD", "CNI_CONTAINERID": container, "CNI_NETNS": netns, "CNI_IFNAME": "eth0"}
     text = json.dumps({"cniVersion": "1.0.0", "name": "bench", **config})

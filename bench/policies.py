@@ -34,9 +34,9 @@ from core.kernel.objects import (
     VxlanPort,
 )
 from core.kernel.policy_objects import PolicyChange, PolicyPort
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.parse_network_policy import policy_of
-from core.policy.tables import Tables
 from core.types import ShortId, address_of
 from datapath.bpf import syscall
 from datapath.driver import KernelDriver

@@ -30,7 +30,7 @@ TARGETS = {
         "tests/",
         # Unit tests that need a browser, other shells or a C compiler.
         "tests/unit/adapters/agent/web_ui/test_page_in_browser.py",
-        "tests/unit/adapters/agent/runtimes/test_cni_messenger.py::test_it_is_what_the_compiler_makes_of_its_source",
+        "tests/unit/adapters/agent/runtimes/test_cni_binary.py::test_it_is_what_the_compiler_makes_of_its_source",
         "tests/unit/adapters/command/test_completion.py::test_the_shell_understands_its_script",
         "tests/unit/adapters/shared/docker/test_shim.py::test_a_shim_is_what_the_compiler_makes_of_its_source",
         "tests/unit/datapath/sleeve/test_ordinary_frames.py::test_it_is_what_the_compiler_makes_of_its_source",

@@ -145,7 +145,7 @@ def _request_index(requested: Sequence[str], cidr: str) -> int:
 
 def _rewrite_hosts(container: Container, addresses: Sequence[str], extra: Sequence[str]) -> None:
     """Write `/etc/hosts` before the interface appears, because the application may read it at once. Raises: Failure."""
-    from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
+    from adapters.shared.docker.etc_hosts import HostsError, hosts_text, write_hosts
 
     if not container.hosts_path:
         raise Failure(f"--rewrite-hosts works only with Docker containers, and {container.name} is not one")

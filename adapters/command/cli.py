@@ -106,12 +106,12 @@ def _lazy_command(module: str, verb: str) -> Callable[[list[str]], int]:
 
 
 def _lifecycle_command(verb: str) -> Callable[[list[str]], int]:
-    """Return a function that runs a command of `agent.py`, which prints its own messages."""
+    """Return a function that runs a command of `lifecycle.py`, which prints its own messages."""
 
     def run(args: list[str]) -> int:
-        from adapters.command import agent
+        from adapters.command import lifecycle
 
-        return agent.VERBS[verb](args)
+        return lifecycle.VERBS[verb](args)
 
     return run
 
@@ -178,9 +178,9 @@ def _completion(args: list[str]) -> int:
 
 
 def _remark_on(verb: str, args: list[str]) -> Callable[[str], str]:
-    from adapters.command import remarks
+    from adapters.command import hints
 
-    return remarks.remark_on(verb, args)
+    return hints.remark_on(verb, args)
 
 
 def _help(args: list[str]) -> int:
@@ -223,13 +223,13 @@ _VERBS = {
     "set-password": _lifecycle_command("set-password"),
     "token": _lifecycle_command("token"),
     "prime": _lazy_command("peers", "prime"),
-    "version": _lazy_command("inspect", "version"),
-    "status": _lazy_command("inspect", "status"),
-    "report": _lazy_command("inspect", "report"),
+    "version": _lazy_command("status", "version"),
+    "status": _lazy_command("status", "status"),
+    "report": _lazy_command("status", "report"),
     "ls": _lazy_command("ls", "ls"),
-    "ps": _lazy_command("inspect", "ps"),
-    "at": _lazy_command("inspect", "at"),
-    "why": _lazy_command("inspect", "why"),
+    "ps": _lazy_command("status", "ps"),
+    "at": _lazy_command("status", "at"),
+    "why": _lazy_command("status", "why"),
     "attach": _lazy_command("attach", "attach"),
     "detach": _lazy_command("attach", "detach"),
     "expose": _lazy_command("attach", "expose"),
@@ -244,9 +244,9 @@ _VERBS = {
     "setup": _run_in_agent("setup"),
     "setup-cni": _run_in_agent("setup-cni", "--remove"),
     "setup-podman": _run_in_agent("setup-podman", "--remove"),
-    "docker-bridge-ip": _lazy_command("host", "docker-bridge-ip"),
-    "bridge-type": _lazy_command("host", "bridge-type"),
-    "attach-bridge": _lazy_command("host", "attach-bridge"),
+    "docker-bridge-ip": _lazy_command("bridge", "docker-bridge-ip"),
+    "bridge-type": _lazy_command("bridge", "bridge-type"),
+    "attach-bridge": _lazy_command("bridge", "attach-bridge"),
     "ipam": _ipam,
     "import": _import,
     "env": _env,

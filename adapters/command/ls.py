@@ -9,7 +9,7 @@ from typing import Any
 from adapters.command.common import UsageError, ask_raw, control_socket
 from adapters.command.container_names import with_names
 from adapters.command.docker_queries import unattached_containers
-from adapters.command.summaries import LINES_MAX, counted, first_of
+from adapters.command.status_summaries import LINES_MAX, counted, first_of
 from adapters.shared.agent_client import AgentError
 from adapters.shared.command_line import Failure, is_terminal, sanitize_for_terminal
 from adapters.shared.docker.client import DockerError

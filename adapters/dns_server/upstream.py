@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from adapters.dns_server.exchange import Exchange, Target
+from adapters.dns_server.upstream_query import Exchange, Target
 from adapters.dns_server.wire import NOTIMP, NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, TRUNCATED, failure, question_of
 
 IN_FLIGHT_MAX = 1_024

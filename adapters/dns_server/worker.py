@@ -17,12 +17,12 @@ import socket
 import time
 
 from adapters.dns_server.answers import Table
-from adapters.dns_server.datagrams import Datagrams, SocketAddress
 from adapters.dns_server.held_queries import HeldQueries
 from adapters.dns_server.listeners import Listeners
 from adapters.dns_server.slow_path import reply_to
 from adapters.dns_server.tcp_server import TcpClient, TcpClients
 from adapters.dns_server.truncation import truncate, udp_size
+from adapters.dns_server.udp_batching import Datagrams, SocketAddress
 from adapters.dns_server.upstream import Client, Upstream
 from adapters.dns_server.wire import NXDOMAIN, RCODE_MASK, REFUSED, SERVFAIL, failure, labels_of, question_of
 from adapters.shared.children.control_socket import (

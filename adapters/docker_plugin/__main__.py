@@ -16,12 +16,12 @@ from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
 
+from adapters.docker_plugin.event_watcher import Watch
 from adapters.docker_plugin.ipam_driver import IpamDriver
 from adapters.docker_plugin.network_driver import NetworkDriver
 from adapters.docker_plugin.networks import DefaultNetwork, Networks
 from adapters.docker_plugin.request_fields import Body, PluginError
 from adapters.docker_plugin.server import PluginServer, methods_of
-from adapters.docker_plugin.watch import Watch
 from adapters.shared.agent_client import Agent, AgentError, AgentTimeouts
 from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of

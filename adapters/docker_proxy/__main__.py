@@ -15,11 +15,11 @@ from functools import partial
 from pathlib import Path
 
 from adapters.docker_proxy.attacher import Attacher
+from adapters.docker_proxy.buffered_socket import SecureStream, Stream, connect
+from adapters.docker_proxy.event_watcher import Watch
 from adapters.docker_proxy.intercept import Interceptor
-from adapters.docker_proxy.named_addresses import StaticAddresses
 from adapters.docker_proxy.relay import Relay
-from adapters.docker_proxy.stream import SecureStream, Stream, connect
-from adapters.docker_proxy.watch import Watch
+from adapters.docker_proxy.static_addresses import StaticAddresses
 from adapters.shared.agent_client import Agent, AgentTimeouts
 from adapters.shared.children.asyncio_service import HelperService, first_of
 from adapters.shared.children.control_socket import Setup, connection_of_parent, setup_of

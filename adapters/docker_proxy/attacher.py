@@ -16,16 +16,16 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from adapters.docker_proxy.container_output import say
-from adapters.docker_proxy.create import has_shim, names_of, wanted_addresses
 from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS, write_resolver
-from adapters.docker_proxy.named_addresses import bare
-from adapters.docker_proxy.restore import Restorer
+from adapters.docker_proxy.restore_on_restart import Restorer
+from adapters.docker_proxy.rewrite_create import has_shim, names_of, wanted_addresses
+from adapters.docker_proxy.static_addresses import bare
 from adapters.shared.agent_client import Agent, NotRunning
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.container_resolv_conf_file import uses_our_server
 from adapters.shared.docker.client import Docker, Missing
 from adapters.shared.docker.dns_names import has_shared_hostname
-from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
+from adapters.shared.docker.etc_hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.proxy import MOUNT, WAIT_NO_MULTICAST
 from adapters.shared.docker.sandbox import namespace_of
 from adapters.shared.docker.stuck_allocations import Stuck, fail_if_stuck

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from adapters.docker_proxy.create import searched
+from adapters.docker_proxy.rewrite_create import searched
 from adapters.docker_proxy.user_settings import own_resolver
 from adapters.shared.dns.container_resolv_conf import (
     EMPTY_BLOCK,

@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from adapters.docker_proxy.attacher import Attacher
-from adapters.docker_proxy.create import HostSettings, ImageSettings
 from adapters.docker_proxy.json_edit import JsonEdit
+from adapters.docker_proxy.rewrite_create import HostSettings, ImageSettings
 from adapters.shared.dns.container_resolv_conf import search_of
 from adapters.shared.docker.client import Docker, DockerError
 

@@ -13,10 +13,10 @@ from collections.abc import Mapping
 from urllib.parse import parse_qs, unquote
 
 from adapters.docker_proxy.attacher import Attacher, AttachError
-from adapters.docker_proxy.create import ImageSettings, has_shim, rewrite, rewrite_start
 from adapters.docker_proxy.inherited_settings import HostSettingsReader, read_image_settings
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit, bytes_of, document_of
 from adapters.docker_proxy.relay import Exchange, Rejected
+from adapters.docker_proxy.rewrite_create import ImageSettings, has_shim, rewrite, rewrite_start
 from adapters.docker_proxy.user_settings import hide, strip_from_request
 from adapters.shared.agent_client import NotRunning
 from adapters.shared.docker.client import Docker

@@ -13,7 +13,7 @@ import json
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-from adapters.docker_proxy.stream import Stream
+from adapters.docker_proxy.buffered_socket import Stream
 from adapters.shared.http_message import (
     CHUNKED,
     CLOSE,

@@ -22,7 +22,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from adapters.shared import defaults_file
+from adapters.shared import etc_default_weave
 from core.defaults import RUNTIME_DIRECTORY
 
 UNIT = "weave.service"
@@ -93,7 +93,7 @@ def has_other_environment() -> bool:
     files = [line.partition("=")[2].split()[:1] for line in lines if line.startswith("EnvironmentFiles=")]
     has_variables = any(line.startswith("Environment=") and "WEAVE_" in line for line in lines)
     is_shipped_command = any("weave agent $WEAVE_ARGS ;" in line for line in lines)
-    return files != [[str(defaults_file.FILE)]] or has_variables or not is_shipped_command
+    return files != [[str(etc_default_weave.FILE)]] or has_variables or not is_shipped_command
 
 
 def is_inside() -> bool:

@@ -59,7 +59,7 @@ from core.kernel.objects import LibnetworkVeth
 from core.kernel.plan import EXPOSED, AttachmentId, attachment_of
 from core.kernel.reconciler import Reconciler
 from core.kernel.scope import EVERYTHING
-from core.persistence.kept_for_restart import KeptForRestart
+from core.persistence.saved_container_settings import KeptForRestart
 from core.policy.workloads import Workloads
 from core.types import Address, Cidr, RequestId, cidr_of
 

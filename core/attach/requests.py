@@ -51,7 +51,7 @@ class PendingAttach:
     names: tuple[str, ...] = ()
     """Keys of the name facts that the request adds."""
     kept_before: AttachmentRecord | None = None
-    """The container's saved state before the request; see `core.persistence.kept_for_restart`."""
+    """The container's saved state before the request; see `core.persistence.saved_container_settings`."""
 
 
 @dataclass(slots=True)

@@ -28,8 +28,8 @@ from core.facts.keys import name_key, port_key, text_key
 from core.facts.types import NameRecord, PortRecord, TextRecord, gone, put
 from core.kernel.plan import EXPOSED
 from core.log_level import LogLevel
-from core.persistence.kept_for_restart import DOCKER_ID, ENDED_MAX, KeptForRestart
 from core.persistence.previous_incarnations import has_recovered
+from core.persistence.saved_container_settings import DOCKER_ID, ENDED_MAX, KeptForRestart
 from core.types import CONTAINER_SIZE_MAX, Address, RequestId, address_of, address_text
 from crdt.fact import FACT_BODY_SIZE_MAX
 

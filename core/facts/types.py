@@ -59,7 +59,7 @@ class LinkRecord:
     transport: str
     """The transport in use: `fastdp`, `sleeve` or `stream`; empty while none works."""
     silence: str = ""
-    """Set while kernels may keep using a link that one end reports as down; see `core.mesh.silent_links`."""
+    """Set while kernels may keep using a link that one end reports as down; see `core.mesh.stalled_neighbours`."""
 
 
 @dataclass(frozen=True, slots=True)

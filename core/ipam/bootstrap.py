@@ -40,7 +40,7 @@ from core.ipam.ring import Ring
 from core.ipam.ring_membership import RingMembership
 from core.ipam.ring_membership import ring_id_of as ring_id_of
 from core.log_level import LogLevel
-from core.mesh.named_targets import named_targets
+from core.mesh.configured_targets import named_targets
 from core.types import Address, PeerName
 
 RING_REQUEST = SeedProposal(0, ())

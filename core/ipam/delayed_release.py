@@ -25,7 +25,7 @@ from core.facts.keys import read_attachment_key
 from core.facts.types import AddressRecord, AttachmentRecord
 from core.ipam.leases import Leases
 from core.ipam.owned_ranges import Space
-from core.persistence.kept_for_restart import DOCKER_ID
+from core.persistence.saved_container_settings import DOCKER_ID
 from core.types import Address, Cidr
 
 TIMER = "ipam/gone/"

@@ -37,7 +37,7 @@ from core.events import Connect, DialFailed, Forget, LinkUp
 from core.facts.keys import forgotten_key, link_key, peer_key, read_forgotten_key, read_link_key
 from core.facts.types import ForgottenRecord, LinkRecord, PeerRecord, gone, put
 from core.health.problems import Problem
-from core.mesh.named_targets import changes_to_name, named_targets
+from core.mesh.configured_targets import changes_to_name, named_targets
 from core.mesh.operator_splits import separated_neighbours
 from core.mesh.session import Closed, limit_of
 from core.mesh.sessions import HOLD, Sessions

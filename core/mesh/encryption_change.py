@@ -23,8 +23,8 @@ from core.facts.types import LinkRecord
 from core.kernel.objects import FASTDP, EspPolicy, KernelObject, NextHop, OverlayFirewall, PlaintextPeer
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import Reconciler
+from core.mesh.allowed_transports import LinkPolicy
 from core.mesh.forwarding_state import Overlay
-from core.mesh.link_policy import LinkPolicy
 from core.mesh.mesh import Mesh
 from core.types import PeerName
 

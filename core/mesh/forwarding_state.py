@@ -34,10 +34,10 @@ from core.kernel.objects import (
     VxlanPort,
 )
 from core.kernel.plan import EXPOSED
-from core.mesh.link_policy import LinkPolicy, can_send_vxlan_to
+from core.mesh.allowed_transports import LinkPolicy, can_send_vxlan_to
 from core.mesh.mesh import Mesh
 from core.mesh.routing import TreeRole
-from core.mesh.silent_links import is_silent
+from core.mesh.stalled_neighbours import is_silent
 from core.types import HostPort, PeerName, ShortId
 
 TAP_NAME = SLEEVE_DEVICE

@@ -9,7 +9,8 @@ so only durable facts are announced.
 Two rules keep this cheap while hosts join, when every host writes link facts:
 - In a full mesh that is not tiny, a host sends its own facts without announcing them first. The others relay them at
   once only to hosts that have no link to the origin, and to the rest some seconds later, in case a link has failed.
-- Announcements of links that were added or withdrawn back off (`core.mesh.throttle`). All other facts are urgent.
+- Announcements of links that were added or withdrawn back off (`core.mesh.topology_throttle`). All other facts are
+  urgent.
 
 Besides the merged facts there are two results:
 - `has_caught_up`: this host holds everything that one neighbour held when their session came up.
@@ -31,13 +32,13 @@ from core.facts.keys import read_link_key
 from core.facts.types import NAMES, LinkRecord, parse
 from core.log_level import LogLevel
 from core.mesh.dialler import Dialler
+from core.mesh.gossip_requests import REQUEST_TIMEOUT_MS, PendingRequests
 from core.mesh.own_links import TINY_MAX
-from core.mesh.pending_requests import REQUEST_TIMEOUT_MS, PendingRequests
 from core.mesh.session import Closed
 from core.mesh.sessions import Sessions
-from core.mesh.silent_links import is_silent
-from core.mesh.throttle import Throttle
+from core.mesh.stalled_neighbours import is_silent
 from core.mesh.topology import Topology, reports_failure
+from core.mesh.topology_throttle import Throttle
 from core.protocol.messages import Buckets, Deltas, Digest, Have, Message, Need
 from core.types import LinkId, PeerName
 from crdt.digest import bucket_of

@@ -34,8 +34,8 @@ from core.kernel.objects import EspAssociation, EspPolicy, KernelObject, Plainte
 from core.kernel.plan import EXPOSED
 from core.kernel.reconciler import Reconciler
 from core.kernel.scope import EVERYTHING
+from core.mesh.allowed_transports import LinkPolicy
 from core.mesh.forwarding_state import Overlay
-from core.mesh.link_policy import LinkPolicy
 from core.mesh.mesh import Mesh
 from core.protocol.key_derivation import EPOCH_MAX
 from core.protocol.messages import EspOffer, EspTaken

@@ -16,11 +16,11 @@ from core.facts.keys import peer_key, read_link_key
 from core.facts.types import Body, LinkRecord, PeerRecord, parse, put
 from core.kernel.objects import Identity, Tunnel
 from core.kernel.scope import EVERYTHING
-from core.mesh.describe import describe
+from core.mesh.build_status import describe
+from core.mesh.configured_targets import targets_in
 from core.mesh.dialler import Dialler
 from core.mesh.gossip import Gossip
 from core.mesh.message_relay import Relay
-from core.mesh.named_targets import targets_in
 from core.mesh.passwords import password_alarms
 from core.mesh.reauthentication import Renewal
 from core.mesh.session import Closed

@@ -16,7 +16,7 @@ several such the newest. So the end that has dialled renews a session by diallin
 Other hosts see a session as the fact `link/<peer>`. If the neighbour was heard shortly before the connection ended, the
 link is held for `HOLD_MS`: an agent was stopped or killed, its kernel still forwards, and it will be back. So neither
 routes nor kernels change when agents restart. If the connection had been silent, the link is down at once; only the
-kernels may keep using it (`core.mesh.silent_links`). Time during which this agent did not run is not counted as a
+kernels may keep using it (`core.mesh.stalled_neighbours`). Time during which this agent did not run is not counted as a
 neighbour's silence.
 
 A Hello with the name of a neighbour that already has a session must wait; `duplicate_peers` explains why.
@@ -40,8 +40,8 @@ from core.effects import Hangup, Send
 from core.events import LinkDown, LinkUp, ProtocolViolated, Received
 from core.facts.types import LinkRecord
 from core.health.problems import Problem
+from core.mesh.allowed_transports import addresses_of, is_trusted_host, link_policy_of, transports_of
 from core.mesh.duplicate_peers import DuplicatePeers
-from core.mesh.link_policy import addresses_of, is_trusted_host, link_policy_of, transports_of
 from core.mesh.session import RENEWAL_TIMER, RENEWALS_MAX, Closed, Session, SessionListener, SessionState, limit_of
 from core.mesh.status import OURSELF
 from core.mesh.transport_selection import PROBER_DOWN_NOTICE_MS, PROBER_DOWN_TIMER, TransportSelection

@@ -7,9 +7,9 @@ While the journal cannot be written, other hosts do not learn of this host's new
 them too: a host drops broadcasts that do not arrive along the tree that it has computed, so all hosts must agree.
 
 The graphs are read from the link and peer facts when those have changed, but only once per hold time. Every fact
-changes the graph while hosts join, so the interval then grows (`core.mesh.throttle`), unless a link has failed. Hosts
-with a datapath, and hosts that discover peers, read the graphs as soon as they may; other hosts read them on demand.
-All properties belong to the same reading, and are computed on first use.
+changes the graph while hosts join, so the interval then grows (`core.mesh.topology_throttle`), unless a link has
+failed. Hosts with a datapath, and hosts that discover peers, read the graphs as soon as they may; other hosts read them
+on demand. All properties belong to the same reading, and are computed on first use.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ from core.facts.index import FactIndex
 from core.facts.keys import link_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord, parse
 from core.mesh.routing import Graph, TreeRole, members, next_hops, trees
-from core.mesh.silent_links import DISCONNECTED, Fallback, fallback_of, is_silent
-from core.mesh.throttle import Throttle
+from core.mesh.stalled_neighbours import DISCONNECTED, Fallback, fallback_of, is_silent
+from core.mesh.topology_throttle import Throttle
 from core.types import PeerName
 
 TIMER = "mesh/routes"

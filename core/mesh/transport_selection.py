@@ -19,7 +19,7 @@ detected. The fast datapath also keeps its state while there is no session, beca
 then.
 
 When the fast datapath was the last transport to work, the kernels keep using it for a while, because the neighbour's
-processes may only be stalled (`core.mesh.silent_links`).
+processes may only be stalled (`core.mesh.stalled_neighbours`).
 
 On a host without a datapath, and with a neighbour that has no session name, a link is established at once.
 
@@ -38,7 +38,7 @@ from core.facts.keys import link_key
 from core.facts.types import LinkRecord
 from core.health.problems import Problem
 from core.kernel.objects import FASTDP, SLEEVE, STREAM
-from core.mesh.link_policy import CODES, LinkPolicy
+from core.mesh.allowed_transports import CODES, LinkPolicy
 from core.mesh.own_links import OwnLinks
 from core.mesh.path_state import (
     PATH_TRANSITIONS,
@@ -48,7 +48,7 @@ from core.mesh.path_state import (
     ProberInput,
     ProberState,
 )
-from core.mesh.silent_links import ACKNOWLEDGED, DISCONNECTED, UNRESPONSIVE, is_silent
+from core.mesh.stalled_neighbours import ACKNOWLEDGED, DISCONNECTED, UNRESPONSIVE, is_silent
 from core.types import PeerName
 
 TRANSPORTS = (FASTDP, SLEEVE, STREAM)

@@ -1,4 +1,4 @@
-"""Feeds the containers of all hosts, with their labels and addresses, into the policy compiler (`tables`).
+"""Feeds the containers of all hosts, with their labels and addresses, into the policy compiler (`compiler`).
 
 It joins the attachment, workload and Kubernetes node facts. A container without a workload fact has no labels and is in
 the namespace `default`. Updates are incremental.
@@ -13,10 +13,10 @@ from core.facts.keys import ATTACHMENT_PREFIX, node_key, read_attachment_key, re
 from core.facts.types import AttachmentRecord, NodeRecord, TurnRecord, UnderlayRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED, AttachmentId
 from core.mesh.underlay_and_mtu import addresses_of
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS
 from core.policy.parse_network_policy import DEFAULT_NAMESPACE
-from core.policy.tables import Tables
 from core.policy.verdicts import NamedPort
 from core.policy.workloads import container_of, workload_of
 from core.types import Address, PeerName, address_of, cidr_of

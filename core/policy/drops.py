@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from core.context import Context
 from core.kernel.policy_objects import PolicyDrop
+from core.policy.compiler import Tables
 from core.policy.explain import title_at
 from core.policy.model import PROTOCOLS
-from core.policy.tables import Tables
 
 NAMES = {number: name.lower() for name, number in PROTOCOLS.items()} | {1: "icmp", 58: "icmpv6"}
 POLICIES_SHOWN = 3

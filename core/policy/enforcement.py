@@ -36,6 +36,7 @@ from core.kernel.objects import ContainerVeth, KernelObject, LibnetworkVeth
 from core.kernel.plan import EXPOSED
 from core.kernel.policy_objects import NO_SET, EgressFirewall, PolicyChange, PolicyPort, PolicyTables
 from core.kernel.reconciler import Reconciler
+from core.policy.compiler import Tables
 from core.policy.containers import Containers, set_remote_pods
 from core.policy.drops import drops_text
 from core.policy.explain import AmbiguousTarget, explain
@@ -43,7 +44,6 @@ from core.policy.external_egress import outside_rules
 from core.policy.model import Policy
 from core.policy.registry import PolicyId, PolicyRegistry
 from core.policy.status import PolicyStatus, describe
-from core.policy.tables import Tables
 from core.types import RequestId, address_text, cidr_of
 
 REPORT_TIMER = "policy/report"

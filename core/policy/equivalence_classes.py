@@ -3,7 +3,7 @@
 A class consists of the rule peers that select an address, and of the named ports that egress rules refer to
 (`core.policy.verdicts.Somebody`). Labels matter only as far as rules select by them.
 
-`core/policy/tables.py` reports containers, namespaces and active rules, and then collects the containers whose class
+`core/policy/compiler.py` reports containers, namespaces and active rules, and then collects the containers whose class
 may have changed. Updates are incremental: a new container is compared with the selectors that can match its namespace,
 and a new selector with the containers that have one of its labels.
 """

@@ -9,10 +9,10 @@ from core.context import Context
 from core.events import PolicyExplain
 from core.facts.keys import workload_key
 from core.facts.types import NameRecord, WorkloadRecord
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload, WorkloadId
 from core.policy.model import PROTOCOLS, Decision, evaluate, order
 from core.policy.registry import PolicyRegistry
-from core.policy.tables import Tables
 from core.policy.verdicts import has_port, readings
 from core.types import PORT_MAX, Address, PeerName, Subnet, address_of, address_text, is_v4, utc_text
 

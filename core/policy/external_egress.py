@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from core.kernel.policy_objects import ANY_PROTOCOL, PORT_BITS, EgressRule, EgressRules, SetId
+from core.policy.compiler import UNKNOWN_IDENTITY, Tables
 from core.policy.model import Block
-from core.policy.tables import UNKNOWN_IDENTITY, Tables
 from core.policy.verdicts import Verdict
 from core.types import Subnet
 

@@ -1,7 +1,7 @@
 """The common model of NetworkPolicy and ClusterNetworkPolicy, and its reference evaluation.
 
-`core/policy/parse_network_policy.py` builds it from Kubernetes objects, and `core/policy/tables.py` compiles it for the
-kernel. Policies compare by content, regardless of their source text.
+`core/policy/parse_network_policy.py` builds it from Kubernetes objects, and `core/policy/compiler.py` compiles it for
+the kernel. Policies compare by content, regardless of their source text.
 
 A packet must be allowed by the sender's egress policies and the receiver's ingress policies. In each direction,
 `evaluate` goes through the policies that select the container, tier by tier:

@@ -9,10 +9,10 @@ from core.context import Context
 from core.facts.keys import workload_key
 from core.facts.types import EnforcedRecord, WorkloadRecord
 from core.kernel.plan import EXPOSED
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import WorkloadId
 from core.policy.model import Action, Policy, Tier
 from core.policy.registry import PolicyRegistry
-from core.policy.tables import Tables
 from core.policy.verdicts import rule_matches
 
 REACH_MAX = 20_000

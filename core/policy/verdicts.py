@@ -1,6 +1,6 @@
 """Compiles one policy set and one class of peers into the kernel's port-prefix rules.
 
-`core/policy/tables.py` calls it for every pair of set and class on this host. The result covers every protocol and
+`core/policy/compiler.py` calls it for every pair of set and class on this host. The result covers every protocol and
 port, with as few prefixes as possible.
 """
 

@@ -28,8 +28,8 @@ from core.kernel.objects import KernelObject
 from core.kernel.plan import EXPOSED
 from core.kernel.scope import EVERYTHING
 from core.membership.incarnations import Incarnations
+from core.services.build_status import UnhealthyEndpoints, describe
 from core.services.commands import Commands
-from core.services.describe import UnhealthyEndpoints, describe
 from core.services.listeners import EndpointSelection, HostState, Listeners, compute_listeners
 from core.services.local_endpoints import ENDPOINTS_MAX, LocalEndpoints
 from core.services.name_conflicts import conflicting_names

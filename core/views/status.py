@@ -1,6 +1,6 @@
 """The status of one host as data, for `weave status`, `weave ps`, `weave report`, metrics and the web UI.
 
-`Replica.describe` produces the current status, and `core.views.past` a past one. Callers do the formatting.
+`Replica.describe` produces the current status, and `core.views.past_status` a past one. Callers do the formatting.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ class Status:
     alarms: tuple[str, ...]
     """Problems that need an operator's attention, one line each."""
     kept: tuple[str, ...] = ()
-    """Exited Docker containers with state to restore at their next start; see `core.persistence.kept_for_restart`."""
+    """Exited Docker containers with state to restore at their next start; see
+    `core.persistence.saved_container_settings`."""
     policy: PolicyStatus | None = None
     """Network policy; None if there is none."""
     workloads: Mapping[str, str] = field(default_factory=dict)

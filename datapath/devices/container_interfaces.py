@@ -26,10 +26,10 @@ from core.kernel.objects import ContainerAddress, ContainerLinkUp, ContainerRout
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import address_list, ipv6
+from datapath.devices.bandwidth_limits import limits_of, set_limits
 from datapath.devices.gratuitous_arp import announce
 from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of, routes
-from datapath.devices.rate_limits import limits_of, set_limits
 from datapath.netlink import changes
 from datapath.netlink.changes import RTPROT_STATIC, RTPROT_WEAVE
 from datapath.netns import is_own, opened, run_in

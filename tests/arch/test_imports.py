@@ -42,7 +42,7 @@ def test_the_house_keeps_its_rules() -> None:
         ("adapters/agent/mesh/agent.py", "import datapath.devices.host_devices"),
         ("adapters/command/x.py", "from adapters.agent.loop import Loop"),
         ("adapters/command/x.py", "def f():\n    from adapters import agent"),
-        ("adapters/agent/main.py", "from adapters.docker_proxy.create import rewrite"),
+        ("adapters/agent/main.py", "from adapters.docker_proxy.rewrite_create import rewrite"),
         ("adapters/shared/x.py", "import adapters.command.common"),
         ("adapters/command/common.py", "def f():\n    import sim.cli"),
         ("adapters/x.py", "import pyroute2"),

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.shared.defaults_file import Defaults
+from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.join_token import decode, encode
 from adapters.shared.password import fingerprints, stretched
 from core.version import VERSION
@@ -20,7 +20,7 @@ from tests.docker.systemd_host import NEEDS, ROOT, WEAVE, SystemdHost, eventuall
 from tests.docker.test_systemd import ALONE, OPTIONS, is_enabled, launch, reboot, report, targets
 from tests.docker.test_systemd import host as host
 from tests.support.releases import VERSION_0_6_0, released_weave
-from tests.unit.adapters.shared.test_defaults_file import LOSE_THE_PASSWORD, WORK
+from tests.unit.adapters.shared.test_etc_default_weave import LOSE_THE_PASSWORD, WORK
 
 pytestmark = NEEDS
 PASSWORD, PEER = "correct horse", "198.18.0.2"
@@ -40,7 +40,7 @@ def write_defaults(host: SystemdHost, text: str) -> None:
 
 
 def key_in_use(host: SystemdHost) -> list[str]:
-    code = "from adapters.command.launch.running import key_fingerprints as f; print(*f())"
+    code = "from adapters.command.launch.running_agent import key_fingerprints as f; print(*f())"
     return run(host, sys.executable, "-c", code).split()
 
 

@@ -20,7 +20,7 @@ from pyroute2.netlink.exceptions import NetlinkDecodeError, NetlinkDumpInterrupt
 
 from datapath import kernel_errors
 from datapath.bpf import syscall, tc_filters
-from datapath.devices import host_addresses, interfaces, ipv6, rate_limits
+from datapath.devices import bandwidth_limits, host_addresses, interfaces, ipv6
 from datapath.firewall import egress_policy
 from datapath.netlink import changes, client, iproute
 from datapath.netns import CLONE_NEWNET
@@ -166,11 +166,11 @@ def test_duplicate_and_outdated_routing_rules_are_replaced() -> None:
 def test_bandwidth_limits_may_exceed_32_bits(rate: int, burst: int) -> None:
     limits = (rate, burst, 2 * rate, burst)
     for _ in range(2):
-        rate_limits.set_limits("eth0", limits)
+        bandwidth_limits.set_limits("eth0", limits)
     rates = {qdisc["dev"]: 8 * qdisc["options"]["rate"] for qdisc in show("tc qdisc") if qdisc["kind"] == "tbf"}
     assert rates == {"in-eth0": rate, "eth0": 2 * rate}
     assert "Egress Redirect to device in-eth0" in run("tc filter show dev eth0 ingress")
-    rate_limits.set_limits("eth0", ())
+    bandwidth_limits.set_limits("eth0", ())
     assert {qdisc["kind"] for qdisc in show("tc qdisc")} == {"noqueue"}
 
 

@@ -25,8 +25,8 @@ from core.kernel.objects import (
     Verb,
 )
 from core.kernel.policy_objects import PolicyPort
+from core.policy.compiler import Tables
 from core.policy.model import PROTOCOLS
-from core.policy.tables import Tables
 from datapath.netns import run_in
 from tests.kernel.datapath_world import INSIDE, MTU, PORT, Host, Namespace, cable, devices
 from tests.unit.core.policy.test_recorded_cases import RECORDED, follow

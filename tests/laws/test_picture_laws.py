@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from core.views.topology_map.picture import Differences, Item, Picture, differences
+from core.views.topology_map.snapshot import Differences, Item, Picture, differences
 
 items: st.SearchStrategy[Item] = st.dictionaries(st.sampled_from("ab"), st.integers(0, 2) | st.none(), max_size=2)
 pictures = st.dictionaries(

@@ -12,6 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from core.kernel.policy_objects import ANY_PROTOCOL, NO_SET, AddressClass, BlockClass, verdict
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.external_egress import outside_rules
 from core.policy.model import (
@@ -34,7 +35,6 @@ from core.policy.model import (
 )
 from core.policy.parse_network_policy import fail_closed_policy_of, policy_of
 from core.policy.strict_reader import PolicyError
-from core.policy.tables import Tables
 from core.types import Subnet, address_of, address_text, is_v4, subnet_of
 
 NETWORK = (subnet_of("10.32.0.0/16"), subnet_of("fd00::/64"))

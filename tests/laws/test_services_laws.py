@@ -13,7 +13,7 @@ from core.context import Context
 from core.facts.index import FactIndex
 from core.facts.keys import endpoint_key, service_key
 from core.facts.types import EndpointRecord, ServiceRecord, gone, put
-from core.services.describe import describe
+from core.services.build_status import describe
 from core.services.listeners import EndpointSelection, HostState, compute_listeners
 from core.services.local_endpoints import LocalEndpoints
 from core.services.registry import EXPORT, IMPORT, REMOVED, ServiceRegistry

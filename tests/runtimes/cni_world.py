@@ -14,7 +14,7 @@ from adapters.command.lab.hosts import Lab
 from tests.support.labs import consensus, lab_file, quiet_lab
 from tests.support.timeouts import TIMEOUT_S
 
-BINARY = Path(plugin.__file__).parent / "messenger" / f"weave-net-{platform.machine()}"
+BINARY = Path(plugin.__file__).parent / "binary" / f"weave-net-{platform.machine()}"
 CONFIG = {"cniVersion": "1.0.0", "name": "weave", "type": "weave-net", "hairpinMode": True}
 """As Weave Net wrote it, one plugin of a list as runtimes pass it on."""
 NAME = f"cni{os.getpid() % 100_000}"

@@ -1,6 +1,6 @@
 """The C code outside the kernel, built with a C library, AddressSanitizer and the undefined-behaviour sanitizer.
 
-The messenger and the sleeve's library pass their own tests once more, in a pytest that has this file as a plugin.
+The CNI binary and the sleeve's library pass their own tests once more, in a pytest that has this file as a plugin.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import pytest
 from datapath.sleeve import ordinary_frames
 
 ROOT = Path(__file__).parents[2]
-MESSENGER = ROOT / "adapters/agent/runtimes/cni/messenger/weave-net.c"
+CNI_SOURCE = ROOT / "adapters/agent/runtimes/cni/binary/weave-net.c"
 GCC = ("gcc", "-O1", "-g", "-fsanitize=address,undefined", "-fno-sanitize-recover=all", "-fno-strict-aliasing")
 MAIN = """
 const char *__asan_default_options(void) { return "abort_on_error=1"; }
@@ -42,9 +42,9 @@ def test_the_shipped_library_has_a_stack_protector(machine: str) -> None:
     assert b"__stack_chk_fail" in (ROOT / f"datapath/sleeve/ordinary_frames-{machine}").read_bytes()
 
 
-def test_the_messenger(tmp_path: Path) -> None:
-    program = built(MESSENGER, tmp_path / f"weave-net-{platform.machine()}")
-    run_again("adapters/agent/runtimes/test_cni_messenger.py", "passes or answers or podman", program, {})
+def test_the_cni_binary(tmp_path: Path) -> None:
+    program = built(CNI_SOURCE, tmp_path / f"weave-net-{platform.machine()}")
+    run_again("adapters/agent/runtimes/test_cni_binary.py", "passes or answers or podman", program, {})
     whole, room = b'{"\\"": [], "cniVersion" : "1.0.0"}', 240 * 1024
     # Each ends where the buffer does.
     for data in (*(whole[:size].rjust(room) for size in range(len(whole))), bytes(room + 1)):
@@ -93,5 +93,5 @@ def pytest_runtest_setup(item: pytest.Function) -> None:
     if sanitized.name == "library":
         ordinary_frames.load = lambda: ctypes.CDLL(sanitized)
     else:
-        assert item.module.MESSENGER.is_dir()
-        item.module.MESSENGER = sanitized.parent
+        assert item.module.BINARY_DIRECTORY.is_dir()
+        item.module.BINARY_DIRECTORY = sanitized.parent

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from adapters.agent.health_checks.probes import FOLDER, TcpChecks, run_check_program
-from adapters.agent.health_checks.resolving import Resolved, is_address, resolve
+from adapters.agent.health_checks.resolver import Resolved, is_address, resolve
 from adapters.agent.part import AgentPart
 from adapters.shared.host_network import listening_on
 from core.effects import CheckEndpoints, Effect

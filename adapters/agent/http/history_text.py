@@ -25,7 +25,7 @@ from core.config import Config
 from core.health.drop_counters import Counters
 from core.kernel.plan import EXPOSED
 from core.types import utc_text
-from core.views.past import Past
+from core.views.past_status import Past
 from core.views.status import Status
 from core.views.why.explain import Explanation, explain, history_search_terms
 from core.views.why.history import HistoryFact

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
 
-from adapters.agent.http import excerpts, status_text
+from adapters.agent.http import report_excerpts, status_text
 from adapters.agent.http.go_template import TemplateError, render
 from adapters.agent.http.history_text import ps_text
 from adapters.agent.http.report import OPTIONAL, holders_text, report
@@ -64,9 +64,9 @@ class StatusRoutes(AgentPart):
             Audience.READERS,
             [
                 ("GET", "/version", self._show_version),
-                ("GET", "/peers", self._json_handler(excerpts.peers_json)),
-                ("GET", "/waiting", self._json_handler(excerpts.waiting_json)),
-                ("GET", "/alarms", self._json_handler(excerpts.alarms_json)),
+                ("GET", "/peers", self._json_handler(report_excerpts.peers_json)),
+                ("GET", "/waiting", self._json_handler(report_excerpts.waiting_json)),
+                ("GET", "/alarms", self._json_handler(report_excerpts.alarms_json)),
             ],
         )
         yield Route("GET", "/hosts", self._show_hosts, Audience.ROOT)

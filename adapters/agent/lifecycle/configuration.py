@@ -19,7 +19,7 @@ from adapters.shared import password, saved_config
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import sanitize_for_terminal
 from adapters.shared.join_token import resembles_token
-from adapters.shared.launch_options import is_resume, record_data_directory
+from adapters.shared.last_launch import is_resume, record_data_directory
 from adapters.shared.options.settings import split_peers
 from adapters.shared.saved_config import Encryption, SavedConfig
 from core.log_level import LogLevel, WriteLog

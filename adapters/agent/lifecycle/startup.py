@@ -19,12 +19,12 @@ from collections.abc import Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from adapters.agent.lifecycle.service_managers import is_restarted_container
-from adapters.shared import defaults_file, saved_config, systemd_unit
+from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_process import READY_FD, READY_FILE, REPLACES, running_pid
 from adapters.shared.command_line import Failure, ensure_root
 from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.join_token import resembles_token
-from adapters.shared.launch_options import data_directory, settings_of, with_detected
+from adapters.shared.last_launch import data_directory, settings_of, with_detected
 from adapters.shared.options.settings import Settings, split_peers, value_options
 from adapters.shared.password import (
     FD_OPTION,
@@ -122,13 +122,13 @@ def resolve(words: list[str], internal: Mapping[str, str], env: MutableMapping[s
 def _unit_start(
     words: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool
 ) -> Start:
-    defaults = defaults_file.read()
+    defaults = etc_default_weave.read()
     words = defaults.without_comment(words, value_options())
     key, _ = _key(internal)
     problems = defaults.problems()
     if key is None and defaults.has_password and not problems:
         problems = [
-            f"systemd did not pass the password from {defaults_file.FILE} to the agent; see 'systemctl cat weave'"
+            f"systemd did not pass the password from {etc_default_weave.FILE} to the agent; see 'systemctl cat weave'"
         ]
     launch = saved_config.unit_launch()
     restored = saved_config.load(data_directory(env)).launch if launch is None and not words else None

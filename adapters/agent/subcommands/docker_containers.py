@@ -15,7 +15,7 @@ from adapters.shared.command_line import Failure, tell
 from adapters.shared.dns.container_resolv_conf import restored, uses_weave_dns
 from adapters.shared.dns.container_resolv_conf_file import change_resolv_conf
 from adapters.shared.docker.client import Docker, DockerError, Missing
-from adapters.shared.docker.hosts import BEGIN, HostsError, change_file, hosts_text, merged, without_dns
+from adapters.shared.docker.etc_hosts import BEGIN, HostsError, change_file, hosts_text, merged, without_dns
 from adapters.shared.docker.proxy import SHIM, ProxyError, tls_contexts
 from adapters.shared.options.settings import Settings
 from core.defaults import NAME_SERVER

@@ -8,7 +8,7 @@ from dataclasses import asdict
 
 from adapters.agent import main
 from adapters.shared.command_line import sanitize_for_terminal
-from adapters.shared.launch_options import last_settings
+from adapters.shared.last_launch import last_settings
 from adapters.shared.problems import finding_text
 from core.health.diagnostic import LOOK, OK, WRONG, Finding
 

@@ -6,7 +6,7 @@ from adapters.agent.http import history_text
 from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.clock import now
 from adapters.shared.command_line import Failure
-from adapters.shared.launch_options import last_settings
+from adapters.shared.last_launch import last_settings
 
 
 def at(args: list[str]) -> int:

@@ -10,7 +10,7 @@ from adapters.agent.storage.journal_file import JournalError
 from adapters.agent.subcommands import docker_containers
 from adapters.shared.command_line import Failure, tell
 from adapters.shared.docker.proxy import STATIC_ADDRESSES_FILE
-from adapters.shared.launch_options import last_settings, record_data_directory
+from adapters.shared.last_launch import last_settings, record_data_directory
 from adapters.shared.options.settings import Settings, runtime_directory
 
 

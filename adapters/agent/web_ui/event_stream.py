@@ -20,8 +20,8 @@ from dataclasses import asdict, dataclass, field
 from typing import Protocol
 
 from adapters.shared.clock import now
-from core.views.topology_map.news import news
-from core.views.topology_map.picture import Picture, Section, differences
+from core.views.topology_map.event_log import news
+from core.views.topology_map.snapshot import Picture, Section, differences
 
 CLIENTS_MAX = 16
 """The maximum number of clients. A browser opens at most six connections per host, so this serves several users."""

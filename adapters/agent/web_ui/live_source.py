@@ -8,9 +8,9 @@ from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.status_reader import StatusReader
 from core.replica import Replica
 from core.types import PeerName
-from core.views.topology_map.draw import draw
-from core.views.topology_map.picture import Section
+from core.views.topology_map.build_snapshot import draw
 from core.views.topology_map.rates import Traffic, rates
+from core.views.topology_map.snapshot import Section
 
 
 @dataclass(slots=True)

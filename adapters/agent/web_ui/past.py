@@ -15,10 +15,10 @@ from adapters.agent.storage.history_reader import Past as HistoryPast
 from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.shared.options.settings import Settings
 from core.config import Config
-from core.views.past import Past
-from core.views.topology_map.draw import draw
-from core.views.topology_map.news import News, news
-from core.views.topology_map.picture import Picture
+from core.views.past_status import Past
+from core.views.topology_map.build_snapshot import draw
+from core.views.topology_map.event_log import News, news
+from core.views.topology_map.snapshot import Picture
 
 COLUMNS = 240
 """The number of histogram columns. The chart is a few hundred pixels wide."""

@@ -33,7 +33,7 @@ import tomllib
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from adapters.command.files import FileError, read_text
+from adapters.command.input_files import FileError, read_text
 
 # An interface name has 15 bytes, and a link's end is called `to-<host>`.
 HOST_PATTERN = re.compile(r"[A-Za-z0-9]{1,12}")

@@ -16,12 +16,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from adapters.command.launch import container, systemd, token
-from adapters.shared import defaults_file, password, saved_config, systemd_unit
+from adapters.shared import etc_default_weave, password, saved_config, systemd_unit
 from adapters.shared.agent_process import last_options
 from adapters.shared.command_line import Failure, ensure_root, warn
-from adapters.shared.defaults_file import Defaults
+from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.identity import JOURNAL_FILE
-from adapters.shared.launch_options import (
+from adapters.shared.last_launch import (
     data_directory,
     describe,
     is_resume,
@@ -69,7 +69,7 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
     ensure_root()
     unit = systemd_unit.find(env)
     has_unit, resumes = unit is not None and bool(unit.file), explicit.config.resume
-    defaults = defaults_file.read() if has_unit else Defaults()
+    defaults = etc_default_weave.read() if has_unit else Defaults()
     data = _previous_data_directory(explicit, args, defaults, env)
     previous = saved_config.load(data, is_unit=has_unit)
     detected: list[str] = []
@@ -77,7 +77,7 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
         detected, args = _restore(previous, data, defaults, env)
     uses_unit = has_unit and not {systemd.NO_RESTART, container.OPTION} & set(args)
     if not uses_unit and defaults.has_password:
-        warn(f"the password in {defaults_file.FILE} is not used with {systemd.NO_RESTART} or {container.OPTION}")
+        warn(f"the password in {etc_default_weave.FILE} is not used with {systemd.NO_RESTART} or {container.OPTION}")
     defaults = defaults if uses_unit else Defaults()
     settings = _with_defaults(defaults, with_detected(detected, args), env)
     settings = replace(settings, config=replace(settings.config, resume=resumes))
@@ -129,7 +129,7 @@ def split_defaults(defaults: Defaults) -> tuple[str, list[str]]:
         arguments = token.expanded(defaults.arguments, variables, with_peer=False, is_strict=False)
         secret, arguments = password.split(arguments, variables)
     except (Failure, password.PasswordError) as error:
-        raise Failure(f"{defaults_file.FILE}: {error}") from error
+        raise Failure(f"{etc_default_weave.FILE}: {error}") from error
     return secret, defaults.without_comment(arguments, value_options())
 
 
@@ -152,20 +152,22 @@ def check_defaults(defaults: Defaults) -> None:
     try:
         token.expanded(defaults.arguments, defaults.variables, with_peer=False)
     except Failure as error:
-        raise Failure(f"{defaults_file.FILE}: {error}") from error
+        raise Failure(f"{etc_default_weave.FILE}: {error}") from error
     secret, _ = split_defaults(defaults)
     for warning in password.warnings_about(secret):
-        warn(f"{defaults_file.FILE}: {warning}")
+        warn(f"{etc_default_weave.FILE}: {warning}")
     if " #" in secret:
-        warn(f"{defaults_file.FILE}: a comment after the password is part of it, because systemd does not remove it")
+        warn(
+            f"{etc_default_weave.FILE}: a comment after the password is part of it, because systemd does not remove it"
+        )
 
 
 def unused_password_warning(key: bytes | None) -> str:
     """Return a warning if the unit's saved key overrides a different password in the defaults file. Raises: Failure."""
-    secret, _ = split_defaults(defaults_file.read())
+    secret, _ = split_defaults(etc_default_weave.read())
     if key is None or not secret or password.stretched(secret) == key:
         return ""
-    text = f"the password in {defaults_file.FILE} is not used, because this host has a saved key"
+    text = f"the password in {etc_default_weave.FILE} is not used, because this host has a saved key"
     return f"{text}; to use it, run 'weave stop', then launch without --resume and without a password"
 
 

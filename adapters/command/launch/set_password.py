@@ -8,11 +8,11 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from adapters.command.launch import container, daemon, running, systemd, token
+from adapters.command.launch import container, daemon, running_agent, systemd, token
 from adapters.command.launch.upgrade import RECONNECT_TIMEOUT_S, fetch_agent_state, wait_for_reconnect
 from adapters.shared import agent_process, saved_config
 from adapters.shared.command_line import Failure, warn
-from adapters.shared.launch_options import last_settings
+from adapters.shared.last_launch import last_settings
 from adapters.shared.password import NONE, OLD_VARIABLE, SEPARATOR, VARIABLE, stretched, warnings_about
 from adapters.shared.saved_config import Encryption
 
@@ -38,24 +38,26 @@ def set_password(runtime: Path, password: str, *, is_token: bool = False) -> int
     for warning in warnings_about(password):
         warn(warning)
     before, settings = fetch_agent_state(), last_settings()
-    saved, key = running.current_config(runtime, settings.data, pid), stretched(password) if password else None
+    saved, key = running_agent.current_config(runtime, settings.data, pid), stretched(password) if password else None
     is_unit = daemon.is_started_by_systemd(pid)
     if is_unit and (saved_config.unit_launch() is None or saved.has_key != before.has_password):
         text = f"systemd passes the settings to this agent: put {BOTH} into /etc/default/weave"
         raise Failure(f"{text}, then run 'weave upgrade --force'")
     # The new agent saves its key. It must not mistake a password that was removed on purpose for a lost one.
-    running.save(settings.data, saved if key else replace(saved, encryption=Encryption.OPTIONAL))
+    running_agent.save(settings.data, saved if key else replace(saved, encryption=Encryption.OPTIONAL))
     try:
         if is_unit:
             _restart_unit(pid, key)
         else:
-            daemon.launch(runtime, options, key, replaces=pid, like=running.launch_of(runtime, pid))
+            daemon.launch(runtime, options, key, replaces=pid, like=running_agent.launch_of(runtime, pid))
     except (agent_process.LaunchError, OSError) as error:
-        running.save(settings.data, saved)
+        running_agent.save(settings.data, saved)
         raise Failure(f"the agent did not start with this password: {error}") from error
     if is_token:
         join_token = token.token_for(settings, password.partition(SEPARATOR)[0])
-        running.save(settings.data, replace(saved.with_key(key), token=join_token, encryption=Encryption.REQUIRED))
+        running_agent.save(
+            settings.data, replace(saved.with_key(key), token=join_token, encryption=Encryption.REQUIRED)
+        )
     after = wait_for_reconnect(before)
     has = "two passwords" if SEPARATOR in password else "one password" if after.has_password else "no password"
     print(f"this host has {has}; {after.established} of {before.established} connections are back")

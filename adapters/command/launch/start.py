@@ -7,13 +7,13 @@ import sys
 from collections.abc import Mapping
 
 from adapters.command import docker_queries
-from adapters.command.launch import container, daemon, docker_tls, running, systemd, token
+from adapters.command.launch import container, daemon, docker_tls, running_agent, systemd, token
 from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save, unused_password_warning
-from adapters.shared import agent_process, defaults_file, saved_config, systemd_unit
+from adapters.shared import agent_process, etc_default_weave, saved_config, systemd_unit
 from adapters.shared.command_line import Failure, is_terminal, protect_files, show, tell, warn
 from adapters.shared.docker.client import DockerError
 from adapters.shared.identity import rename_warning
-from adapters.shared.launch_options import last_settings, settings_of
+from adapters.shared.last_launch import last_settings, settings_of
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
@@ -75,7 +75,7 @@ def saved_join_line(address: str) -> str:
     password = saved.token_password()
     if password and agent_process.running_pid(settings.runtime) is not None:
         # The saved key is out of date if saving has failed since.
-        actual = running.key_fingerprints()
+        actual = running_agent.key_fingerprints()
         password = password if actual is None or actual[0] == fingerprints(saved.key)[0] else ""
     if not password:
         raise Failure(NO_TOKEN)
@@ -88,7 +88,7 @@ def _start(plan: Plan, secret: str) -> int | str:
     """Start the agent; return the ID of its process or container. Raises: Failure, LaunchError."""
     settings = plan.settings
     if plan.uses_unit:
-        check_defaults(defaults_file.read())
+        check_defaults(etc_default_weave.read())
         warn(unused_password_warning(plan.key) if not secret else "")
     unknown_peers = start_lookups(settings.config.targets)
     for warning in (*warnings_about(secret), rename_warning(settings.data, settings.config.peer)):
@@ -105,7 +105,7 @@ def _start(plan: Plan, secret: str) -> int | str:
         else:
             started = daemon.launch(settings.runtime, plan.words, plan.key)
     except (agent_process.LaunchError, DockerError, OSError) as error:
-        is_blocked = running.is_weave_net_running(settings.config.port)
+        is_blocked = running_agent.is_weave_net_running(settings.config.port)
         raise Failure(f"{error}\n{WEAVE_NET}" if is_blocked else str(error)) from error
     if plan.unit is not None and {systemd.NO_RESTART, container.OPTION} & set(plan.words):
         # The unit would start a second agent at boot.
@@ -129,4 +129,4 @@ def _warn_about_docker(settings: Settings, args: list[str]) -> None:
 
 
 def _agent_environment(variables: Mapping[str, str], *, is_unit: bool) -> dict[str, str]:
-    return without_passwords({**(defaults_file.read().variables if is_unit else {}), **variables})
+    return without_passwords({**(etc_default_weave.read().variables if is_unit else {}), **variables})

@@ -19,7 +19,7 @@ from adapters.shared import saved_config
 from adapters.shared import systemd_unit as unit
 from adapters.shared.agent_process import LaunchError, running_pid, write_pid
 from adapters.shared.command_line import Failure, warn
-from adapters.shared.launch_options import settings_of
+from adapters.shared.last_launch import settings_of
 from adapters.shared.password import PasswordError, from_key_file
 from adapters.shared.saved_config import Launch
 

@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from adapters.command.common import control_socket
-from adapters.command.launch import container, daemon, running, systemd
+from adapters.command.launch import container, daemon, running_agent, systemd
 from adapters.command.launch.plan import split_defaults, unused_password_warning
-from adapters.shared import agent_process, defaults_file, systemd_unit
+from adapters.shared import agent_process, etc_default_weave, systemd_unit
 from adapters.shared.agent_client import AgentError
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import Failure, warn
-from adapters.shared.launch_options import last_settings
+from adapters.shared.last_launch import last_settings
 from adapters.shared.password import SEPARATOR, fingerprints, stretched
 from adapters.shared.saved_config import SavedConfig
 from core.config import Config
@@ -77,9 +77,9 @@ def upgrade(runtime: Path, secret: str, *, force: bool) -> int:
         return 0
     # This also checks that the installed version accepts the options.
     data = last_settings().data
-    saved = running.current_config(runtime, data, pid)
+    saved = running_agent.current_config(runtime, data, pid)
     key, is_verified = _checked_key(secret, saved, before, is_unit=daemon.is_started_by_systemd(pid))
-    running.save(data, saved)
+    running_agent.save(data, saved)
     warn(unused_password_warning(key) if systemd.is_installed(os.environ) else "")
     _progress(f"starting {VERSION} to replace {before.version}; the kernel keeps forwarding ...")
     _replace(runtime, pid, key, before)
@@ -106,7 +106,7 @@ def _checked_key(secret: str, saved: SavedConfig, before: Running, *, is_unit: b
         if given is not None:
             raise Failure(f"{NOT_REPLACED}: it has no password; to encrypt the network, use 'weave set-password'")
         return None, True
-    actual = running.key_fingerprints()
+    actual = running_agent.key_fingerprints()
     # A saved key is out of date if saving has failed since.
     known = saved.key if actual is None or actual == fingerprints(saved.key) else None
     if given is None and known is None:
@@ -123,14 +123,14 @@ def _check_defaults_file(secret: str, saved: SavedConfig, before: Running) -> No
     """Raise Failure if a restart of the unit would turn encryption off, or not use the given password."""
     if not systemd.is_installed(os.environ) or systemd_unit.has_other_environment():
         return
-    defaults = defaults_file.read()
+    defaults = etc_default_weave.read()
     configured, _ = split_defaults(defaults)
     if before.has_password and not configured and (saved.expects_password or defaults.problems()):
-        text = f"{NOT_REPLACED}: {defaults_file.FILE} has no password any more, so the new agent would not encrypt"
+        text = f"{NOT_REPLACED}: {etc_default_weave.FILE} has no password any more, so the new agent would not encrypt"
         advice = "To turn encryption off, run 'systemctl restart weave'."
         raise Failure("\n".join((text, *(defaults.problems() or [advice]))))
     if secret and not set(secret.split(SEPARATOR)) <= set(configured.split(SEPARATOR)):
-        raise Failure(f"{NOT_REPLACED}: the password is not the one in {defaults_file.FILE}; none is needed here")
+        raise Failure(f"{NOT_REPLACED}: the password is not the one in {etc_default_weave.FILE}; none is needed here")
 
 
 def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> None:
@@ -142,7 +142,7 @@ def _replace(runtime: Path, pid: int, key: bytes | None, before: Running) -> Non
         if is_unit:
             systemd.restart(pid)
             return
-        launch = running.launch_of(runtime, pid)
+        launch = running_agent.launch_of(runtime, pid)
         if systemd.NO_RESTART not in options and systemd.is_installed(os.environ):
             systemd.launch(launch, key)
         else:

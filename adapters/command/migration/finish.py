@@ -10,7 +10,7 @@ from adapters.command.common import request_or_fail
 from adapters.command.migration import gateway, state
 from adapters.command.migration.host import log
 from adapters.shared.command_line import Failure
-from adapters.shared.launch_options import last_settings
+from adapters.shared.last_launch import last_settings
 from adapters.shared.options.values import MTU_MAX
 from adapters.shared.weave_net.api import RouterError
 from core.membership.migration import OldPeer, remaining

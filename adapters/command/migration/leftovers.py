@@ -16,7 +16,7 @@ from adapters.command.migration.host import docker, inspect, links, log, remove_
 from adapters.command.migration.router import Router
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.proxy import MOUNT, SHIM, WAIT, WAIT_NO_MULTICAST
-from adapters.shared.launch_options import last_settings
+from adapters.shared.last_launch import last_settings
 from adapters.shared.options.settings import Settings
 from adapters.shared.weave_net import firewall
 from adapters.shared.weave_net.programs import run

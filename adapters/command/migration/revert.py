@@ -31,8 +31,8 @@ from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.dns.container_resolv_conf import pointed
-from adapters.shared.docker.hosts import BEGIN, HostsError, change_file
-from adapters.shared.launch_options import settings_of
+from adapters.shared.docker.etc_hosts import BEGIN, HostsError, change_file
+from adapters.shared.last_launch import settings_of
 from adapters.shared.weave_net.api import RouterApi, RouterError, parse_leases
 from adapters.shared.weave_net.programs import run
 from adapters.shared.weave_net.report import parse_entries

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, field
 from enum import StrEnum
 from pathlib import Path
 
-from adapters.shared import launch_options
+from adapters.shared import last_launch
 from adapters.shared.command_line import Failure
 from adapters.shared.weave_net.api import Leases
 from adapters.shared.weave_net.paths import migration_directory
@@ -92,7 +92,7 @@ def forget() -> None:
 
 def data_directory() -> Path:
     """Return the agent's data directory."""
-    return launch_options.data_directory(os.environ)
+    return last_launch.data_directory(os.environ)
 
 
 def directory() -> Path:

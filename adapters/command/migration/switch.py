@@ -26,12 +26,12 @@ from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
 from adapters.shared.container_ids import ENDPOINT
-from adapters.shared.launch_options import settings_of
+from adapters.shared.last_launch import settings_of
 from adapters.shared.password import VARIABLE
 from adapters.shared.weave_net import firewall, handover, preflight
 from adapters.shared.weave_net.report import parse_report
 from core.kernel.plan import EXPOSED
-from core.persistence.kept_for_restart import DOCKER_ID
+from core.persistence.saved_container_settings import DOCKER_ID
 
 
 def switch(router: Router, saved: State) -> bool:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from adapters.shared.docker.hosts import BEGIN, BLOCK, END
+from adapters.shared.docker.etc_hosts import BEGIN, BLOCK, END
 from core.defaults import DNS_NO_RECURSION_ADDRESS, NAME_SERVER, NAME_SERVER_IPV6
 
 REPLACED = "# replaced by Weave: "

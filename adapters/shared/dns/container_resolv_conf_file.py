@@ -14,7 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from adapters.shared.dns.container_resolv_conf import original, uses_weave_dns
-from adapters.shared.docker.hosts import SIZE_MAX, change_file
+from adapters.shared.docker.etc_hosts import SIZE_MAX, change_file
 
 
 def change_resolv_conf(container: Mapping[str, Any], change: Callable[[str, bool], str]) -> None:

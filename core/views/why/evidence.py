@@ -17,7 +17,7 @@ from core.facts.removed_peers import removed_peers
 from core.facts.types import NAMES, Body, parse
 from core.ipam.peer_names import PeerLabels
 from core.types import Address, PeerName, address_text, utc_text
-from core.views.past import Past
+from core.views.past_status import Past
 from core.views.why.history import HistoryFact
 from crdt.fact import Fact, Origin
 

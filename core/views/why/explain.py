@@ -28,7 +28,7 @@ from core.facts.keys import (
 from core.facts.types import AddressRecord, AttachmentRecord, PeerRecord, WorkloadRecord
 from core.policy.workloads import title_of
 from core.types import Address, PeerName, address_of, address_text, cidr_of
-from core.views.past import Past
+from core.views.past_status import Past
 from core.views.why.address import address_steps
 from core.views.why.dns_records import absolute, name_steps, names
 from core.views.why.evidence import Evidence, Step

@@ -21,8 +21,8 @@ from core.events import (
 from core.protocol.messages import Deltas, Digest
 from core.services.health_checks import CheckResult
 from core.types import Instant
-from core.views.past import Past
-from core.views.topology_map.draw import draw
+from core.views.past_status import Past
+from core.views.topology_map.build_snapshot import draw
 from core.views.why.explain import explain
 from crdt.fact import Change, Origin
 from crdt.stream import Stream

@@ -14,7 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-MESSENGER = Path(__file__).parent / "messenger"
+BINARY_DIRECTORY = Path(__file__).parent / "binary"
 PLUGIN = "weave-net"
 PLUGINS = "/opt/cni/bin"
 """The directory of CNI plugins, unless WEAVE_CNI_PLUGIN_DIR overrides it."""
@@ -49,7 +49,7 @@ def plugin_directory(env: Mapping[str, str]) -> Path:
 
 def install_plugin(directory: Path) -> Path:
     """Install or replace the plugin without disturbing running invocations; return its path. Raises: InstallError."""
-    source = MESSENGER / f"{PLUGIN}-{platform.machine()}"
+    source = BINARY_DIRECTORY / f"{PLUGIN}-{platform.machine()}"
     try:
         data = source.read_bytes()
     except OSError as error:

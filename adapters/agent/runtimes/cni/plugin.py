@@ -1,6 +1,6 @@
 """Implements the CNI commands: ADD, DEL, CHECK, STATUS, GC and VERSION.
 
-Runtimes execute `weave-net`, a thin binary (`messenger/`) that forwards each invocation to the agent's Unix socket and
+Runtimes execute `weave-net`, a thin binary (`binary/`) that forwards each invocation to the agent's Unix socket and
 prints what `CniPlugin.answer` returns. `Connector` does the attaching and detaching.
 
 Requests for the same interface are serialised. Source: CNI specification 1.1.0, section 3.

@@ -2,7 +2,7 @@
 // Zoomed out, a container is a bar; zoomed in, it shows its name, then also its address, ports and DNS names.
 
 import { HEAD, PAD } from "./layout.mjs";
-import { called, plain } from "./words.mjs";
+import { called, plain } from "./format.mjs";
 
 const TITLE = { min: 14, max: 32 }; // height in pixels of the screen
 const TINY = 44; // width of a card that has no room for a name

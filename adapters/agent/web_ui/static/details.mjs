@@ -1,7 +1,7 @@
 // The details panel: shows the selected item, or a summary of the network if nothing is selected.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, bytesPerSecond, called, count, percent, since, transportOf } from "./words.mjs";
+import { TRANSPORTS, bytesPerSecond, called, count, percent, since, transportOf } from "./format.mjs";
 
 const SHOWN_MAX = 60;
 const TRIES_MAX = 6;

@@ -5,11 +5,11 @@ import { byId, onFrame } from "./dom.mjs";
 import { brightOf, guardedOf, litOf } from "./highlight.mjs";
 import { Layout } from "./layout.mjs";
 import { paint } from "./paint.mjs";
-import { heightOf, shelfOf } from "./shelf.mjs";
+import { heightOf, shelfOf } from "./chips.mjs";
 import { svgOf } from "./svg.mjs";
-import { measure } from "./texts.mjs";
-import { View } from "./view.mjs";
-import { TRANSPORTS, bytesPerSecond, called, count, transportOf } from "./words.mjs";
+import { measure } from "./text_metrics.mjs";
+import { View } from "./viewport.mjs";
+import { TRANSPORTS, bytesPerSecond, called, count, transportOf } from "./format.mjs";
 
 const COLOURS = ["ink", "muted", "ground", "surface", "halo", "edge", "me", "container", "lost", "accent", "found"];
 const SPACES = ["space0", "space1", "space2", "space3", "space4", "space5", "space6"];

@@ -2,8 +2,8 @@
 // is visible; more are placed in rows, sorted by name. The layout depends only on the hosts, their container counts and
 // the window's shape, so that nothing moves when a link goes up or down.
 
-import { measure } from "./texts.mjs";
-import { called, inOrder, plain } from "./words.mjs";
+import { measure } from "./text_metrics.mjs";
+import { called, inOrder, plain } from "./format.mjs";
 
 export const HEAD = 24; // height of a card's title; all sizes are pixels at scale 1
 export const PAD = 7;

@@ -2,7 +2,7 @@
 
 import { swatch } from "./details.mjs";
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS } from "./words.mjs";
+import { TRANSPORTS } from "./format.mjs";
 
 const SIGNS = [
   ["way", "route", "to the selected item"],

@@ -2,7 +2,7 @@
 // keyboard.
 
 import { element, refill } from "./dom.mjs";
-import { TRANSPORTS, bytesPerSecond, called, clock, inOrder, percent, transportOf } from "./words.mjs";
+import { TRANSPORTS, bytesPerSecond, called, clock, inOrder, percent, transportOf } from "./format.mjs";
 
 const ROWS_MAX = 300;
 const NAMES_MAX = 12; // in a cell

@@ -2,16 +2,16 @@
 
 import { Details, swatch } from "./details.mjs";
 import { byId, element, onFrame, refill } from "./dom.mjs";
-import { Archive, Feed } from "./feed.mjs";
+import { Archive, Feed } from "./api_client.mjs";
 import { Graph } from "./graph.mjs";
 import { listen } from "./keys.mjs";
 import { showLegend } from "./legend.mjs";
 import { Lists } from "./lists.mjs";
 import { Model } from "./model.mjs";
-import * as place from "./place.mjs";
+import * as place from "./url_fragment.mjs";
 import { Ranges } from "./ranges.mjs";
-import { Time } from "./time.mjs";
-import { TRANSPORTS, clock, count, timeOfDay, transportOf } from "./words.mjs";
+import { Time } from "./history_slider.mjs";
+import { TRANSPORTS, clock, count, timeOfDay, transportOf } from "./format.mjs";
 
 const EVENTS_MAX = 300;
 const THEMES = ["system", "light", "dark"];

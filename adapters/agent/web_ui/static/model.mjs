@@ -1,7 +1,7 @@
 // The latest topology map from the agent, and indexes derived from it. For the items' fields, see
-// core/views/topology_map/draw.py.
+// core/views/topology_map/build_snapshot.py.
 
-import { called, inOrder } from "./words.mjs";
+import { called, inOrder } from "./format.mjs";
 
 const EXPOSED = "weave:expose"; // the host's own address in the network, which is no container
 

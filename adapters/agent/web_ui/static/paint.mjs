@@ -5,9 +5,9 @@
 import { colourOf, paintBar, paintBars, spaceColour } from "./bars.mjs";
 import { LINE, SIGN, cornerOf, endsOf, faceOf, linesOf } from "./card.mjs";
 import { reachOf, wayOf } from "./highlight.mjs";
-import { CHIP_FONT } from "./shelf.mjs";
-import { fitted, measure } from "./texts.mjs";
-import { TRANSPORTS, brief, bytesPerSecond, plain, transportOf } from "./words.mjs";
+import { CHIP_FONT } from "./chips.mjs";
+import { fitted, measure } from "./text_metrics.mjs";
+import { TRANSPORTS, brief, bytesPerSecond, plain, transportOf } from "./format.mjs";
 
 const FAMILY = "system-ui, sans-serif";
 const FADED = 0.28;

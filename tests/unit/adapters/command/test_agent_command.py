@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command import agent
+from adapters.command import lifecycle
 from adapters.command.docker_queries import containers_on
 
 ID = "0123456789ab" + "c" * 52
@@ -36,11 +36,11 @@ def serve_once(path: Path, body: str) -> threading.Thread:
 def test_containers_that_need_the_plugin_are_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "d.sock"
     thread = serve_once(path, f'{{"Name": "weave", "Containers": {{"{ID}": {{}}}}}}')
-    agent._warn_of_attached(["--name=::1", "--plugin", f"--docker-api=unix://{path}"])
+    lifecycle._warn_of_attached(["--name=::1", "--plugin", f"--docker-api=unix://{path}"])
     thread.join()
     told = capsys.readouterr().err
     assert told.startswith('WARNING: the following containers are still attached to network "weave":\n  0123456789ab\n')
-    agent._warn_of_attached(["--name=::1", "--plugin=false", f"--docker-api=unix://{path}"])
+    lifecycle._warn_of_attached(["--name=::1", "--plugin=false", f"--docker-api=unix://{path}"])
     assert capsys.readouterr().err == "", "without a plugin Docker does not wait for one"
 
 

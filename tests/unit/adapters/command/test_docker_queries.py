@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from adapters.command import docker_queries
+from adapters.command.bridge import type_of
 from adapters.command.docker_queries import address, inspect
-from adapters.command.host import type_of
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError, Missing
 

@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 
 from adapters.agent.http import status_text
-from adapters.command import inspect, ls
+from adapters.command import ls
+from adapters.command import status as status_command
 from core.mesh.status import ConnectionStatus
 from core.types import Instant
 from core.views.hosts import hosts
@@ -38,7 +39,7 @@ def agent(monkeypatch: pytest.MonkeyPatch) -> None:
         "/status/peers": status_text.peers_text(replace(status, mesh=mesh)),
         "/status/connections": status_text.connections_text(replace(status, mesh=mesh)),
     }
-    for module in (ls, inspect):
+    for module in (ls, status_command):
         monkeypatch.setattr(module, "ask_raw", lambda _method, path: answers[path])
     for name in ("fetch_problems", "unattached_containers"):
         monkeypatch.setattr(ls, name, lambda _: [])
@@ -56,7 +57,7 @@ def test_only_a_terminal_gets_a_summary(
     monkeypatch: pytest.MonkeyPatch, typed: str, length: int, counts: str, trouble: str
 ) -> None:
     verb, *words = typed.split()
-    module = ls if verb == "ls" else inspect
+    module = ls if verb == "ls" else status_command
     assert len(module.VERBS[verb](words).splitlines()) == length
     monkeypatch.setattr(module, "is_terminal", lambda: True)
     first, second, _hint = module.VERBS[verb](words).splitlines()

@@ -30,8 +30,8 @@ sys.exit(status)
 @pytest.mark.parametrize(
     ("words", "answer", "own"),
     [
-        (("status",), "Version: 0.6.0", ("inspect",)),
-        (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)", ("inspect",)),
+        (("status",), "Version: 0.6.0", ("status",)),
+        (("status", "peers"), "aa:bb:cc:dd:ee:ff(here)", ("status",)),
         (("attach", "/run/netns/there"), "10.32.0.1/12", ("attach", "progress")),
         (("detach", "/run/netns/there"), "10.32.0.1/12", ("attach", "progress")),
         (("expose",), "10.32.0.1/12", ("attach", "progress")),

@@ -9,7 +9,7 @@ import pytest
 
 from adapters.command import policy
 from adapters.command.common import UsageError
-from adapters.command.inspect import why
+from adapters.command.status import why
 from adapters.shared.command_line import Failure
 
 Asked = list[tuple[str, str, list[tuple[str, str]]]]

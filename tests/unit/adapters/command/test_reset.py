@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command import agent
+from adapters.command import lifecycle
 from adapters.command.cli import main
-from adapters.command.launch import running
+from adapters.command.launch import running_agent
 
 
 @pytest.fixture
@@ -22,14 +22,14 @@ def resets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, .
     monkeypatch.setenv("WEAVE_DATA_DIR", str(tmp_path))
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
     monkeypatch.setattr(os, "geteuid", lambda: 0)
-    monkeypatch.setattr(agent, "exec_program", lambda _module, args: calls.append(args))
+    monkeypatch.setattr(lifecycle, "exec_program", lambda _module, args: calls.append(args))
     return calls
 
 
 @pytest.fixture
 def router(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
     """A socket on the peer port, and an existing device in place of Weave Net's veth."""
-    monkeypatch.setattr(running, "WEAVE_NET_DEVICE", "lo")
+    monkeypatch.setattr(running_agent, "WEAVE_NET_DEVICE", "lo")
     with socket.create_server(("", 0)) as listener:
         monkeypatch.setenv("WEAVE_PORT", str(listener.getsockname()[1]))
         yield listener
@@ -55,5 +55,5 @@ def test_reset_cleans_up_after_a_stopped_weave_net(resets: list[tuple[str, ...]]
 def test_another_program_on_the_peer_port_does_not_prevent_a_reset(
     resets: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(running, "WEAVE_NET_DEVICE", "no-such-device")
+    monkeypatch.setattr(running_agent, "WEAVE_NET_DEVICE", "no-such-device")
     assert (main(["reset"]), resets) == (0, [("reset",)])

@@ -183,7 +183,7 @@ def test_a_socket_that_may_not_be_opened_is_not_taken_for_no_agent(tmp_path: Pat
     (tmp_path / "control.sock").touch()
     tmp_path.chmod(0o700)
     program = (
-        "import os, sys; import adapters.command.inspect as v\n"
+        "import os, sys; import adapters.command.status as v\n"
         # Who may not read this folder could not load them later.
         "import adapters.command.history; os.setuid(65534)\n"
         "for verb in ('ps', 'why'):\n"
@@ -259,7 +259,7 @@ def test_a_terminal_gets_no_signs_that_do_something(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     text = "büro\t\x1b[31mred\x07\nnext\n"
-    monkeypatch.setattr("adapters.command.inspect.VERBS", {"report": lambda _words: text})
+    monkeypatch.setattr("adapters.command.status.VERBS", {"report": lambda _words: text})
     assert main(["report"]) == 0
     assert capsys.readouterr().out == text, "scripts get what they always got"
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
@@ -276,7 +276,7 @@ def test_messages_call_containers_by_their_names(
     def fail(_words: list[str]) -> str:
         raise common.Failure(f"{web} and endpoint-{endpoint} have what {other} wants")
 
-    monkeypatch.setattr("adapters.command.inspect.VERBS", {"why": fail})
+    monkeypatch.setattr("adapters.command.status.VERBS", {"why": fail})
     assert main(["why", "x"]) == 1
     assert capsys.readouterr().err == f"web and db? have what {other[:12]} wants\n"
 
@@ -287,7 +287,7 @@ def test_pods_are_shown_by_name_and_found_by_name_and_identity(
     pod, other = "ab" * 32, "cd" * 32
     text = "weave:expose 02:00:00:00:00:05\n"
     text += f"{pod} 02:00:00:00:00:01 10.32.0.1/12\n{other} 02:00:00:00:00:02 10.32.0.2/12\n"
-    monkeypatch.setattr("adapters.command.inspect.request_or_fail", lambda *_: text)
+    monkeypatch.setattr("adapters.command.status.request_or_fail", lambda *_: text)
     monkeypatch.setattr("adapters.command.container_names.workload_names", lambda: {pod: "default/web-0"})
     said = {}
     for typed in ("ps", "ps default/web-0", f"ps {pod}", "ps --json"):

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from adapters.dns_server.exchange import Exchange
+from adapters.dns_server.upstream_query import Exchange
 from adapters.shared.dns.sockets import open_sockets, socket_address
 
 QUERY = b"\x12\x34\1\0\0\1\0\0\0\0\0\0\3web\0\0\1\0\1"

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.docker_plugin.watch import names_at_start
+from adapters.docker_plugin.event_watcher import names_at_start
 from tests.unit.adapters.docker_plugin.playback import Door
 
 DOMAIN = "weave.local."

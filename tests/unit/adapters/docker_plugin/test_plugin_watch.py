@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from adapters.docker_plugin.event_watcher import YOUNG_S, Watch, in_use_on, names_of
 from adapters.docker_plugin.networks import DefaultNetwork, Networks
-from adapters.docker_plugin.watch import YOUNG_S, Watch, in_use_on, names_of
 from adapters.shared.container_ids import ENDPOINT
 from adapters.shared.docker.client import DockerError, DockerEvent, Missing
 from core.log_level import LogLevel

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from adapters.docker_proxy import attacher as attacher_module
-from adapters.docker_proxy import watch as watch_module
+from adapters.docker_proxy import event_watcher as watch_module
 from adapters.docker_proxy.attacher import Attacher, AttachError
-from adapters.docker_proxy.named_addresses import StaticAddresses
-from adapters.docker_proxy.watch import Watch
+from adapters.docker_proxy.event_watcher import Watch
+from adapters.docker_proxy.static_addresses import StaticAddresses
 from adapters.shared.agent_client import AgentError, SavedAttachment
 from adapters.shared.docker import events as events_module
 from adapters.shared.docker import stuck_allocations

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from adapters.docker_proxy.create import names_of
+from adapters.docker_proxy.rewrite_create import names_of
 from adapters.shared.docker.dns_names import has_shared_hostname
 from tests.unit.adapters.docker_proxy.test_attacher import OPTIONS
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from adapters.docker_proxy.create import ImageSettings
 from adapters.docker_proxy.inherited_settings import read_image_settings
 from adapters.docker_proxy.json_edit import JsonEdit
+from adapters.docker_proxy.rewrite_create import ImageSettings
 from adapters.shared.docker.client import Docker, Missing
 
 CONFIG = {"Entrypoint": ["/entry"], "Cmd": ["a"], "Env": ["B=c"]}

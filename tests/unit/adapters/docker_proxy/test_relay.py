@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from adapters.docker_proxy.buffered_socket import Stream
 from adapters.docker_proxy.relay import MESSAGE_SIZE_MAX, Exchange, Rejected, Relay
-from adapters.docker_proxy.stream import Stream
 from adapters.shared.http_message import Request
 from tests.support.timeouts import UNIT_TIMEOUT_S
 

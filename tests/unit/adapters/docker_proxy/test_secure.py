@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from adapters.docker_proxy.__main__ import Proxy
-from adapters.docker_proxy.stream import SecureStream, connect
+from adapters.docker_proxy.buffered_socket import SecureStream, connect
 from adapters.shared.docker.proxy import ProxyError
 from adapters.shared.docker.tls import Tls
 from tests.support.timeouts import UNIT_TIMEOUT_S

@@ -9,12 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from adapters.docker_proxy.create import HostSettings
 from adapters.docker_proxy.json_edit import DocumentError, JsonEdit
+from adapters.docker_proxy.rewrite_create import HostSettings
 from adapters.docker_proxy.user_settings import own_resolver, strip_from_request
 from adapters.shared.dns.container_resolv_conf import pointed, restored
 from adapters.shared.docker.workload import CHANGES
-from tests.unit.adapters.docker_proxy.test_create import MOUNT, created
+from tests.unit.adapters.docker_proxy.test_rewrite_create import MOUNT, created
 
 DOMAIN = "weave.local."
 

@@ -19,8 +19,7 @@ from core.kernel.objects import (
     Tap,
     Tunnel,
 )
-from core.mesh.forwarding_state import NOWHERE
-from core.mesh.link_policy import (
+from core.mesh.allowed_transports import (
     FASTDP_IPV6,
     FOR_IPV6,
     LINK_LOCAL,
@@ -30,6 +29,7 @@ from core.mesh.link_policy import (
     link_policy_of,
     transports_of,
 )
+from core.mesh.forwarding_state import NOWHERE
 from core.mesh.session import Session
 from core.mesh.sessions import HOLD
 from core.mesh.transport_selection import ASSUMED_MS, TIMER

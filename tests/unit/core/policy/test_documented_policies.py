@@ -9,11 +9,11 @@ import pytest
 import yaml
 
 from core.kernel.policy_objects import verdict
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.model import TCP, UDP
 from core.policy.parse_network_policy import fail_closed_policy_of, policy_of
 from core.policy.strict_reader import PolicyError
-from core.policy.tables import Tables
 from core.types import address_of, subnet_of
 
 PODS = {

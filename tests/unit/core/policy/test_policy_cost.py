@@ -11,10 +11,10 @@ import pytest
 
 from core.events import PoliciesListed
 from core.policy import registry
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.external_egress import outside_rules
 from core.policy.parse_network_policy import policy_of
-from core.policy.tables import Tables
 from core.types import address_of, subnet_of
 from tests.unit.core.playbook import Playbook
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from core.kernel.policy_objects import ANYBODY, AddressClass, BlockClass, ClassId, verdict
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.parse_network_policy import policy_of
-from core.policy.tables import Tables
 from core.types import address_of, cidr_of, subnet_of
 
 TCP = 6

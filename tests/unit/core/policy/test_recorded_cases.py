@@ -9,10 +9,10 @@ import lzma
 from pathlib import Path
 
 from core.kernel.policy_objects import verdict
+from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.model import PROTOCOLS
 from core.policy.parse_network_policy import policy_of
-from core.policy.tables import Tables
 from core.types import address_of
 
 RECORDED = json.loads(lzma.decompress(Path(__file__).with_name("recorded_cases.json.xz").read_bytes()))

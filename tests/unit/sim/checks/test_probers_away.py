@@ -42,7 +42,7 @@ def test_a_path_that_fails_while_probers_are_there_is_left_in_three_seconds() ->
     assert transports(watched) == [SLEEVE, SLEEVE]
     watched.perform(Block(A, B, SLEEVE))
     watched.wait(3_500)
-    # Without another route, the kernels try VXLAN again (`core.mesh.silent_links`) until the TCP stream is up.
+    # Without another route, the kernels try VXLAN again (`core.mesh.stalled_neighbours`) until the TCP stream is up.
     assert transports(watched) == [FASTDP, FASTDP]
     watched.wait(10_000)
     assert transports(watched) == [SLEEVE, SLEEVE]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from adapters.agent.health_checks.checker import Checker, HealthState, Pace
-from adapters.agent.health_checks.resolving import Resolved
+from adapters.agent.health_checks.resolver import Resolved
 from core.effects import CheckEndpoints
 from core.events import EndpointsChecked
 from core.services.health_checks import Check, CheckResult

@@ -10,12 +10,12 @@ import pytest
 
 from adapters.agent.lifecycle import startup
 from adapters.agent.lifecycle.configuration import Configuration
-from adapters.shared import defaults_file, saved_config, systemd_unit
+from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_process import LaunchError
 from adapters.shared.command_line import Failure
 from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.join_token import encode
-from adapters.shared.launch_options import describe, settings_of
+from adapters.shared.last_launch import describe, settings_of
 from adapters.shared.password import FD_OPTION, PasswordError, stretched, to_pipe
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 
@@ -28,7 +28,7 @@ def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     """The environment of the unit's agent, with all its files in a temporary directory."""
     monkeypatch.setattr(saved_config, "UNIT_DIRECTORY", tmp_path / "etc")
     monkeypatch.setattr(saved_config, "VOLATILE_UNIT_DIRECTORY", tmp_path / "run")
-    monkeypatch.setattr(defaults_file, "FILE", tmp_path / "default")
+    monkeypatch.setattr(etc_default_weave, "FILE", tmp_path / "default")
     monkeypatch.setattr(systemd_unit, "RUNTIME", tmp_path / "run")
     monkeypatch.setattr(systemd_unit, "is_inside", lambda: True)
     monkeypatch.setattr(startup, "protect_process", lambda: None)
@@ -115,7 +115,7 @@ def test_a_host_that_joined_keeps_its_key_under_any_supervisor_but_not_in_a_pod(
 def test_a_skipped_password_stops_all_but_a_host_that_already_runs_unencrypted(
     env: dict[str, str], tmp_path: Path
 ) -> None:
-    defaults_file.FILE.write_text("export WEAVE_PASSWORD=secret\n")
+    etc_default_weave.FILE.write_text("export WEAVE_PASSWORD=secret\n")
     with pytest.raises(Failure, match="the word 'export'"):
         startup.resolve([], {}, env, is_awaited=False)
     (tmp_path / JOURNAL_FILE).touch()

@@ -27,8 +27,8 @@ from adapters.shared.clock import now
 from core.config import Config
 from core.types import PeerName
 from core.version import VERSION
-from core.views.topology_map.draw import link_id
-from core.views.topology_map.picture import Item, Picture, Section
+from core.views.topology_map.build_snapshot import link_id
+from core.views.topology_map.snapshot import Item, Picture, Section
 
 PLACES = ("ams", "fra", "lon", "nyc", "sin")
 SMALL = ("ann", "bob", "cat", "dan", "eve")

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from adapters.agent.web_ui import event_stream as hubs
 from adapters.agent.web_ui.event_stream import CLIENTS_MAX, QUEUE_MAX, SHARE_MAX, Client, EventStream
-from core.views.topology_map.picture import Section
+from core.views.topology_map.snapshot import Section
 
 
 class Scene:

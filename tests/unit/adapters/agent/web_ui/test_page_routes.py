@@ -17,7 +17,7 @@ from adapters.agent.web_ui.past import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from core.config import Config
 from core.types import PeerName
-from core.views.topology_map.picture import Section
+from core.views.topology_map.snapshot import Section
 
 Test = Callable[[ClientSession, "Scene", WebUiRoutes], Awaitable[None]]
 

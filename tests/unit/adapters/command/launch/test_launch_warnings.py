@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command import agent
+from adapters.command import lifecycle
 from adapters.command.cli import main
 from adapters.shared import peer_address as target
 
@@ -49,7 +49,7 @@ def test_a_launch_that_may_be_a_mistake_is_told_and_done(
     def resolve(*_: object, **__: object) -> None:
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
 
-    monkeypatch.setattr(agent, "_password", lambda _verb, words: ("secret\r", words))
+    monkeypatch.setattr(lifecycle, "_password", lambda _verb, words: ("secret\r", words))
     monkeypatch.setattr("adapters.command.launch.daemon.launch", start)
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
     monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(tmp_path))

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.launch import running, upgrade
+from adapters.command.launch import running_agent, upgrade
 from adapters.shared import agent_process
 from adapters.shared.command_line import Failure
 from adapters.shared.password import fingerprints, stretched
@@ -25,8 +25,10 @@ class Host:
         monkeypatch.setenv("WEAVE_RUNTIME_DIR", str(directory))
         monkeypatch.setenv("WEAVE_DATA_DIR", str(directory))
         monkeypatch.setattr(agent_process, "running_pid", lambda _: os.getpid())
-        monkeypatch.setattr(running, "current_config", lambda *_: SavedConfig().with_key(key_of(self.saved_password)))
-        monkeypatch.setattr(running, "key_fingerprints", self._fingerprints)
+        monkeypatch.setattr(
+            running_agent, "current_config", lambda *_: SavedConfig().with_key(key_of(self.saved_password))
+        )
+        monkeypatch.setattr(running_agent, "key_fingerprints", self._fingerprints)
         monkeypatch.setattr(upgrade, "fetch_agent_state", lambda: upgrade.Running("0.6.0", bool(self.password), 1, {}))
         monkeypatch.setattr(upgrade, "_replace", lambda _runtime, _pid, key, _before: self.started_with.append(key))
         monkeypatch.setattr(upgrade, "wait_for_reconnect", self._until_back)

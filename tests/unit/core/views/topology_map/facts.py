@@ -30,9 +30,9 @@ from core.facts.types import (
 from core.ipam.address_range import universe_of
 from core.ipam.ring_membership import ring_id_of
 from core.types import PeerName, address_of
-from core.views.past import Past
-from core.views.topology_map.draw import draw
-from core.views.topology_map.picture import Section
+from core.views.past_status import Past
+from core.views.topology_map.build_snapshot import draw
+from core.views.topology_map.snapshot import Section
 from crdt.fact import Change, Origin
 from crdt.store import Store
 

@@ -8,7 +8,7 @@ from core.facts.causes import reason_of
 from core.facts.keys import attachment_key, name_key, workload_key
 from core.facts.types import AttachmentRecord, NameRecord, WorkloadRecord, put
 from core.types import address_of
-from core.views.topology_map.picture import Item
+from core.views.topology_map.snapshot import Item
 from tests.unit.core.views.topology_map.facts import ANN, BOB, Hosts
 
 HASH = "6af0" * 16

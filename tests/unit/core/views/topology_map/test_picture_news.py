@@ -9,8 +9,8 @@ import pytest
 from core.facts.keys import attachment_key, link_key, name_key, service_key
 from core.facts.types import AttachmentRecord, LinkRecord, NameRecord, ServiceRecord, gone, put
 from core.types import address_of
-from core.views.topology_map import news as told
-from core.views.topology_map.news import news
+from core.views.topology_map import event_log as told
+from core.views.topology_map.event_log import news
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from core.types import ShortId
-from core.views.topology_map.draw import link_id
+from core.views.topology_map.build_snapshot import link_id
 from core.views.topology_map.rates import rates
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT
 

@@ -24,7 +24,7 @@ from core.facts.types import (
     put,
 )
 from core.types import Address, address_of
-from core.views.past import Past
+from core.views.past_status import Past
 from core.views.why.explain import Explanation, explain, history_search_terms
 from core.views.why.history import HistoryFact
 from crdt.fact import Fact

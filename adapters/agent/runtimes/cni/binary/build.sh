@@ -1,5 +1,5 @@
 #!/bin/sh
-# Build the messenger for every machine into DIRECTORY (here, unless given). Only developers need it: the results are
+# Build the CNI binary for every machine into DIRECTORY (here, unless given). Only developers need it: the results are
 # kept in the repository. Debian packages: gcc, linux-libc-dev, gcc-aarch64-linux-gnu, linux-libc-dev-arm64-cross.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)

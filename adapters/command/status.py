@@ -52,7 +52,7 @@ def status(args: list[str]) -> str:
         raise Failure(str(error)) from error
     if not is_terminal():
         return text
-    from adapters.command.summaries import status_summary
+    from adapters.command.status_summaries import status_summary
 
     return status_summary(args[0], text)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.agent.health_checks.resolving import Resolved, resolve
+from adapters.agent.health_checks.resolver import Resolved, resolve
 
 
 @pytest.mark.parametrize("address", ["192.0.2.7", "fd00::7"])

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.command.files import FileError, read_json, read_text
+from adapters.command.input_files import FileError, read_json, read_text
 from adapters.command.lab.file import LabError, load
 from adapters.command.migration.report_files import read_ps, read_report
 from adapters.shared.command_line import Failure

@@ -30,7 +30,7 @@ from adapters.shared.command_line import (
     warn,
 )
 from adapters.shared.identity import JOURNAL_FILE
-from adapters.shared.launch_options import data_directory, last_settings, settings_of
+from adapters.shared.last_launch import data_directory, last_settings, settings_of
 from core.defaults import DOCKER_NETWORK, PROXY_SOCKET
 
 PROXY_IN_USE = """\
@@ -104,14 +104,14 @@ def stop(args: list[str]) -> int:
 
 def reset(args: list[str]) -> int:
     """Stop the agent, and remove all of weave's state from this host. Raises: Failure."""
-    from adapters.command.launch import container, running, systemd
+    from adapters.command.launch import container, running_agent, systemd
 
     if args not in ([], ["--force"]):
         raise UsageError
     runtime = runtime_directory()
     pid = agent_process.running_pid(runtime)
     settings = last_settings()
-    if pid is None and running.is_weave_net_running(settings.config.port):
+    if pid is None and running_agent.is_weave_net_running(settings.config.port):
         text = "Weave Net is running on this host, and a reset would disconnect its containers"
         raise Failure(f"{text}; migrate it with 'weave import'")
     has_journal = (settings.data / JOURNAL_FILE).exists()
@@ -176,7 +176,7 @@ def _as_failure() -> Iterator[None]:
 
 def _save_configuration(runtime: Path) -> bool:
     """Complete the saved configuration with what only the running agent and the unit know; False if that fails."""
-    from adapters.command.launch import running
+    from adapters.command.launch import running_agent
     from adapters.shared.saved_config import SavedConfig
 
     if systemd_unit.is_inside():
@@ -184,11 +184,11 @@ def _save_configuration(runtime: Path) -> bool:
         return True
     try:
         data = data_directory(os.environ)
-        config = running.current_config(runtime, data, agent_process.running_pid(runtime))
+        config = running_agent.current_config(runtime, data, agent_process.running_pid(runtime))
     except (Failure, agent_process.LaunchError) as error:
         warn(f"the saved configuration was not updated: {error}")
         return True
-    return config == SavedConfig() or bool(config.damage) or running.save(data, config)
+    return config == SavedConfig() or bool(config.damage) or running_agent.save(data, config)
 
 
 def _remind_of_shells() -> None:

@@ -42,7 +42,8 @@ FASTDP_IPV6, ESP_IPV6 = "fastdp-ipv6", "esp-ipv6"
 """Capability flags in a Hello's transports: the sender accepts VXLAN over IPv6, and its kernel can decrypt it. Version
 0.1.0 ignores them and never sends them."""
 SILENT_LINKS = "silent-links"
-"""Another capability flag: the sender acknowledges reports of silence (`core.mesh.silent_links`). 0.6.0 does not."""
+"""Another capability flag: the sender acknowledges reports of silence (`core.mesh.stalled_neighbours`). 0.6.0 does
+not."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from adapters.docker_proxy.create import wanted_addresses
+from adapters.docker_proxy.rewrite_create import wanted_addresses
 from adapters.shared.docker.client import Docker, Missing
 from core.log_level import LogLevel, WriteLog
 

@@ -1,8 +1,8 @@
 // The history slider: its position, the histogram of changes, and the return to the live view.
 
 import { byId } from "./dom.mjs";
-import { json } from "./feed.mjs";
-import { clock } from "./words.mjs";
+import { json } from "./api_client.mjs";
+import { clock } from "./format.mjs";
 
 const RENEW_MS = 20000;
 const HOUR = 3600000;

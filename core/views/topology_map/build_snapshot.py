@@ -34,10 +34,10 @@ from core.facts.types import AttachmentRecord, LinkRecord
 from core.ipam.status import IpamStatus
 from core.mesh.status import ConnectionStatus
 from core.types import EXACT_MAX, Address, PeerName, address_of, address_text
-from core.views.past import NOT_IN_HISTORY
+from core.views.past_status import NOT_IN_HISTORY
 from core.views.status import Status
 from core.views.topology_map.container_names import ContainerNames
-from core.views.topology_map.picture import Item, Section, Value
+from core.views.topology_map.snapshot import Item, Section, Value
 
 ITEMS_MAX = 40_000
 """Items of one section: enough for the containers of 1,000 hosts. More would cost hundreds of megabytes."""

@@ -8,9 +8,9 @@ from core.context import Context
 from core.facts.keys import peer_key, read_link_key
 from core.facts.types import LinkRecord, PeerRecord
 from core.health.problems import Problem
+from core.mesh.configured_targets import named_targets
 from core.mesh.departed_peers import DepartedPeers
 from core.mesh.dialler import Dialler, DialTarget
-from core.mesh.named_targets import named_targets
 from core.mesh.session import Session
 from core.mesh.sessions import Sessions
 from core.mesh.short_ids import ShortIds

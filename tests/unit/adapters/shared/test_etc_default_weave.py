@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from adapters.shared.defaults_file import Defaults
+from adapters.shared.etc_default_weave import Defaults
 from adapters.shared.join_token import encode
 
 TOKEN = encode("hunter2", "host1")

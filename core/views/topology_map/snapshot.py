@@ -1,7 +1,8 @@
 """The types of a topology snapshot (`Picture`), and the diff between two snapshots.
 
 A snapshot consists of sections, which map stable IDs to JSON-compatible items. The web UI reads nothing else, so
-showing a new kind of object needs only a new section: `core.views.topology_map.draw` fills it, and the web UI lists it.
+showing a new kind of object needs only a new section: `core.views.topology_map.build_snapshot` fills it, and the web UI
+lists it.
 
 Invariant: applying a diff's `put` and `gone` to the first snapshot yields the second. The web UI does this in
 `model.mjs`.

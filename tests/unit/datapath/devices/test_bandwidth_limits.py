@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datapath.devices.rate_limits import device_name
+from datapath.devices.bandwidth_limits import device_name
 
 
 def test_interfaces_with_long_names_have_devices_of_their_own() -> None:

@@ -21,7 +21,7 @@ from adapters.shared.agent_process import last_options
 from adapters.shared.agent_queries import fetch_peers
 from adapters.shared.command_line import warn
 from adapters.shared.host_network import listening_on
-from adapters.shared.launch_options import describe, settings_of
+from adapters.shared.last_launch import describe, settings_of
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 
 WEAVE_NET_DEVICE = "vethwe-bridge"

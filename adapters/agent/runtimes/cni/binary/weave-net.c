@@ -2,10 +2,10 @@
  * response.
  *
  * Runtimes start it for every call, with the configuration on standard input. CNI adds variables `CNI_…`. Netavark, the
- * network program of Podman, adds words: a subcommand, and the path of a network namespace. The messenger sends all of
+ * network program of Podman, adds words: a subcommand, and the path of a network namespace. The CNI binary sends all of
  * it to the agent's control socket as one HTTP request (see adapters/agent/runtimes/cni/request.py) and prints the body of the answer.
  * The exit status is 0 if the HTTP status is 200. The agent decides everything, so an upgraded agent needs no new
- * messenger.
+ * binary.
  *
  * The socket is in `weaveRuntimeDir` of the configuration, else in WEAVE_RUNTIME_DIR, else in /var/run/weave.
  *

@@ -12,7 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from adapters.docker_proxy.create import (
+from adapters.docker_proxy.json_edit import DocumentError, JsonEdit, bytes_of, document_of
+from adapters.docker_proxy.rewrite_create import (
     HostSettings,
     ImageSettings,
     hostname_of,
@@ -20,9 +21,8 @@ from adapters.docker_proxy.create import (
     rewrite_start,
     wanted_addresses,
 )
-from adapters.docker_proxy.json_edit import DocumentError, JsonEdit, bytes_of, document_of
 from adapters.shared.dns.container_resolv_conf import search_of
-from adapters.shared.docker.hosts import HostsError, hosts_text, write_hosts
+from adapters.shared.docker.etc_hosts import HostsError, hosts_text, write_hosts
 from adapters.shared.docker.tls import Tls, of_client, of_daemon
 from adapters.shared.options.docker_proxy import (
     TLS_FILES,

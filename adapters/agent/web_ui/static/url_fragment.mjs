@@ -1,7 +1,7 @@
 // Encodes the selection and the time in the URL fragment, so that a link reproduces the view:
 // `#container=web&host=ann&at=2026-12-23T18:30:00Z`. The fragment is never sent to the server.
 
-import { called } from "./words.mjs";
+import { called } from "./format.mjs";
 
 const SECTIONS = { peers: "host", containers: "container", links: "link", services: "service", policies: "policy", namespaces: "namespace", ranges: "range" };
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import islice
 
 from core.kernel.plan import EXPOSED
-from core.views.topology_map.picture import Item, Picture, Section
+from core.views.topology_map.snapshot import Item, Picture, Section
 
 NEWS_MAX = 100
 """Lines of one comparison. When a network starts, thousands of things happen at once, and nobody reads them all."""

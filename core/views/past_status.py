@@ -27,11 +27,11 @@ from core.ipam.status import IpamStatus
 from core.ipam.status import describe as describe_ipam
 from core.ipam.takeover_votes import apply_fences
 from core.kernel.desired_interfaces import host_side_ifname
-from core.mesh.describe import describe_facts
+from core.mesh.build_status import describe_facts
 from core.mesh.short_ids import ShortIds
 from core.mesh.topology import Topology
 from core.policy.workloads import workload_names
-from core.services.describe import describe
+from core.services.build_status import describe
 from core.services.registry import ServiceRegistry
 from core.types import Instant, PeerName
 from core.views.status import Status

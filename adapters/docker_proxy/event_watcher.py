@@ -8,9 +8,9 @@ from __future__ import annotations
 import asyncio
 
 from adapters.docker_proxy.attacher import Attacher, AttachError
-from adapters.docker_proxy.create import has_shim
 from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS
-from adapters.docker_proxy.named_addresses import StaticAddresses
+from adapters.docker_proxy.rewrite_create import has_shim
+from adapters.docker_proxy.static_addresses import StaticAddresses
 from adapters.shared.agent_client import Agent
 from adapters.shared.container_ids import DOCKER_ID
 from adapters.shared.docker.client import Docker, DockerEvent

@@ -1,7 +1,7 @@
 // The rows of selectable chips above the hosts: namespaces, services and policies. They keep their position and size
 // while the map moves. Chips that do not fit are counted in a last chip, which opens the list.
 
-import { inOrder } from "./words.mjs";
+import { inOrder } from "./format.mjs";
 
 export const CHIP_FONT = "12px system-ui, sans-serif";
 const ROWS = [

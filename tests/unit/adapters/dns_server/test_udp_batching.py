@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from adapters.dns_server.datagrams import BATCH, Datagrams, SocketAddress
+from adapters.dns_server.udp_batching import BATCH, Datagrams, SocketAddress
 from adapters.dns_server.wire import UDP_SIZE_MAX
 
 

@@ -1,4 +1,4 @@
-"""The messenger in the repository is what its source says, runs anywhere, and passes calls on as they are."""
+"""The CNI binary in the repository is what its source says, runs anywhere, and passes calls on as they are."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import pytest
 from adapters.agent.runtimes.cni import install, plugin
 from adapters.agent.runtimes.cni.versions import SUPPORTED
 
-MESSENGER = Path(plugin.__file__).parent / "messenger"
+BINARY_DIRECTORY = Path(plugin.__file__).parent / "binary"
 MACHINES = {"x86_64": 62, "aarch64": 183}
 PT_INTERP, PT_DYNAMIC = 3, 2
 CONFIG = '{"prevResult": {"cniVersion": "0.2.0"}, "name": "cniVersion", "cniVersion" : "0.4.0"}'
@@ -32,14 +32,14 @@ def call(command: str, directory: Path, config: str = CONFIG) -> tuple[int, Any]
 
 def run(config: str, *words: str, **environment: str) -> tuple[int, Any]:
     """Run it; return its exit status and what it prints."""
-    program = str(MESSENGER / f"weave-net-{platform.machine()}")
+    program = str(BINARY_DIRECTORY / f"weave-net-{platform.machine()}")
     done = subprocess.run((program, *words), input=config, env=environment, capture_output=True, text=True, check=False)
     return done.returncode, json.loads(done.stdout) if done.stdout.strip() else None
 
 
 @pytest.mark.parametrize("machine", MACHINES)
 def test_it_needs_no_loader_and_no_library(machine: str) -> None:
-    data = (MESSENGER / f"weave-net-{machine}").read_bytes()
+    data = (BINARY_DIRECTORY / f"weave-net-{machine}").read_bytes()
     assert data[:6] == b"\x7fELF\x02\x01"
     assert struct.unpack_from("<H", data, 18)[0] == MACHINES[machine]
     (offset,) = struct.unpack_from("<Q", data, 32)
@@ -56,8 +56,8 @@ def test_it_is_what_the_compiler_makes_of_its_source(machine: str, tmp_path: Pat
     version = subprocess.run((f"{machine}-linux-gnu-gcc", "-dumpversion"), capture_output=True, text=True, check=True)
     if version.stdout.strip() != "12":
         pytest.skip("another compiler than that of Debian 12 makes other bytes")
-    subprocess.run((str(MESSENGER / "build.sh"), str(tmp_path)), check=True, capture_output=True)
-    assert (tmp_path / f"weave-net-{machine}").read_bytes() == (MESSENGER / f"weave-net-{machine}").read_bytes()
+    subprocess.run((str(BINARY_DIRECTORY / "build.sh"), str(tmp_path)), check=True, capture_output=True)
+    assert (tmp_path / f"weave-net-{machine}").read_bytes() == (BINARY_DIRECTORY / f"weave-net-{machine}").read_bytes()
 
 
 def test_it_answers_version_without_an_agent(tmp_path: Path) -> None:

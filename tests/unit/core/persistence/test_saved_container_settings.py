@@ -22,7 +22,7 @@ from core.events import (
     RestoreNames,
 )
 from core.facts.types import KeptRecord
-from core.persistence.kept_for_restart import ENDED_MAX
+from core.persistence.saved_container_settings import ENDED_MAX
 from core.types import Instant, RequestId
 from tests.unit.core.playbook import ME, Playbook, config, of
 

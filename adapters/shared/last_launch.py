@@ -11,7 +11,7 @@ from pathlib import Path
 from adapters.shared import saved_config
 from adapters.shared.agent_process import MARKER_VARIABLE, last_options
 from adapters.shared.command_line import Failure
-from adapters.shared.defaults_file import ARGUMENTS, SECRETS
+from adapters.shared.etc_default_weave import ARGUMENTS, SECRETS
 from adapters.shared.options.settings import Settings, parse, runtime_directory
 from adapters.shared.options.values import SettingsError
 from adapters.shared.saved_config import Launch
