@@ -292,7 +292,7 @@ static __always_inline int is_link_scope(const struct address *address)
 	return (address->high & bpf_htonl(0xffc00000)) == bpf_htonl(0xfe800000);
 }
 
-// 169.254.53.53, 169.254.53.54 and fd77:6561:7665::53, as in `core/defaults.py`.
+// 169.254.53.53, 169.254.53.54 and fd77:6561:7665::53, as in `core/defaults/dns.py`.
 static __always_inline int is_name_server(const struct address *address)
 {
 	if (address->high)

@@ -42,7 +42,7 @@ ASKS_AGENT = (
     "adapters/shared/agent_client.py",
     "adapters/shared/command_line.py",
     "adapters/shared/http_message.py",
-    "core/defaults.py",
+    "core/defaults/__init__.py",
 )
 
 # fmt: off
@@ -143,7 +143,8 @@ def _is_exception(path: str, top: str, item: Import) -> bool:
 
 def _entry_point_problems(imports: Sequence[Import]) -> Iterator[Problem]:
     for item in imports:
-        is_quick = item.module.replace(".", "/") + ".py" in ENTRY_POINTS + ASKS_AGENT
+        path = item.module.replace(".", "/")
+        is_quick = any(file in ENTRY_POINTS + ASKS_AGENT for file in (f"{path}.py", f"{path}/__init__.py"))
         if not item.is_lazy and not is_quick and item.module.split(".", 1)[0] not in sys.stdlib_module_names:
             yield item.line, f"{item.module} is imported at module level; this file must start in milliseconds"
 

@@ -1,4 +1,4 @@
-"""The defaults are defined in `core/defaults.py` and nowhere else."""
+"""The defaults are defined in `core/defaults/` and nowhere else."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_no_other_module_repeats_a_default() -> None:
         f"{file.relative_to(ROOT)}:{node.lineno}: {node.value!r}"
         for file in files
         # The modules in `weave_net` describe Weave Net, whose values do not follow ours.
-        if file != ROOT / "core/defaults.py" and file.parent.name != "weave_net"
+        if file.parent != ROOT / "core/defaults" and file.parent.name != "weave_net"
         for node in ast.walk(ast.parse(file.read_text()))
         if isinstance(node, ast.Constant) and node.value in DISTINCTIVE
     ]

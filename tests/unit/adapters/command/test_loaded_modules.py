@@ -68,4 +68,6 @@ def test_a_command_that_asks_the_agent_loads_almost_nothing(
     shared = {f"shared.{name}" for name in ("agent_client", "command_line", "http_client", "http_message")}
     mine = {f"command.{name}" for name in ("cli", "common", "container_names", *own)}
     packages = {"command", "shared"}
-    assert ours == {"core.defaults", *(f"adapters.{name}" for name in shared | mine | packages)}
+    subjects = ("device_names", "dns", "docker", "ip_range", "ipsec_rekey", "mtu", "paths", "ports")
+    defaults = {"core.defaults", *(f"core.defaults.{name}" for name in subjects)}
+    assert ours == {*defaults, *(f"adapters.{name}" for name in shared | mine | packages)}

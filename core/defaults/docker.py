@@ -1,0 +1,10 @@
+"""Docker's default socket and bridges, and the name of the Docker network."""
+
+DOCKER_BRIDGE = "docker0"
+"""Docker's default bridge, unless DOCKER_BRIDGE overrides it."""
+OTHER_DOCKER_BRIDGES = ("docker_gwbridge", "br-*")
+"""The bridges of Docker's other networks."""
+DOCKER_ADDRESS = "unix:///var/run/docker.sock"
+"""The address of the Docker daemon, unless DOCKER_HOST overrides it."""
+DOCKER_NETWORK = "weave"
+"""The Docker network that the plugin creates."""

@@ -1,0 +1,14 @@
+"""The default IP range, and the reserved names under which addresses and DNS records are held."""
+
+DEFAULT_RANGE = "10.32.0.0/12"
+
+DOCKER_IDENT_PREFIX = "docker-"
+"""Prefix of the names under which addresses are allocated to Docker's networks. Each address has a name of its own."""
+EXPOSED_HOLDER = "weave:expose"
+"""The holder of the host's own addresses."""
+EXTERN = "weave:extern"
+"""The holder of DNS records that belong to no container."""
+EXPORT_HOLDER = "weave:export"
+"""The holder of the DNS records of exported services."""
+COPIED_RECORDS = "weave:migration"
+"""The holder of DNS records that were copied across the migration gateway, on both sides."""
