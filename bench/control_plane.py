@@ -3,8 +3,8 @@
     python -m bench.control_plane HOSTS [PHASE...]
 
 The phases are `idle`, `stall` and `join`; the default is all. The network is always formed first, two hosts at a time.
-Needs root, and about 75 MB of memory per host. If `WEAVE_NET_DIR` contains Weave Net's router `weaver`, that is
-measured as well, without its fast datapath.
+Needs root. A size that does not fit into this machine is skipped. If `WEAVE_NET_DIR` contains Weave Net's router
+`weaver`, that is measured as well, without its fast datapath.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from bench.switched_hosts import SwitchedHosts, Usage, switched_hosts
+from bench.switched_hosts import SwitchedHosts, Usage, shortage, switched_hosts
 
 Results = dict[str, float]
-SIZES = {10: ("idle", "join"), 40: ("idle", "stall", "join")}
-"""The network sizes that `make bench` measures, and their phases. Forming 40 hosts already saturates two CPUs."""
+SIZES = {10: ("idle", "join"), 40: ("idle", "stall", "join"), 100: ("idle", "stall", "join")}
+"""The network sizes that `make bench` measures, and their phases."""
 SETTLE_S, IDLE_S = 40.0, 20.0
 STALL_S = 45.0
 RECOVERY_S = 30.0
@@ -61,6 +61,9 @@ def control_plane_table(columns: dict[str, Results]) -> str:
 
 
 def _measure(count: int, phases: Iterable[str], weaver: str) -> Results:
+    if why := shortage(count + JOINS):
+        print(f"  {count} hosts are not measured: {why}", flush=True)
+        return {}
     with switched_hosts(count + JOINS, weaver) as hosts:
         results = _form(hosts, count)
         time.sleep(SETTLE_S)

@@ -1,7 +1,6 @@
 """Real hosts on one switch, and what their processes use: the test bed of `bench.control_plane`.
 
-The hosts run weavenet, or Weave Net's router for comparison. All of them share this machine's ARP table, so
-`net.ipv4.neigh.default.gc_thresh3` must be at least the square of their number.
+The hosts run weavenet, or Weave Net's router for comparison.
 """
 
 from __future__ import annotations
@@ -28,6 +27,8 @@ FIRST_ADDRESS = "198.19.0.1"
 HTTP_PORT = 6784
 WAIT_MAX_S = 600.0
 POLL_S = 0.3
+HOST_MB = 90
+ARP_ENTRIES_MAX = Path("/proc/sys/net/ipv4/neigh/default/gc_thresh3")
 PROGRAMS = {
     "adapters.agent": "agent",
     "datapath.sleeve": "sleeve",
@@ -87,6 +88,7 @@ class SwitchedHosts:
         cpu_s: dict[str, float] = {} if hosts else {"launch": self._commands_s}
         for program, pid in self.daemons(chosen):
             cpu_s[program] = cpu_s.get(program, 0) + _process_cpu_s(pid)
+            cpu_s["tools"] = cpu_s.get("tools", 0) + _tools_cpu_s(pid)
         return Usage(time.monotonic(), cpu_s, sum(map(self._sent_bytes, chosen)))
 
     def daemons(self, hosts: Iterable[str]) -> list[tuple[str, int]]:
@@ -166,6 +168,16 @@ def switched_hosts(count: int, weaver: str = "") -> Iterator[SwitchedHosts]:
             hosts.close()
 
 
+def shortage(count: int) -> str:
+    """Return why this machine cannot run `count` hosts; empty if it can."""
+    available_mb = int(re.findall(r"MemAvailable:\s+(\d+)", Path("/proc/meminfo").read_text())[0]) // 1024
+    if available_mb < count * HOST_MB:
+        return f"they need {count * HOST_MB} MB of memory, and {available_mb} MB are available"
+    if ARP_ENTRIES_MAX.exists() and int(ARP_ENTRIES_MAX.read_text()) < count**2:
+        return f"they share this machine's ARP table; write {count**2} to {ARP_ENTRIES_MAX}"
+    return ""
+
+
 def seconds_until(condition: Callable[[], bool]) -> float:
     """Wait for a condition, and return how long that took."""
     began_s = time.monotonic()
@@ -193,6 +205,12 @@ def lab_text(hosts: list[str]) -> str:
 def _process_cpu_s(pid: int) -> float:
     """Return the CPU time of a process, including threads that have exited. Source: clock_getcpuclockid(3)."""
     return time.clock_gettime(~pid << 3 | 2)
+
+
+def _tools_cpu_s(pid: int) -> float:
+    """Return the CPU time of the children of a process that have exited, such as `nft`. Source: proc_pid_stat(5)."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
 
 
 def _children_cpu_s() -> float:
