@@ -43,7 +43,7 @@ ROWS = (
 def control_plane_results(sizes: dict[int, tuple[str, ...]]) -> dict[str, Results]:
     """Measure the phases of each network size, and return the results by column title."""
     directory = os.environ.get("WEAVE_NET_DIR")
-    programs = {"weavenet": "", **({"Weave Net": str(Path(directory, "weaver"))} if directory else {})}
+    programs = {"weavenet": "", **({"Weave Net": str(Path(directory, "weaver").absolute())} if directory else {})}
     return {
         f"{name}, {count} hosts": _measure(count, phases, weaver)
         for count, phases in sizes.items()

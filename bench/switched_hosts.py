@@ -127,6 +127,8 @@ class SwitchedHosts:
         words = lab.launch_command(host)
         if self.weaver:
             words = (
+                # The router takes PID 1 for its host's, and searches all processes for containers.
+                *("unshare", "--pid", "--fork", "--mount-proc", "--kill-child"),
                 *(self.weaver, "--name", peer_name(lab.file.name, host), "--nickname", host, "--no-fastdp"),
                 *("--docker-api=", "--host-root=/", f"--db-prefix={directory}/data/", "--ipalloc-range=10.32.0.0/12"),
                 *(f"--http-addr=127.0.0.1:{HTTP_PORT}", "--dns-listen-address=127.0.0.1:53"),
@@ -135,7 +137,13 @@ class SwitchedHosts:
         environment = {**lab.environment(host), "CHECKPOINT_DISABLE": "1"}
         with (directory / "launch.log").open("w") as log:
             return subprocess.Popen(
-                lab.command(host, *words), stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
+                lab.command(host, *words),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=environment,
+                # Weave Net's router ignores its peer list if another one has left `restart.sentinel` there.
+                cwd=directory,
             )
 
     def _known_peers(self, host: str) -> int:
