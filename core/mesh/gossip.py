@@ -28,7 +28,7 @@ from core.component import Component
 from core.context import Context
 from core.effects import Send
 from core.events import Persisted, ProtocolViolated
-from core.facts.keys import read_link_key
+from core.facts.keys import link_key, read_link_key
 from core.facts.types import NAMES, LinkRecord, parse
 from core.log_level import LogLevel
 from core.mesh.dialler import Dialler
@@ -284,12 +284,19 @@ class Gossip(Component):
     def _served_by(self, origin: Origin) -> frozenset[PeerName]:
         """Return the peers that get an origin's facts without this host: in a full mesh, those linked to it."""
         peer = PeerName(origin.peer)
-        if not self._is_dense or peer == self._context.me or peer not in self._topology.graph.indices:
+        facts, graph = self._context.facts, self._topology.graph
+        if not self._is_dense or peer == self._context.me:
             return frozenset()
-        # The graph may be older than the facts, and news of a failed link must get around that link at once.
-        records = self._context.facts.of(peer, LinkRecord)
-        failed = [read_link_key(key) for key, record in records if reports_failure(record)]
-        return frozenset((peer, *self._topology.graph.neighbours(peer))).difference(failed)
+        # The graph may be older than the facts. A new link serves its end at once, and news of a failed link must get
+        # around that link at once.
+        linked = frozenset(graph.neighbours(peer) if peer in graph.indices else ())
+        served = [peer]
+        for key, record in facts.of(peer, LinkRecord):
+            end = read_link_key(key)
+            back = None if end in linked else facts.get(end, link_key(peer), LinkRecord)
+            if not reports_failure(record) and (back is None or not reports_failure(back)):
+                served.append(end)
+        return frozenset(served)
 
     def _is_link(self, peer: PeerName) -> bool:
         session = self._sessions.session(peer)

@@ -1,0 +1,21 @@
+"""The messages that hosts joining a full mesh cause. Times are virtual."""
+
+from __future__ import annotations
+
+from sim.large_network import LargeNetwork
+
+SIZE, JOINS = 20, 4
+
+
+def test_hosts_that_join_one_after_the_other_cause_few_announcements() -> None:
+    network = LargeNetwork(SIZE)
+    for host in network.world.hosts:
+        if host.index == SIZE - JOINS:
+            metrics = network.observe()
+        network.world.start(host)
+        network.wait(1)
+    network.converge(10)
+    network.wait(5)
+    pairs = SIZE * (SIZE - 1)
+    assert metrics.messages["Deltas"] <= JOINS * pairs, "each host sends its new link to each other host once"
+    assert metrics.messages["Have"] <= JOINS * pairs / 2
