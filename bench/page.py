@@ -155,7 +155,7 @@ async def serve(port: int, folder: Path) -> None:
 class _NoKernel:
     """Stands for loop, driver and journal."""
 
-    history_trouble = ""
+    history_error = ""
 
     async def run_on_kernel_thread(self, work: Callable[[], T]) -> T:
         """Do it here."""

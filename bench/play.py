@@ -12,7 +12,7 @@ import socket
 import subprocess
 import sys
 
-from adapters.command.lab.file import LabError, called, load
+from adapters.command.lab.file import LabError, load, renamed
 from adapters.command.lab.hosts import Lab
 from bench.demo import LAB_FILE, agent_of
 
@@ -36,7 +36,7 @@ From another machine: ssh -L {port}:127.0.0.1:{port} THIS-MACHINE
 def main() -> int:
     """Start the lab and the relay; return the exit status."""
     file, text = load(LAB_FILE)
-    lab = Lab(called(file, "play"), text=text)
+    lab = Lab(renamed(file, "play"), text=text)
     try:
         lab.up()
     except LabError as error:

@@ -313,7 +313,7 @@ class Replica:
             ProtocolViolated: (mesh.sessions.protocol_violated,),
             PathUp: (mesh.transport_selection.path_up, self._gratuitous_arp.path_up),
             PathDown: (mesh.transport_selection.path_down,),
-            PeerTrafficSeen: (mesh.sparse_graph.talked,),
+            PeerTrafficSeen: (mesh.sparse_graph.traffic_seen,),
             TimerFired: (self._timer_fired,),
             Persisted: (
                 self._pending_writes.persisted,

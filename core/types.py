@@ -109,7 +109,7 @@ class Subnet:
 
 
 @lru_cache(TEXTS_MAX)
-def host_port_of(text: str, port_unless_given: int = 0) -> HostPort:
+def host_port_of(text: str, default_port: int = 0) -> HostPort:
     """Parse `host[:port]`. An IPv6 address may be in brackets, and must be if a port follows.
 
     IPv6 addresses are normalised, and IPv4-mapped addresses become IPv4. Raises: ValueError, with Weave Net's message.
@@ -117,7 +117,7 @@ def host_port_of(text: str, port_unless_given: int = 0) -> HostPort:
     matched = _HOST_PORT.fullmatch(text)
     # A text that is neither a name nor in brackets can only be an IPv6 address.
     inside, name, digits = matched.groups() if matched else (text, None, None)
-    port = port_unless_given if digits is None else int(digits)
+    port = default_port if digits is None else int(digits)
     try:
         if digits is not None and not 0 < port <= PORT_MAX:
             raise ValueError(f"port {port} is out of range")

@@ -209,7 +209,7 @@ async def _serve(
         post=asyncio.get_running_loop().call_soon_threadsafe,
         history_size_max=settings.history_size_max,
     )
-    name_notes = keep_name(settings.data, config.peer, is_given=settings.name_is_given)
+    name_notes = keep_name(settings.data, config.peer, is_given=settings.is_name_explicit)
     for text in filter(None, (warning, *journal.recovered_notes, *name_notes)):
         log.write(LogLevel.WARNING, text)
     entropy = secrets.randbits(128)

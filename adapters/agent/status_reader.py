@@ -46,7 +46,7 @@ class StatusReader:
         status = self._replica.describe(now())
         if self._dns_server is not None:
             status = replace(status, server=self._dns_server.status)
-        alarms = (self._journal.history_trouble, *(part.alarm() for part in self._parts))
+        alarms = (self._journal.history_error, *(part.alarm() for part in self._parts))
         return replace(status, alarms=(*problem_list.alarms(status), *filter(None, alarms)))
 
     async def snapshot(self) -> Snapshot:

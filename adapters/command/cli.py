@@ -33,7 +33,7 @@ WITH_PASSWORD = ("launch", "agent", "upgrade", "set-password")
 """Commands whose arguments may contain a password, which need not be UTF-8."""
 OWN_HELP = ("launch", "agent", "lab", "sim")
 """Commands that print their own help, with all options."""
-WITH_REMARKS = ("dns-lookup", "forget", "hide", "ps")
+WITH_HINTS = ("dns-lookup", "forget", "hide", "ps")
 """Commands that succeed even if there is nothing to do, as scripts expect, and add a hint on standard error."""
 WITH_SUBCOMMANDS = ("service", "policy", "ipam")
 """Commands with subcommands."""
@@ -93,13 +93,13 @@ def _lazy_command(module: str, verb: str) -> Callable[[list[str]], int]:
     """Return a function that imports another module and runs one of its commands."""
 
     def run(args: list[str]) -> int:
-        has_remark = verb in WITH_REMARKS or (verb == "status" and is_terminal())
-        remark = _remark_on(verb, args) if has_remark else None
+        has_hint = verb in WITH_HINTS or (verb == "status" and is_terminal())
+        hint = _hint_for(verb, args) if has_hint else None
         # `importlib` would do the same, but is slow to import.
         text = __import__(f"adapters.command.{module}", fromlist=["VERBS"]).VERBS[verb](args)
         show(text)
-        if remark is not None:
-            tell(remark(text))
+        if hint is not None:
+            tell(hint(text))
         return 0
 
     return run
@@ -177,10 +177,10 @@ def _completion(args: list[str]) -> int:
 # Helpers.
 
 
-def _remark_on(verb: str, args: list[str]) -> Callable[[str], str]:
+def _hint_for(verb: str, args: list[str]) -> Callable[[str], str]:
     from adapters.command import hints
 
-    return hints.remark_on(verb, args)
+    return hints.hint_for(verb, args)
 
 
 def _help(args: list[str]) -> int:

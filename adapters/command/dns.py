@@ -69,10 +69,10 @@ def remove(args: list[str]) -> str:
     container = container_of(parsed.containers[0], must_exist=False).name if parsed.containers else EXTERN
     query = urlencode([*(("fqdn", name) for name in parsed.names), ("remark", "true")])
     parts = [f"/{quoted(address)}" for address in parsed.addresses] or [""]
-    remarks = [request_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
-    if all(remarks):
+    hints = [request_or_fail("DELETE", f"/name/{quoted(container)}{part}?{query}") for part in parts]
+    if all(hints):
         # Scripts remove names defensively, so a missing name is not an error.
-        print(remarks[0], file=sys.stderr)
+        print(hints[0], file=sys.stderr)
     return ""
 
 

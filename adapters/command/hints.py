@@ -19,27 +19,27 @@ from adapters.shared.command_line import is_terminal
 from adapters.shared.container_ids import SHORT_ID_SIZE
 from core.defaults import EXPOSED_HOLDER
 
-Remark = Callable[[str], str]
+Hint = Callable[[str], str]
 """Takes the output of the command and returns the remark; empty for none."""
 TIMEOUT_S = 2.0
 """For requests that only the remark needs."""
 PROBLEMS_MAX = 5
 
 
-def remark_on(verb: str, args: list[str]) -> Remark:
+def hint_for(verb: str, args: list[str]) -> Hint:
     """Read the state before the command changes it; return the function that makes the remark."""
-    return _REMARKS[verb](args)
+    return _HINTS[verb](args)
 
 
-def _on_dns_lookup(args: list[str]) -> Remark:
+def _on_dns_lookup(args: list[str]) -> Hint:
     return lambda printed: "" if printed else f"{' '.join(args)} has no address; see 'weave status dns'"
 
 
-def _on_ps(args: list[str]) -> Remark:
+def _on_ps(args: list[str]) -> Hint:
     """List the containers that are missing from the output, where each line starts with the argument or a short ID."""
     names = [arg for arg in args if arg != "--json"]
 
-    def remark(printed: str) -> str:
+    def hint(printed: str) -> str:
         listed = dict.fromkeys(arg.strip(',"') for arg in printed.split())
         missing = [name for name in names if name not in listed and name[:SHORT_ID_SIZE] not in listed]
         lines = [f"not attached on this host: {', '.join(missing)}"] if missing else []
@@ -49,13 +49,13 @@ def _on_ps(args: list[str]) -> Remark:
             lines += (why_unattached(name, ask_raw).strip() for name in missing)
         return "\n".join(filter(None, lines))
 
-    return remark
+    return hint
 
 
-def _on_status(args: list[str]) -> Remark:
+def _on_status(args: list[str]) -> Hint:
     """Add advice about problems, which does not fit into the output that scripts parse."""
 
-    def remark(_printed: str) -> str:
+    def hint(_printed: str) -> str:
         if args not in ([], ["connections"]) or _fetch("/troubles") in (None, "[]"):
             return ""
         from adapters.shared.problems import fetch_problems, finding_text
@@ -67,10 +67,10 @@ def _on_status(args: list[str]) -> Remark:
         more = "'weave doctor' shows more" if problems[PROBLEMS_MAX:] else ""
         return with_names("".join(map(finding_text, problems[:PROBLEMS_MAX])) + more).rstrip()
 
-    return remark
+    return hint
 
 
-def _on_forget(args: list[str]) -> Remark:
+def _on_forget(args: list[str]) -> Hint:
     try:
         known = _peers(fetch_peers(control_socket(), timeout_s=TIMEOUT_S)["Router"])
     except AgentError:
@@ -92,7 +92,7 @@ def _peers(router: Router) -> dict[str, None]:
     return names
 
 
-def _on_hide(args: list[str]) -> Remark:
+def _on_hide(args: list[str]) -> Hint:
     attached, listed = _fetch("/ps"), _fetch("/services?format=json")
     if attached is None:
         return lambda _printed: ""
@@ -103,7 +103,7 @@ def _on_hide(args: list[str]) -> Remark:
     missing = [cidr for cidr in requested if cidr not in exposed]
     services = _served_here(json.loads(listed or "[]"))
 
-    def remark(_printed: str) -> str:
+    def hint(_printed: str) -> str:
         if not exposed:
             return "this host had no address in the network, so there was nothing to hide"
         if missing:
@@ -115,7 +115,7 @@ def _on_hide(args: list[str]) -> Remark:
             )
         return ""
 
-    return remark
+    return hint
 
 
 def _served_here(services: list[dict[str, Any]]) -> list[str]:
@@ -139,7 +139,7 @@ def _fetch(path: str) -> str | None:
         return None
 
 
-_REMARKS: dict[str, Callable[[list[str]], Remark]] = {
+_HINTS: dict[str, Callable[[list[str]], Hint]] = {
     "dns-lookup": _on_dns_lookup,
     "forget": _on_forget,
     "hide": _on_hide,

@@ -239,7 +239,7 @@ def _without_password(module: str, verb: str, args: list[str]) -> list[str]:
     try:
         secret, args = password.split(args, os.environ)
         if secret:
-            password.begin_anew(module, verb, args, secret)
+            password.reexec_with_pipe(module, verb, args, secret)
     except (password.PasswordError, OSError) as error:
         raise Failure(f"weave {verb}: {error}") from error
     return args

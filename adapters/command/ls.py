@@ -112,9 +112,9 @@ def _summary(hosts: list[Item]) -> Iterator[str]:
     yield f"{len(hosts)} hosts with {sum(len(host['Containers']) for host in hosts)} containers: {states}; {versions}"
     if len(hosts) <= HOSTS_MAX:
         yield from (f"  {_heading(host)}: {len(host['Containers'])} containers" for host in hosts)
-    troubled = sorted(hosts, key=lambda host: host["State"] == "connected")
+    disconnected_first = sorted(hosts, key=lambda host: host["State"] == "connected")
     yield from first_of(
-        [f"! {host['NickName']}: {host['Troubles'][0]['Text']}" for host in troubled if host["Troubles"]]
+        [f"! {host['NickName']}: {host['Troubles'][0]['Text']}" for host in disconnected_first if host["Troubles"]]
     )
     if hosts[0]["NotAttached"]:
         yield f"- {hosts[0]['NickName']}: {len(hosts[0]['NotAttached'])} containers are not on the network"

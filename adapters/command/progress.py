@@ -15,7 +15,7 @@ from adapters.shared.command_line import sanitize_for_terminal
 if TYPE_CHECKING:
     from adapters.shared.agent_queries import Waiting
 
-PATIENCE_S = 4.0
+REPORT_AFTER_S = 4.0
 """The agent rejects a request that can never succeed after three seconds."""
 OTHERWISE = "the agent is busy; see 'weave status'"
 
@@ -47,7 +47,7 @@ class WaitReporter:
 
     def _watch(self) -> None:
         last_reason = ""
-        while not self._running.acquire(timeout=PATIENCE_S):
+        while not self._running.acquire(timeout=REPORT_AFTER_S):
             try:
                 why = reason(self._query(), self._container)
             except (AgentError, ValueError):

@@ -16,10 +16,10 @@ def counted(kinds: Iterable[str]) -> str:
     return ", ".join(f"{count} {kind}" for kind, count in Counter(kinds).most_common(SHOWN_MAX))
 
 
-def first_of(troubled: list[str]) -> list[str]:
+def first_of(unhealthy: list[str]) -> list[str]:
     """Return the first entries, and how many more there are."""
-    more = len(troubled) - SHOWN_MAX
-    return [*troubled[:SHOWN_MAX], *([f"… and {more} more with problems"] if more > 0 else [])]
+    more = len(unhealthy) - SHOWN_MAX
+    return [*unhealthy[:SHOWN_MAX], *([f"… and {more} more with problems"] if more > 0 else [])]
 
 
 def status_summary(part: str, text: str) -> str:
@@ -46,8 +46,8 @@ def _peers(lines: list[str]) -> list[str]:
             peers[-1][1].append(line.split()[-1])
         else:
             peers.append((line, []))
-    troubled = [(peer, states) for peer, states in peers if "pending" in states or not states]
-    troubled.sort(key=lambda pair: pair[1].count("established"))
+    unhealthy = [(peer, states) for peer, states in peers if "pending" in states or not states]
+    unhealthy.sort(key=lambda pair: pair[1].count("established"))
     total = counted(state for _, states in peers for state in states) or "none"
-    shown = first_of([f"{peer}: {counted(states) or 'no connection'}" for peer, states in troubled])
+    shown = first_of([f"{peer}: {counted(states) or 'no connection'}" for peer, states in unhealthy])
     return [f"{len(peers)} peers; their connections: {total}", *shown]

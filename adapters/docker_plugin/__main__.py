@@ -34,7 +34,7 @@ from core.log_level import LogLevel
 
 SET_UP_S = 10.0
 """How long agent startup waits for Docker to create the default network."""
-AGENT_TIMEOUTS = AgentTimeouts(away_s=0.0, answer_s=5.0, address_s=20.0)
+AGENT_TIMEOUTS = AgentTimeouts(restart_s=0.0, answer_s=5.0, address_s=20.0)
 """Every request has a timeout, because Docker and its user would otherwise wait forever."""
 DOCKER_TIMEOUT_S = 10.0
 OPTIONS_TIMEOUT_S = 2.0
@@ -139,7 +139,7 @@ class Plugin:
                 ask_options=ask_options,
                 multicast=options.multicast,
                 free_later=watch.free_later,
-                found=on_discovered,
+                on_discovered=on_discovered,
                 name=name,
                 note=_note,
             )

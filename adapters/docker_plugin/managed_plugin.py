@@ -128,7 +128,7 @@ def main() -> int:
 
     def start_agent() -> subprocess.Popen[bytes]:
         fds = (to_pipe(password),) if password else ()
-        fd_args = [word for fd in fds for word in (FD_OPTION, str(fd))]
+        fd_args = [arg for fd in fds for arg in (FD_OPTION, str(fd))]
         command = (sys.executable, "-P", "-m", "adapters.command.cli", "agent", *fd_args, *agent_args(env))
         try:
             return subprocess.Popen(command, env=env, pass_fds=fds)

@@ -46,11 +46,12 @@ class NetworkDriver:
         ask_options: FetchOptions,
         multicast: bool,
         free_later: Callable[[str], None],
-        found: Callable[[str], Awaitable[None]],
+        on_discovered: Callable[[str], Awaitable[None]],
         name: Callable[[str, str], Awaitable[None]],
         note: WriteLog,
     ) -> None:
-        """`multicast` is the default for networks without that option. `found` gets the address of a discovered host.
+        """`multicast` is the default for networks without that option. `on_discovered` gets the address of a discovered
+        host.
 
         `free_later` gets the ID of an endpoint whose interface could not be removed. `name` gets the network and
         endpoint IDs of a container that is about to start. `note` logs a message, given its level and text.
@@ -61,7 +62,7 @@ class NetworkDriver:
         self._fetch_options = ask_options
         self._multicast = multicast
         self._free_later = free_later
-        self._on_discovered = found
+        self._on_discovered = on_discovered
         self._register_names = name
         self._note = note
 

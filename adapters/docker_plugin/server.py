@@ -19,7 +19,7 @@ from aiohttp import web
 from adapters.docker_plugin.ipam_driver import IpamDriver
 from adapters.docker_plugin.network_driver import NetworkDriver
 from adapters.docker_plugin.request_fields import Body, PluginError
-from adapters.shared.agent_client import AWAY, AgentError
+from adapters.shared.agent_client import UNAVAILABLE, AgentError
 from core.log_level import LogLevel, WriteLog
 
 BODY_SIZE_MAX = 1024 * 1024
@@ -139,7 +139,7 @@ class PluginServer:
         except AgentError as error:
             self._note(LogLevel.WARNING, f"{name}: {error}")
             # Docker interprets 404 as an unimplemented method.
-            return _failure(PluginError(str(error), AWAY if error.status == AWAY else 400))
+            return _failure(PluginError(str(error), UNAVAILABLE if error.status == UNAVAILABLE else 400))
         except web.HTTPRequestEntityTooLarge:
             return _failure(PluginError(f"{name}: the request body has more than {BODY_SIZE_MAX} bytes", 413))
         except TimeoutError:

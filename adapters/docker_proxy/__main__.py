@@ -33,7 +33,7 @@ from core.log_level import LogLevel
 CLIENTS_MAX = 4096
 """Maximum concurrent clients, each with two sockets and no buffer. The agent has raised RLIMIT_NOFILE for them."""
 KEEPALIVE_S = 60
-AGENT_TIMEOUTS = AgentTimeouts(away_s=60.0, answer_s=60.0, address_s=None)
+AGENT_TIMEOUTS = AgentTimeouts(restart_s=60.0, answer_s=60.0, address_s=None)
 """A busy host may take 30 s to start an agent. Address requests have no timeout; `fail_if_stuck` cancels them."""
 
 _log = ChildLog("proxy")
@@ -62,7 +62,7 @@ class Proxy:
         static_addresses = StaticAddresses(docker, Path(options.shim).with_name(STATIC_ADDRESSES_FILE), _note)
         watch = Watch(docker, agent_client, attacher, static_addresses, _note)
         intercept = Interceptor(Docker(options.docker, self._context_to_daemon), attacher, options)
-        service = HelperService(agent, setup, lambda: listeners, watch.begin_anew)
+        service = HelperService(agent, setup, lambda: listeners, watch.resync_all)
         accepting = [self._accept(one, intercept) for one in listeners.values()]
         self._publish(options.listen)
         service.begin()

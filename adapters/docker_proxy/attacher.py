@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from adapters.docker_proxy.container_output import say
+from adapters.docker_proxy.container_output import write_line
 from adapters.docker_proxy.dns_resolver import BUILTIN_NETWORKS, write_resolver
 from adapters.docker_proxy.restore_on_restart import Restorer
 from adapters.docker_proxy.rewrite_create import has_shim, names_of, wanted_addresses
@@ -128,7 +128,7 @@ class Attacher:
                 if await fail_if_stuck(self._agent, container, self.ensure(container)):
                     return
         except Stuck as error:
-            await self.tell(container, f"killing this container, because it cannot be attached: {error}")
+            await self.log_to_container(container, f"killing this container, because it cannot be attached: {error}")
             raise AttachError(str(error)) from error
         sequence, message = self._failures.pop(container, (0, ""))
         if sequence > since:
@@ -236,11 +236,11 @@ class Attacher:
         address, _, prefix = addresses[0].partition("/")
         return mac, address, int(prefix)
 
-    async def tell(self, container: str, text: str) -> None:
+    async def log_to_container(self, container: str, text: str) -> None:
         """Write a line to the log of a running container. Raises: RequestError."""
         try:
             if pid := await self._pid(container):
-                say(pid, text)
+                write_line(pid, text)
         except OSError as error:
             self._note(LogLevel.WARNING, f"cannot write to the log of container {container[:12]}: {error}")
 

@@ -12,7 +12,7 @@ SIZE_MAX = 4_000
 """Bytes; less than PIPE_BUF, so the write is atomic."""
 
 
-def say(pid: int, text: str) -> None:
+def write_line(pid: int, text: str) -> None:
     """Write to the standard error of a process, if that is a pipe or a terminal. Never blocks. Raises: OSError."""
     with contextlib.ExitStack() as stack:
         # The container controls this descriptor, so check its type before opening it for writing.

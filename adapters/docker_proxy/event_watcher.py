@@ -81,7 +81,7 @@ class Watch(EventWatcher):
             self._is_docker_up = False
             self.begin(self._report_to_agent)
 
-    def begin_anew(self) -> None:
+    def resync_all(self) -> None:
         """Resync all containers, because a new agent may lack some of the previous one's state."""
         self._attacher.forget()
         self.begin(self._report_to_agent)
@@ -106,7 +106,9 @@ class Watch(EventWatcher):
                 self.begin(self._attach_with_retries, container)
                 return
             self._note(LogLevel.WARNING, f"killing container {container[:12]}, because it cannot be attached: {error}")
-            await self._attacher.tell(container, f"killing this container, because it cannot be attached: {error}")
+            await self._attacher.log_to_container(
+                container, f"killing this container, because it cannot be attached: {error}"
+            )
             await self._attacher.kill(container)
 
     async def _attach_with_retries(self, container: str) -> None:
@@ -119,7 +121,9 @@ class Watch(EventWatcher):
             except AttachError as error:
                 self._note(LogLevel.WARNING, f"cannot attach container {container[:12]}, will retry: {error}")
                 if pause_s == RETRY_FIRST_S:
-                    await self._attacher.tell(container, f"cannot attach this container, will retry: {error}")
+                    await self._attacher.log_to_container(
+                        container, f"cannot attach this container, will retry: {error}"
+                    )
             await asyncio.sleep(pause_s)
             pause_s = min(pause_s * RETRY_FACTOR, RETRY_MAX_S)
         await self._attacher.named(container)

@@ -16,7 +16,7 @@ from adapters.shared.docker.workload import workload_form
 from adapters.shared.http_client import RequestError
 from core.log_level import LogLevel, WriteLog
 
-PATIENCE_S = 3.0
+PREVIOUS_ADDRESS_WAIT_S = 3.0
 """How long to wait for the previous address before allocating another one in its subnet."""
 
 
@@ -55,7 +55,7 @@ class Restorer:
     async def _try_attach(self, inspected: Mapping[str, Any], address: str, saved: SavedAttachment) -> str:
         """Attach with an address; return the error, or an empty string on success. Raises: NotRunning."""
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(PREVIOUS_ADDRESS_WAIT_S):
                 await self._agent.attach(
                     str(inspected["Id"]),
                     namespace_of(inspected),

@@ -24,7 +24,7 @@ WITH_FALLBACK = (VERSION, VERSION_IN_REPORT, "/peers", "/waiting")
 """Routes for which a 404 needs no version hint, because the caller falls back to the report."""
 UNKNOWN_ROUTE = ("404: Not Found", "405: Method Not Allowed")
 """The bodies of aiohttp's own responses for an unknown route."""
-AWAY = 503
+UNAVAILABLE = 503
 RETRY_INTERVAL_S = 0.1
 RESTART_WAIT_S = 15.0
 """How long a command waits for an agent that is just starting."""
@@ -39,7 +39,7 @@ class NotRunning(AgentError):
     """No agent is reachable."""
 
     def __init__(self, message: str) -> None:
-        super().__init__(AWAY, message)
+        super().__init__(UNAVAILABLE, message)
 
 
 class PermissionDenied(NotRunning):
@@ -57,7 +57,7 @@ class RouteNotFound(Refused):
 class AgentTimeouts(NamedTuple):
     """How long a daemon waits for the agent, in seconds."""
 
-    away_s: float
+    restart_s: float
     """While the agent is down for a restart or an upgrade."""
     answer_s: float
     address_s: float | None
@@ -301,18 +301,18 @@ class Agent:
                 return _text_of(await exchange_async(self._address, method, path, *_body_of(form), timeout_s=limit_s))
             except TimeoutError as error:
                 text = f"the weave agent did not respond within {limit_s:g} s"
-                raise AgentError(AWAY, f"{text}; see 'weave status ipam' for pending requests") from error
+                raise AgentError(UNAVAILABLE, f"{text}; see 'weave status ipam' for pending requests") from error
             except OSError as error:
                 down_since_s = down_since_s or time.monotonic()
-                if time.monotonic() - down_since_s >= self._timeouts.away_s:
+                if time.monotonic() - down_since_s >= self._timeouts.restart_s:
                     raise NotRunning(self._unreachable_message()) from error
             await asyncio.sleep(RETRY_INTERVAL_S)
 
     def _unreachable_message(self) -> str:
-        if not self._timeouts.away_s:
+        if not self._timeouts.restart_s:
             return "the weave agent is not running; start it with 'weave launch'"
-        away = f"the weave agent has been unreachable for {self._timeouts.away_s:g} s"
-        return f"{away}: see 'weave status', or start it with 'weave launch'"
+        unreachable = f"the weave agent has been unreachable for {self._timeouts.restart_s:g} s"
+        return f"{unreachable}: see 'weave status', or start it with 'weave launch'"
 
 
 def _body_of(form: Sequence[tuple[str, str]]) -> tuple[bytes, str]:

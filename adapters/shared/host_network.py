@@ -61,8 +61,10 @@ def overlap(cidr: str, routes: Path = ROUTES, bridge: str = BRIDGE) -> str:
         lines = routes.read_text().splitlines()[1:]
     except (ValueError, OSError):
         return ""
-    found = (route for route in _routes(lines, bridge) if route.overlaps(wanted))
-    return next((str(route) for route in found if route.prefixlen > CATCH_ALL_BITS or route.subnet_of(wanted)), "")
+    overlapping = (route for route in _routes(lines, bridge) if route.overlaps(wanted))
+    return next(
+        (str(route) for route in overlapping if route.prefixlen > CATCH_ALL_BITS or route.subnet_of(wanted)), ""
+    )
 
 
 def _routes(lines: list[str], bridge: str) -> Iterator[ipaddress.IPv4Network]:

@@ -40,6 +40,6 @@ def decode(token: str) -> tuple[str, str]:
     raise Failure(DAMAGED)
 
 
-def resembles_token(word: str) -> bool:
+def resembles_token(arg: str) -> bool:
     """Return whether a word contains a token or a recognisable part of one, and so must be treated as a secret."""
-    return FRAGMENT.search(word) is not None
+    return FRAGMENT.search(arg) is not None

@@ -1,8 +1,8 @@
 """Passes the network's password to the agent without exposing it to other users, and derives the key from it.
 
 Every user can read a process's command line, and its owner can read its environment. A process that finds the password
-in either one therefore re-executes itself at once (`begin_anew`), with the password in a pipe. `weave launch` passes
-the password to the agent in the same way.
+in either one therefore re-executes itself at once (`reexec_with_pipe`), with the password in a pipe. `weave launch`
+passes the password to the agent in the same way.
 
 The agent keeps only the derived key. It writes no core dumps, and only root can trace it or read its memory.
 """
@@ -187,7 +187,7 @@ def from_key_file(path: str) -> bytes:
     return key
 
 
-def begin_anew(module: str, verb: str, args: Sequence[str], password: str) -> NoReturn:
+def reexec_with_pipe(module: str, verb: str, args: Sequence[str], password: str) -> NoReturn:
     """Execute one of our programs, passing it the password in a pipe. Raises: PasswordError."""
     fd = to_pipe(password)
     os.set_inheritable(fd, True)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from core.defaults import PORT
 from core.types import host_port_of
 
-PATIENCE_S = 2.0
+LOOKUP_TIMEOUT_S = 2.0
 """The total timeout for all lookups. An unresponsive resolver would take much longer to fail."""
 
 
@@ -40,7 +40,7 @@ def start_lookups(targets: Iterable[str]) -> Callable[[], dict[str, str]]:
         thread.start()
 
     def failures() -> dict[str, str]:
-        end_s = time.monotonic() + PATIENCE_S
+        end_s = time.monotonic() + LOOKUP_TIMEOUT_S
         for thread in threads:
             thread.join(max(0.0, end_s - time.monotonic()))
         return {target: why for target, why in tuple(errors.items()) if why}

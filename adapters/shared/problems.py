@@ -13,18 +13,20 @@ from pathlib import Path
 from adapters.shared.agent_client import ask
 from adapters.shared.agent_process import MARKER, last_options
 from adapters.shared.command_line import sudo
-from core.health.diagnostic import PEER_NAME, Finding, Trouble
+from core.health.diagnostic import PEER_NAME, Finding, ReportedProblem
 
 TIMEOUT_S = 20.0
 """An agent that does not respond within this time is a problem in itself."""
 
 
-def fetch_problems(control: Path, *, shown_password: str = "") -> list[Trouble]:
+def fetch_problems(control: Path, *, shown_password: str = "") -> list[ReportedProblem]:
     """Return the problems of the agent at a control socket.
 
     The advice may include `shown_password`. Raises: AgentError.
     """
-    problems = [Trouble(**item) for item in json.loads(ask(control, "GET", "/troubles?code=true", timeout_s=TIMEOUT_S))]
+    problems = [
+        ReportedProblem(**item) for item in json.loads(ask(control, "GET", "/troubles?code=true", timeout_s=TIMEOUT_S))
+    ]
     others = [problem for problem in problems if problem.what != PEER_NAME]
     clone = next((problem for problem in problems if problem.what == PEER_NAME), None)
     if clone is None:

@@ -67,7 +67,7 @@ REQUESTS_MAX = 1024
 """The maximum number of concurrent attach requests."""
 IS_RESET = "this host is being reset"
 TIMER = "attachments/patience"
-PATIENCE_MS = 3_000
+REJECT_AFTER_MS = 3_000
 """How long a request waits before it is rejected, if the network does not admit this host."""
 
 
@@ -121,8 +121,8 @@ class Attachments(Component):
             self._context.refuse(event.request, problem)
             return
         try:
-            asks = bool(event.netns or event.addresses)
-            subnets, cidrs = parse_addresses(self._context.config, event.addresses) if asks else ((), ())
+            wants_interface = bool(event.netns or event.addresses)
+            subnets, cidrs = parse_addresses(self._context.config, event.addresses) if wants_interface else ((), ())
             check_limits(attachment, () if record is None else record.addresses, subnets, cidrs)
         except ValueError as error:
             self._context.refuse(event.request, str(error))
@@ -362,7 +362,7 @@ class Attachments(Component):
     def _set_timer(self) -> None:
         if not self._is_timer_set and (self._attaching or self._detaching):
             self._is_timer_set = True
-            self._context.timer(TIMER, PATIENCE_MS)
+            self._context.timer(TIMER, REJECT_AFTER_MS)
 
     def _refuse_while_rejected(self) -> None:
         """Reject pending requests if the network does not admit this host."""

@@ -91,9 +91,9 @@ class GratuitousArp(Component):
         self._links = context.facts.watch(LinkRecord)
         self._reached: frozenset[PeerName] | None = None
         attachments = [read_attachment_key(key) for key, _ in context.facts.of(context.me, AttachmentRecord)]
-        everybody = frozenset((context.me, *context.facts.peers()))
+        all_peers = frozenset((context.me, *context.facts.peers()))
         self._missed_by: dict[AttachmentId, frozenset[PeerName]] = dict.fromkeys(
-            attachments[-ATTACHMENTS_MAX:], everybody
+            attachments[-ATTACHMENTS_MAX:], all_peers
         )
         """The peers that have missed each announcement. Our own name stands for the containers of this host."""
         self._rounds_left_of: dict[PeerName, int] = {}
@@ -217,9 +217,9 @@ class GratuitousArp(Component):
         pause_ms = (len(self._context.facts.peers()) - 1) // HOSTS_PER_ROUND * ROUND_MS
         self._due.update(
             (attachment, None)
-            for attachment, who in self._missed_by.items()
-            if not who.isdisjoint(self._rounds_left_of)
-            and (not pause_ms or self._context.me in who or self._may_be_mistaken(attachment))
+            for attachment, peers in self._missed_by.items()
+            if not peers.isdisjoint(self._rounds_left_of)
+            and (not pause_ms or self._context.me in peers or self._may_be_mistaken(attachment))
         )
         if self._rounds and now_ms >= self._next_repetition_ms:
             self._rounds, self._next_repetition_ms = self._rounds - 1, now_ms + pause_ms
@@ -227,8 +227,8 @@ class GratuitousArp(Component):
         finished = frozenset(peer for peer, rounds in self._rounds_left_of.items() if rounds == 1)
         self._rounds_left_of = {peer: rounds - 1 for peer, rounds in self._rounds_left_of.items() if rounds > 1}
         if finished:
-            left = ((attachment, who - finished) for attachment, who in self._missed_by.items())
-            self._missed_by = {attachment: who for attachment, who in left if who}
+            left = ((attachment, peers - finished) for attachment, peers in self._missed_by.items())
+            self._missed_by = {attachment: peers for attachment, peers in left if peers}
         self._is_round_due = False
         self._plan_round(ROUND_MS)
 

@@ -86,8 +86,8 @@ class MacOwners(Component):
             if mac[-2:] in shared and self._context.network.reachable(owner[0]):
                 owners.setdefault(mac, []).append(owner)
         for mac in sorted(mac for mac, holders in owners.items() if len(holders) > 1)[:SHOWN_MAX]:
-            who = " and ".join(self._describe(*owner) for owner in sorted(owners[mac])[:SHOWN_MAX])
-            yield f"{who} have the same MAC address {mac}, so each loses packets: give each container its own"
+            claimants = " and ".join(self._describe(*owner) for owner in sorted(owners[mac])[:SHOWN_MAX])
+            yield f"{claimants} have the same MAC address {mac}, so each loses packets: give each container its own"
 
     def _read(self, peer: PeerName, key: str) -> str:
         """Return the MAC address that a fact assigns, or an empty string."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from core.types import Address, PeerName
 
 STARTING = "it is starting"
-"""The only `trouble` of the DNS server process that is not a failure."""
+"""The only `problem` of the DNS server process that is not a failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class DnsServerStatus:
     """The `ip:port` pairs on which it listens; empty while it has no address."""
     upstreams: tuple[str, ...]
     """The upstream servers, as `ip:port`."""
-    trouble: str = ""
+    problem: str = ""
     """Why it is not serving queries; empty if it is."""
     has_failed: bool = False
     """The whole process has failed, not just one listener."""

@@ -37,4 +37,8 @@ class Withdrawn:
     def has(self, record: Record) -> bool:
         """Return whether a fact of a previous incarnation was removed."""
         containers = (record.container, "")
-        return any(selection.has(record) for place in containers for selection in self._by_container.get(place, ()))
+        return any(
+            selection.has(record)
+            for container_id in containers
+            for selection in self._by_container.get(container_id, ())
+        )

@@ -50,7 +50,7 @@ class Zone(Component):
         """The peers that frames reached at the last call of `facts_changed`."""
         self.connected: frozenset[PeerName] = frozenset()
         """The peers that messages reached then."""
-        self._is_asked = False
+        self._is_server_ready = False
         self._has_caught_up = False
         """This host has been in sync at least once. Until then, a name without records may exist elsewhere."""
         self._is_partial_at_server = False
@@ -66,7 +66,7 @@ class Zone(Component):
 
     def asked(self, _event: DnsServerStarted) -> None:
         """Push the whole zone to a DNS server that has just started."""
-        self._is_asked = True
+        self._is_server_ready = True
         self._send_changes()
 
     def facts_changed(self) -> None:
@@ -164,11 +164,11 @@ class Zone(Component):
         if not self._context.config.dns:
             return
         self._has_caught_up = self._has_caught_up or (self._context.in_sync and self._has_copied_records())
-        is_whole, is_partial = self._is_asked, not self._has_caught_up
+        is_whole, is_partial = self._is_server_ready, not self._has_caught_up
         if is_whole:
             updates = [self._served[key] for key in sorted(self._served)]
         if is_whole or updates or (self._is_partial_at_server and not is_partial):
-            self._is_asked, self._is_partial_at_server = False, is_partial
+            self._is_server_ready, self._is_partial_at_server = False, is_partial
             self._context.emit(ServeNames(tuple(updates), is_whole, is_partial))
 
     def _has_copied_records(self) -> bool:
@@ -199,7 +199,7 @@ class Zone(Component):
         return NameAnswers(
             key,
             tuple(once.values())[:ANSWERS_MAX],
-            tuple(services[place] for place in sorted(services))[:ANSWERS_MAX],
+            tuple(services[endpoint] for endpoint in sorted(services))[:ANSWERS_MAX],
             tuple(texts[text] for text in sorted(texts))[:ANSWERS_MAX],
         )
 

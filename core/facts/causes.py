@@ -73,8 +73,8 @@ class Reason:
         """Return the text that a fact stores for this reason."""
         if not (self.marks or self.text):
             return self.cause.value
-        words = [self.text] if self.cause is Cause.OTHER else [self.cause.value, *([self.text] if self.text else [])]
-        return SEPARATOR.join([*words, *(mark.value for mark in self.marks)])
+        parts = [self.text] if self.cause is Cause.OTHER else [self.cause.value, *([self.text] if self.text else [])]
+        return SEPARATOR.join([*parts, *(mark.value for mark in self.marks)])
 
     def marked(self, mark: Mark) -> Reason:
         """Return the reason with one more mark; the same reason if that mark is the newest already."""
@@ -107,5 +107,5 @@ def reason_of(stored: str) -> Reason:
     first, *rest = stored.split(SEPARATOR)
     cause = _CAUSES.get(first, Cause.OTHER)
     texts = [first] if cause is Cause.OTHER else []
-    texts += [word for word in rest if word not in _MARKS]
-    return Reason(cause, tuple(_MARKS[word] for word in rest if word in _MARKS), SEPARATOR.join(texts))
+    texts += [part for part in rest if part not in _MARKS]
+    return Reason(cause, tuple(_MARKS[part] for part in rest if part in _MARKS), SEPARATOR.join(texts))

@@ -47,5 +47,5 @@ def removed_peers(context: Context) -> dict[PeerName, None]:
 def removals(context: Context, peer: PeerName) -> list[tuple[PeerName, RetiredRecord]]:
     """Return the removals of a peer with their removers, oldest first by the clocks of the removers."""
     key = retired_key(peer)
-    records = [(writer, record) for writer, place, record in context.facts.all(RetiredRecord) if place == key]
+    records = [(writer, record) for writer, record_key, record in context.facts.all(RetiredRecord) if record_key == key]
     return sorted(records, key=lambda entry: (entry[1].at_ms, entry[0]))

@@ -27,7 +27,7 @@ class Finding:
 
 
 @dataclass(frozen=True, slots=True)
-class Trouble(Finding):
+class ReportedProblem(Finding):
     """A finding of a running agent."""
 
     peer: str = ""

@@ -24,7 +24,7 @@ class Counters:
     """Drops and anomalies in the sleeve process since it started, by name. The values may be a few seconds old."""
     sleeve_deaths: int = 0
     """Crashes of the sleeve process since the agent started."""
-    trouble: str = ""
+    problem: str = ""
     """Why a counter is missing; empty if none is."""
     translated_connections: int = 0
     """A gauge of container connections that passed through the host's NAT in the last five minutes."""

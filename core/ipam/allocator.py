@@ -153,13 +153,13 @@ class Allocator(Component):
             )
         else:
             parts.decommission.leave(request)
-            if parts.decommission.is_under_way:
+            if parts.decommission.is_in_progress:
                 self._refuse_all("this host is being reset")
 
     def hand_back(self, request: RequestId, _command: HandBack) -> None:
         """Grant all free addresses to another host, and assign none from now on."""
         parts = self._ready()
-        if parts is None or parts.decommission.is_under_way:
+        if parts is None or parts.decommission.is_in_progress:
             self._context.refuse(request, self._general_delay().why or "IP address allocation is disabled on this host")
             return
         self._is_shutting_down = True
@@ -202,7 +202,7 @@ class Allocator(Component):
     def remove_ephemeral(self, lost: Collection[PeerName], due: Mapping[PeerName, Position]) -> None:
         """Take over the addresses of the `due` ones of the `lost` ephemeral peers."""
         parts = self._ready()
-        if parts is not None and not parts.decommission.is_under_way and not self._is_shutting_down:
+        if parts is not None and not parts.decommission.is_in_progress and not self._is_shutting_down:
             parts.takeover.remove_ephemeral(lost, due)
 
     def allow_until(self, until_ms: int) -> None:
@@ -230,7 +230,7 @@ class Allocator(Component):
         """Whether this host acts on its ring, and no reset, shutdown or removal is in progress that depends on it."""
         parts, context = self._ready(), self._context
         is_removing = context.facts.get(context.me, takeover_key(), TakeoverRecord) is not None
-        return not (parts is None or parts.decommission.is_under_way or self._is_shutting_down or is_removing)
+        return not (parts is None or parts.decommission.is_in_progress or self._is_shutting_down or is_removing)
 
     def switch(self, names: tuple[str, ...]) -> None:
         """Abandon our ring, and join the one that was divided among `names`."""
@@ -460,7 +460,7 @@ class Allocator(Component):
     # Internal.
 
     def _enqueue(self, allocation: PendingAllocation) -> None:
-        if self._has_left or (self._parts is not None and self._parts.decommission.is_under_way):
+        if self._has_left or (self._parts is not None and self._parts.decommission.is_in_progress):
             allocation.callback("this host is being reset")
         elif not is_ident(allocation.ident):
             allocation.callback("the container name must be 1 to 200 bytes long")
@@ -562,9 +562,9 @@ class Allocator(Component):
         return self._pending.pop(key, None)
 
     def _update_claims(self, parts: RingParts) -> bool:
-        if parts.decommission.is_under_way:
+        if parts.decommission.is_in_progress:
             parts.decommission.facts_changed()
-        return not parts.decommission.is_under_way and parts.space.settle()
+        return not parts.decommission.is_in_progress and parts.space.settle()
 
     def _refuse_all(self, why: str) -> None:
         for allocation in [self._dequeue(key) for key in tuple(self._pending)]:

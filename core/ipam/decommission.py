@@ -64,7 +64,7 @@ class Decommission:
         self._has_granted = False
         self._is_vacating = False
         self._has_handed_over = False
-        self.is_under_way = False
+        self.is_in_progress = False
         """The handover has begun or ended, so this host assigns and grants nothing else."""
 
     def leave(self, request: RequestId) -> None:
@@ -86,7 +86,7 @@ class Decommission:
                 f"{self._labels.listed(others)}, or run 'weave reset --force' here and then 'weave rmpeer' there",
             )
             return
-        self._request, self._successors, self._tried, self.is_under_way = request, successors, [], True
+        self._request, self._successors, self._tried, self.is_in_progress = request, successors, [], True
         self._try_next_successor()
         self.facts_changed()
 
@@ -182,7 +182,7 @@ class Decommission:
 
     def _abort(self) -> None:
         self._end()
-        self.is_under_way = False
+        self.is_in_progress = False
         self._bootstrap.stay()
 
     def _end(self) -> None:

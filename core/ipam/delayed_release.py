@@ -31,7 +31,7 @@ from core.types import Address, Cidr
 TIMER = "ipam/gone/"
 RELEASE_DELAY_MS = 30_000
 """Enough to stop a container, pull an image and start it again."""
-DOCKER_AWAY_MAX_MS = 24 * 3_600_000
+DOCKER_DOWN_MAX_MS = 24 * 3_600_000
 """How long addresses are reserved while Docker is down. It may have been uninstalled."""
 
 
@@ -72,7 +72,7 @@ class DelayedRelease:
     def docker_seen(self, *, is_answering: bool) -> None:
         """Suspend the grace period of Docker's containers while Docker is down, and restart it when Docker responds."""
         if not is_answering:
-            until_ms = self._context.at.mono_ms + DOCKER_AWAY_MAX_MS
+            until_ms = self._context.at.mono_ms + DOCKER_DOWN_MAX_MS
             self._awaiting_docker = {ident: until_ms for _, ident in self._leases.items() if DOCKER_ID.fullmatch(ident)}
             return
         for ident in self._awaiting_docker:

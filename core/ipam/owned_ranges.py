@@ -67,9 +67,9 @@ class Space:
         view = self._ring.view()
         if view.version != self._ranges_version:
             grants = [claim for claim in self._claims() if claim.owner != self._context.me]
-            mine = view.runs_of(self._context.me)
-            ranges = tuple(part for run in mine for part in _without(run, grants)) if grants else mine
-            if ranges != mine:
+            own_runs = view.runs_of(self._context.me)
+            ranges = tuple(part for run in own_runs for part in _without(run, grants)) if grants else own_runs
+            if ranges != own_runs:
                 self._context.mark("ipam.note-denies")
             if ranges != self._ranges:
                 self._ranges, self._ends = ranges, tuple(run.hi for run in ranges)
@@ -389,7 +389,7 @@ def _gaps(lo: Address, hi: Address, used: list[Address]) -> Iterator[Range]:
     while at < hi:
         if index < len(used) and used[index] == at:
             # Addresses are assigned from the lowest up, so most are in one block, in which address - index is constant.
-            index = bisect_right(range(len(used)), at - index, lo=index, key=lambda place: used[place] - place)
+            index = bisect_right(range(len(used)), at - index, lo=index, key=lambda position: used[position] - position)
             at = Address(used[index - 1] + 1)
             continue
         stop = used[index] if index < len(used) else hi

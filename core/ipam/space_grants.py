@@ -36,21 +36,21 @@ class SpaceGrants:
         self._space = space
         self._leases = leases
 
-    def answer(self, asker: PeerName, request: SpaceAsk) -> str:
+    def answer(self, requester: PeerName, request: SpaceAsk) -> str:
         """Grant free space to a peer. Return the reason for a refusal; empty if a grant was made or none is needed.
 
         The request names the peer's ring, because it may arrive before the peer's facts. A peer with an unclaimed grant
         gets no second one, because the first is still in transit. A request for an address that this host does not own
         is ignored: the peer's facts are stale, and it will learn the owner from newer ones.
         """
-        if self._membership.is_on_other_ring(asker) or request.ring not in ("", self._ring.ring_id):
+        if self._membership.is_on_other_ring(requester) or request.ring not in ("", self._ring.ring_id):
             return "you share another range, or in another way"
-        if asker in self._context.facts.fences:
+        if requester in self._context.facts.fences:
             # The asker is being removed, and its remover would not know of a grant made now.
             return "you are being removed"
         if any(self._context.me in record.targets for record in takeovers(self._context).values()):
             return "its addresses are being taken over"
-        if self._space.has_pending_grant(asker, request.lo, request.hi):
+        if self._space.has_pending_grant(requester, request.lo, request.hi):
             self._context.mark("ipam.asked-twice")
             return ""
         if request.exact:
@@ -59,18 +59,18 @@ class SpaceGrants:
             if self._space.free_count(request.lo, request.hi) < request.hi - request.lo:
                 holder = self._leases.at(request.lo) or "another container"
                 return f"address {address_text(request.lo)} is in use by {holder}"
-            self._space.grant(request.lo, request.hi, asker)
+            self._space.grant(request.lo, request.hi, requester)
             return ""
         runs = [(hi - lo, lo, hi) for lo, hi in self._spare_runs(request.lo, request.hi)]
         if not runs:
             return "nothing is free here"
-        (_, lo, hi), size = max(runs), self._need(asker, request)
+        (_, lo, hi), size = max(runs), self._need(requester, request)
         # Blocks that ephemeral hosts have handed back are used again, because each costs a claim while it lies idle.
         returned = [run for run in sorted(runs)[:-1] if size // 2 < run[0] <= size]
         if returned and self._context.facts.has(EphemeralRecord):
-            self._space.grant(*returned[0][1:], asker)
+            self._space.grant(*returned[0][1:], requester)
         else:
-            self._space.grant(*self._block(lo, hi, size, request), asker)
+            self._space.grant(*self._block(lo, hi, size, request), requester)
         return ""
 
     def _spare_runs(self, lo: Address, hi: Address) -> list[Range]:
@@ -91,9 +91,9 @@ class SpaceGrants:
         # Blocks from the end are adjacent to each other, which keeps the number of our claims low.
         return Address(max(middle, hi - size)), hi
 
-    def _need(self, asker: PeerName, request: SpaceAsk) -> int:
+    def _need(self, requester: PeerName, request: SpaceAsk) -> int:
         """Return how many addresses the asker should get."""
         subnet_size = 1 << (request.hi - request.lo).bit_length()
         first = max(BLOCK_MIN, min(subnet_size // FIRST_BLOCKS, FIRST_BLOCK_MAX))
-        owned = sum(run.hi - run.lo for run in self._ring.view().runs_of(asker, request.lo, request.hi))
+        owned = sum(run.hi - run.lo for run in self._ring.view().runs_of(requester, request.lo, request.hi))
         return max(first, GROWTH * owned)

@@ -49,7 +49,7 @@ from core.ipam.unreachable_peers import removal_caveat
 from core.log_level import LogLevel
 from core.types import PeerName, RequestId
 
-UNDER_WAY = "another removal is in progress on this host: 'weave status ipam' shows what it is waiting for"
+IN_PROGRESS = "another removal is in progress on this host: 'weave status ipam' shows what it is waiting for"
 TIMER = "ipam/takeover"
 ANSWER_MS = 30_000
 """The request must cross the mesh and be written to every disk, and the answers must come back."""
@@ -259,7 +259,7 @@ class Takeover:
             return ""
         others = [target for target in record.targets if target not in peers]
         if self._request is not None or not record.attempts or len(others) + len(peers) > TARGETS_MAX:
-            return UNDER_WAY
+            return IN_PROGRESS
         if force and others:
             return (
                 f"this host is also removing {self._labels.listed(others)}, and --force must name all of them: 'weave "
@@ -412,13 +412,13 @@ class Takeover:
             f"addresses{removal_caveat(self._context, missing)}"
         )
 
-    def _answer_early(self, missing: tuple[PeerName, ...], outlook: str) -> None:
+    def _answer_early(self, missing: tuple[PeerName, ...], explanation: str) -> None:
         """Respond to the client now, because the takeover continues in the background."""
         if self._request is None:
             return
         absent = self._labels.listed(missing) or "every host"
         lines = [
-            self._results.get(peer, f"IPs of {name} will be taken over when {absent} has answered, {outlook}")
+            self._results.get(peer, f"IPs of {name} will be taken over when {absent} has answered, {explanation}")
             for peer, name in sorted(self._names.items())
         ]
         self._context.answer(self._request, "\n".join(lines))

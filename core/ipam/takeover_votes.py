@@ -66,20 +66,20 @@ class TakeoverVotes(Component):
             return
         self._seen = seen
         if may_promise:
-            standing = takeovers(self._context)
-            self._lift_fences(standing)
-            for taker in sorted(standing):
+            active = takeovers(self._context)
+            self._lift_fences(active)
+            for taker in sorted(active):
                 if taker != self._context.me:
-                    self._vote(taker, standing)
+                    self._vote(taker, active)
         apply_fences(self._context)
 
-    def _vote(self, taker: PeerName, standing: dict[PeerName, TakeoverRecord]) -> None:
+    def _vote(self, taker: PeerName, active: dict[PeerName, TakeoverRecord]) -> None:
         """Give a remover fences against all its targets, or none."""
-        context, record = self._context, standing[taker]
+        context, record = self._context, active[taker]
         if context.me in record.targets:
             return
-        mine = standing.get(context.me)
-        if mine is not None and any(target in mine.targets for target in record.targets):
+        own_takeover = active.get(context.me)
+        if own_takeover is not None and any(target in own_takeover.targets for target in record.targets):
             return
         attempts = attempts_of(record)
         held = {target: context.facts.get(context.me, fence_key(target), FenceRecord) for target in record.targets}
@@ -94,7 +94,7 @@ class TakeoverVotes(Component):
             return
         incarnation = context.facts.incarnation(taker)
         assert incarnation is not None, "its record is in the fact index"
-        if any(fence is not None and not _may_switch(fence, taker, standing) for fence in due.values()):
+        if any(fence is not None and not _may_switch(fence, taker, active) for fence in due.values()):
             context.mark("fences.split")
             return
         for target, fence in due.items():
@@ -106,13 +106,13 @@ class TakeoverVotes(Component):
             new = FenceRecord(taker, incarnation, record.ballot, incarnations, seqs, attempts.get(target, 0))
             context.write(put(fence_key(target), new))
 
-    def _lift_fences(self, standing: dict[PeerName, TakeoverRecord]) -> None:
+    def _lift_fences(self, active: dict[PeerName, TakeoverRecord]) -> None:
         """Delete the fences whose takeovers are over."""
         facts, me = self._context.facts, self._context.me
         absent = removed_peers(self._context)
         for key, fence in tuple(facts.of(me, FenceRecord)):
             taker, target = PeerName(fence.taker), read_fence_key(key)
-            record = standing.get(taker)
+            record = active.get(taker)
             if record is not None and target in record.targets:
                 continue
             # Only the incarnation that asked may end its takeover, or a later one that has adopted its facts.
@@ -129,16 +129,16 @@ def apply_fences(context: Context) -> None:
     )
 
 
-def _may_switch(fence: FenceRecord, taker: PeerName, standing: dict[PeerName, TakeoverRecord]) -> bool:
+def _may_switch(fence: FenceRecord, taker: PeerName, active: dict[PeerName, TakeoverRecord]) -> bool:
     """Return whether a fence may pass from one remover to another, which it may if the second one removes the first.
 
     If two hosts remove each other, the one with the lower name gets it. Otherwise it would go back and forth forever.
     """
     if fence.taker == taker:
         return True
-    if fence.taker not in standing[taker].targets:
+    if fence.taker not in active[taker].targets:
         return False
-    rival = standing.get(PeerName(fence.taker))
+    rival = active.get(PeerName(fence.taker))
     return rival is None or taker not in rival.targets or taker < fence.taker
 
 

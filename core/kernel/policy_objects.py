@@ -4,11 +4,11 @@
 for a packet depends on two IDs:
 - A **set** is the group of policies that select a container in one direction. With `NO_SET`, none does and all traffic
   is allowed.
-- A **class** is a group of addresses that no active policy distinguishes, like a security identity in Cilium. `ANYBODY`
-  is the class of addresses that no policy mentions. Two addresses of one container can have different classes, because
-  policies also match CIDRs.
+- A **class** is a group of addresses that no active policy distinguishes, like a security identity in Cilium.
+  `ANY_CLASS` is the class of addresses that no policy mentions. Two addresses of one container can have different
+  classes, because policies also match CIDRs.
 
-`verdict` defines the lookup: the set's rule for the class, then its rule for `ANYBODY`, and otherwise the packet is
+`verdict` defines the lookup: the set's rule for the class, then its rule for `ANY_CLASS`, and otherwise the packet is
 dropped. A set without rules therefore denies everything. A rule for a port takes precedence over a rule for all ports.
 
 Both IDs are hashes of the content that they represent, so a restarted agent computes the IDs that are already in the
@@ -42,7 +42,7 @@ ClassId = NewType("ClassId", int)
 """32 bits."""
 NO_SET = SetId(0)
 """No policy selects the container in this direction."""
-ANYBODY = ClassId(0)
+ANY_CLASS = ClassId(0)
 """In a rule: every class that has no rule of its own. For an address: no policy mentions it."""
 ANY_PROTOCOL = 0
 """Every IP protocol, also those without ports, such as ICMP."""
@@ -165,7 +165,7 @@ class AddressClass:
 
 @dataclass(frozen=True, slots=True)
 class BlockClass:
-    """The class of the remaining addresses in a CIDR. The longest prefix wins; the default is `ANYBODY`."""
+    """The class of the remaining addresses in a CIDR. The longest prefix wins; the default is `ANY_CLASS`."""
 
     cidr: str
     class_id: ClassId
@@ -238,7 +238,7 @@ def verdict(rules: Mapping[Key, PolicyRule], set_id: SetId, class_id: ClassId, p
     """
     if set_id == NO_SET:
         return True
-    for candidate in dict.fromkeys((class_id, ANYBODY)):
+    for candidate in dict.fromkeys((class_id, ANY_CLASS)):
         prefixes = ((protocol, port >> bits << bits, PORT_BITS - bits) for bits in range(PORT_BITS + 1))
         for prefix in (*prefixes, (ANY_PROTOCOL, 0, 0)):
             rule = rules.get(("rule", set_id, candidate, *prefix))

@@ -86,7 +86,7 @@ OPS_MAX = 1024
 
 
 @dataclass(frozen=True, slots=True)
-class KernelTrouble:
+class FailingOperation:
     """A kernel operation that is currently failing."""
 
     what: str
@@ -165,10 +165,10 @@ class Reconciler(Component):
         policy = () if self.policy_failure is None else (self.policy_failure,)
         return (*self._failures.values(), *policy)
 
-    def describe(self) -> tuple[KernelTrouble, ...]:
+    def describe(self) -> tuple[FailingOperation, ...]:
         """Describe the failing operations for the status."""
         return tuple(
-            KernelTrouble(
+            FailingOperation(
                 f"{failure.op.verb.value} {' '.join(failure.op.object.key)}",
                 failure.result.why,
                 getattr(failure.result, "hint", ""),

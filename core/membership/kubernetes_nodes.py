@@ -110,8 +110,8 @@ class ClusterNodes(Component):
             if record.uid in listed and (peer == self._context.me or self._mesh.reachable(peer))
         }
         is_main_part = event.nodes[0].uid in present or 2 * len(present) > len(listed)
-        patience_ms = GATHER_MS if is_main_part else CUT_OFF_MS
-        is_over = self._context.at.mono_ms - bootstrap.needed_since_ms >= patience_ms
+        delay_ms = GATHER_MS if is_main_part else CUT_OFF_MS
+        is_over = self._context.at.mono_ms - bootstrap.needed_since_ms >= delay_ms
         return tuple(sorted(present.values()))[:NAMES_MAX] if is_over or len(present) == len(listed) else ()
 
     def listed(self, event: NodesListed) -> None:
@@ -253,11 +253,11 @@ class ClusterNodes(Component):
         expired = tuple(peer for peer, lost_ms in self._lost_ms.items() if lost_ms <= since_ms)
         if not expired or event is None or self._allocator.ring is None:
             return ()
-        under_way = takeovers(context)
-        ours = under_way.get(context.me)
+        in_progress = takeovers(context)
+        ours = in_progress.get(context.me)
         if ours is not None and ours.attempts:
             return tuple(peer for peer in expired if peer not in ours.targets)[: TARGETS_MAX - len(ours.targets)]
-        if any(taker not in expired for taker in under_way) or (
+        if any(taker not in expired for taker in in_progress) or (
             self._unreached(expired) and not waits_indefinitely(context, expired)
         ):
             return ()

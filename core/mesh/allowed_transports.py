@@ -25,7 +25,7 @@ FOR_IPV6 = " for IPv6"
 """Follows the two reasons above if the kernel has ESP for IPv4."""
 ONLY_IPV4 = "one end supports VXLAN over IPv4 only, and the connection uses IPv6"
 LINK_LOCAL = "VXLAN does not support link-local addresses"
-UNSEALED = "its connection is not encrypted"
+UNENCRYPTED = "its connection is not encrypted"
 CODES = {
     OFF_HERE: Problem.TRANSPORT_DISABLED,
     OFF_THERE: Problem.TRANSPORT_DISABLED,
@@ -35,7 +35,7 @@ CODES = {
     NO_REMOTE_ESP + FOR_IPV6: Problem.ESP_UNSUPPORTED,
     ONLY_IPV4: Problem.ADDRESS_UNSUPPORTED,
     LINK_LOCAL: Problem.ADDRESS_UNSUPPORTED,
-    UNSEALED: Problem.PASSWORD_MISSING,
+    UNENCRYPTED: Problem.PASSWORD_MISSING,
 }
 """Every reason for which a `LinkPolicy` excludes a transport, with its code."""
 FASTDP_IPV6, ESP_IPV6 = "fastdp-ipv6", "esp-ipv6"
@@ -56,7 +56,7 @@ class LinkPolicy:
     """This host has dialled."""
     remote: HostPort
     """The neighbour's numeric address, and the port of its sleeve, which has the same number as its control port."""
-    is_sealed: bool
+    is_encrypted: bool
     """Frames must be encrypted: there is a password, and at least one end does not trust the other's subnet."""
     is_trusted: bool
     """There is a password, but frames need no encryption: both ends are in trusted subnets, or the neighbour was let
@@ -83,20 +83,20 @@ class LinkPolicy:
     @property
     def has_esp(self) -> bool:
         """Whether the kernels encrypt VXLAN with ESP."""
-        return self.is_sealed and not self.no_fastdp
+        return self.is_encrypted and not self.no_fastdp
 
 
 def link_policy_of(config: Config, hello: Hello, connection: Session) -> LinkPolicy:
     """Return the policy for the session that a neighbour's Hello begins on a connection."""
-    outbound, is_sealed, remote = connection.outbound, connection.is_sealed, connection.remote
-    is_trusted = is_sealed and hello.trusts and is_trusted_host(config, remote.host)
+    outbound, is_encrypted, remote = connection.outbound, connection.is_encrypted, connection.remote
+    is_trusted = is_encrypted and hello.trusts and is_trusted_host(config, remote.host)
     if hello.addresses not in ("", connection.addresses):
         # NAT rewrites the addresses, so they say nothing about the networks in between.
         is_trusted = False
-    is_trusted = is_trusted or (config.accepts_none and not is_sealed)
-    must_encrypt = is_sealed and not is_trusted
+    is_trusted = is_trusted or (config.accepts_none and not is_encrypted)
+    must_encrypt = is_encrypted and not is_trusted
     offered = hello.transports.split()
-    no_transport = UNSEALED if config.has_password and not (is_sealed or is_trusted) else ""
+    no_transport = UNENCRYPTED if config.has_password and not (is_encrypted or is_trusted) else ""
     no_fastdp = _missing(FASTDP, offered, is_here=config.fastdp) or _why_not_by(remote.host, config, offered)
     if must_encrypt and not no_fastdp:
         no_fastdp = _why_no_esp(config, hello, offered, is_ipv4=is_ipv4(remote.host))
@@ -106,7 +106,7 @@ def link_policy_of(config: Config, hello: Hello, connection: Session) -> LinkPol
         session=connection.session,
         outbound=outbound,
         remote=HostPort(remote.host, hello.port),
-        is_sealed=must_encrypt,
+        is_encrypted=must_encrypt,
         is_trusted=is_trusted,
         no_fastdp=no_transport or no_fastdp,
         no_sleeve=no_sleeve,

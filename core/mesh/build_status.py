@@ -117,12 +117,12 @@ def _session(context: Context, transports: TransportSelection, session: Session)
     record = transports.own_links.get(peer)
     transport = "" if record is None else record.transport
     line = transports.link_policies.get(peer)
-    is_sealed = line is not None and line.is_sealed
-    attributes: tuple[tuple[str, str | int | bool], ...] = (("encrypted", is_sealed),)
+    is_encrypted = line is not None and line.is_encrypted
+    attributes: tuple[tuple[str, str | int | bool], ...] = (("encrypted", is_encrypted),)
     if transport:
         attributes += (("mtu", transports.mtu(peer)), ("name", transport))
     # In columns as Weave Net prints them.
-    info = f"{'encrypted' if is_sealed else 'unencrypted':<11} {transport or 'none':<6} {peer}({nickname})"
+    info = f"{'encrypted' if is_encrypted else 'unencrypted':<11} {transport or 'none':<6} {peer}({nickname})"
     state = "established" if transport and not (line is not None and line.is_changing) else "pending"
     reasons = transports.reasons(peer)
     why, codes = "; ".join(text for _, text in reasons), tuple(code for code, _ in reasons)

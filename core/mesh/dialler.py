@@ -73,7 +73,7 @@ ADDRESSES_PER_PEER_MAX = 4
 """Addresses of one peer that discovery tries: one per network in which others see it."""
 DIALS_MAX = 32
 """The maximum number of concurrent dials. Each may take 5 seconds and a DNS query."""
-WAYS_IN_MAX, WAY_IN_MS = 4, 3_000
+SEED_DIALS_MAX, SEED_DIAL_PAUSE_MS = 4, 3_000
 """How many seeds of a long list are dialled at a time, and how long the others wait after one has responded: its facts
 may show that they are already reachable."""
 
@@ -90,7 +90,7 @@ class DialTarget:
     """When to dial next, on the monotonic clock."""
     wait_ms: int = 0
     """The backoff after the last failure; 0 before the first."""
-    called_ms: int = 0
+    dialled_ms: int = 0
     """When it was last dialled, on the monotonic clock."""
     state: str = "idle"
     """`idle`, `dialling`, `linked` (a connection to it is open) or `final` (not to be dialled again)."""
@@ -100,7 +100,7 @@ class DialTarget:
     """The API server of our cluster lists a node there."""
     peer: PeerName | None = None
     """The peer that was found there."""
-    early_call: str = "allowed"
+    early_dial: str = "allowed"
     """The state of the fast retry on new facts from its peer: `allowed`, `made` (it was used) or `failed`."""
     lost_ms: int | None = None
     """When the last session of at least `STABLE_MS` with its peer was lost, on the monotonic clock."""
@@ -127,7 +127,7 @@ class Dialler(Component):
         self._waiting = 0
         self._selected: Mapping[PeerName, None] | None = None
         self._served: frozenset[PeerName] = frozenset()
-        self._ways_in_from_ms = 0
+        self._next_seed_dial_ms = 0
         self._awaits_nodes = context.config.is_node
 
     def dial_targets(self) -> Iterator[DialTarget]:
@@ -151,8 +151,10 @@ class Dialler(Component):
         A host that has never run before always takes the configuration.
         """
         context = self._context
-        goes_on = context.config.resume and context.store.seq(context.facts.me) > 0
-        self.add_named(dict.fromkeys(named_targets(context.facts) if goes_on else context.config.targets), replace=True)
+        is_resuming = context.config.resume and context.store.seq(context.facts.me) > 0
+        self.add_named(
+            dict.fromkeys(named_targets(context.facts) if is_resuming else context.config.targets), replace=True
+        )
         self._release_separated()
 
     def connect(self, request: RequestId, command: Connect) -> None:
@@ -329,7 +331,7 @@ class Dialler(Component):
             return
         entry.state = "idle"
         entry.is_silent = True
-        entry.early_call = "failed" if entry.early_call == "made" else "allowed"
+        entry.early_dial = "failed" if entry.early_dial == "made" else "allowed"
         entry.reason, entry.code = event.reason, event.code
         self._schedule_retry(entry)
         self._drop_if_unwanted(entry)
@@ -340,11 +342,11 @@ class Dialler(Component):
         entry = None if event.target is None else self._dial_targets.get(event.target)
         if entry is not None:
             entry.state = "linked"
-            entry.early_call = "allowed"
+            entry.early_dial = "allowed"
             entry.is_silent = entry.is_refused = False
             self._by_link[event.link] = entry.target
             if not entry.is_discovered:
-                self._ways_in_from_ms = self._context.at.mono_ms + WAY_IN_MS
+                self._next_seed_dial_ms = self._context.at.mono_ms + SEED_DIAL_PAUSE_MS
 
     def session_up(self, link: LinkId, peer: PeerName) -> None:
         """Record the peer at a target, and reset all backoffs: a partition may have healed."""
@@ -395,15 +397,15 @@ class Dialler(Component):
         if not self._waiting:
             return
         now = self._context.at.mono_ms
-        is_sooner = False
+        is_retry_advanced = False
         for entry in self._dial_targets.values():
-            if entry.peer != peer or entry.early_call != "allowed" or not entry.wait_ms or not _may_call(entry, now):
+            if entry.peer != peer or entry.early_dial != "allowed" or not entry.wait_ms or not _may_dial(entry, now):
                 continue
             due_ms = now + self._context.entropy.randint(0, EARLY_DIAL_MS)
             if due_ms < entry.due_ms or entry.state == "dialling":
-                entry.state, entry.due_ms, entry.early_call, is_sooner = "idle", due_ms, "made", True
+                entry.state, entry.due_ms, entry.early_dial, is_retry_advanced = "idle", due_ms, "made", True
                 self._context.mark("dialler.heard-of")
-        if is_sooner:
+        if is_retry_advanced:
             self.dial_due()
 
     def timer(self, _name: str) -> None:
@@ -461,15 +463,15 @@ class Dialler(Component):
         has_better = {entry.peer: None for entry in may_answer if not _is_ipv6(entry.target)}
         by_address = self._peers_by_address()
         has_many = self._are_many(len(self.named()))
-        ways_in = sum(entry.state == "dialling" and not entry.is_discovered for entry in self._dial_targets.values())
+        seed_dials = sum(entry.state == "dialling" and not entry.is_discovered for entry in self._dial_targets.values())
         for entry in self._dial_targets.values():
-            if entry.state == "dialling" and self._was_lost_recently(entry) and now - entry.called_ms >= REDIAL_MS:
+            if entry.state == "dialling" and self._was_lost_recently(entry) and now - entry.dialled_ms >= REDIAL_MS:
                 self._context.mark("dialler.called-anew")
                 # This attempt is replaced before it can time out, so no `DialFailed` reports it.
-                entry.called_ms, entry.code = now, Problem.CONNECT_TIMEOUT
+                entry.dialled_ms, entry.code = now, Problem.CONNECT_TIMEOUT
                 self._context.emit(Dial(entry.target))
             if entry.state == "dialling" and self._was_lost_recently(entry):
-                again_ms = entry.called_ms + REDIAL_MS
+                again_ms = entry.dialled_ms + REDIAL_MS
                 next_ms = again_ms if next_ms is None else min(next_ms, again_ms)
             if entry.state != "idle" or self.is_served(entry) or self._has_session(entry, by_address):
                 continue
@@ -477,12 +479,12 @@ class Dialler(Component):
             if not is_wanted and _is_ipv6(entry.target) and entry.peer in has_better:
                 continue
             self._waiting += 1
-            is_way_in = has_many and not entry.is_discovered
-            due_ms = max(entry.due_ms, self._ways_in_from_ms) if is_way_in else entry.due_ms
-            has_room = busy < DIALS_MAX and not (is_way_in and ways_in >= WAYS_IN_MAX)
+            is_seed = has_many and not entry.is_discovered
+            due_ms = max(entry.due_ms, self._next_seed_dial_ms) if is_seed else entry.due_ms
+            has_room = busy < DIALS_MAX and not (is_seed and seed_dials >= SEED_DIALS_MAX)
             if due_ms <= now and has_room and self._sessions.count() + busy < limit:
-                entry.state, entry.called_ms = "dialling", now
-                busy, ways_in = busy + 1, ways_in + is_way_in
+                entry.state, entry.dialled_ms = "dialling", now
+                busy, seed_dials = busy + 1, seed_dials + is_seed
                 self._context.emit(Dial(entry.target))
                 if self._was_lost_recently(entry):
                     next_ms = now + REDIAL_MS if next_ms is None else min(next_ms, now + REDIAL_MS)
@@ -500,7 +502,9 @@ class Dialler(Component):
 
         Hosts with the same long list start with different targets.
         """
-        return self._context.at.mono_ms + (self._context.entropy.randrange(WAY_IN_MS) if self._are_many(targets) else 0)
+        return self._context.at.mono_ms + (
+            self._context.entropy.randrange(SEED_DIAL_PAUSE_MS) if self._are_many(targets) else 0
+        )
 
     def _was_lost_recently(self, entry: DialTarget) -> bool:
         return entry.lost_ms is not None and self._context.at.mono_ms - entry.lost_ms < LOST_MS
@@ -532,6 +536,6 @@ def _is_ipv6(target: str) -> bool:
     return target.startswith("[")
 
 
-def _may_call(entry: DialTarget, now_ms: int) -> bool:
+def _may_dial(entry: DialTarget, now_ms: int) -> bool:
     """Return whether a dial is useful now: none is in progress, or the one in progress is stale."""
-    return entry.state == "idle" or (entry.state == "dialling" and now_ms - entry.called_ms >= STALE_MS)
+    return entry.state == "idle" or (entry.state == "dialling" and now_ms - entry.dialled_ms >= STALE_MS)

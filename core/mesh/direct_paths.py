@@ -28,7 +28,7 @@ class DirectPaths:
         self._wanted: dict[PeerName, None] = {}
         self._paused_until_ms: dict[PeerName, int] = {}
 
-    def talked(self, peers: Iterable[PeerName]) -> None:
+    def traffic_seen(self, peers: Iterable[PeerName]) -> None:
         """Record that frames were sent to these peers since the last report."""
         now_ms = self._context.at.mono_ms
         for peer in peers:

@@ -83,11 +83,11 @@ class EncryptionChange(Component):
         elif config.accepts_none:
             held, policies = self._protection(), self._transports.link_policies
             trusted = tuple(
-                place.host
-                for peer, place in self._overlay.neighbour_addresses().items()
+                underlay.host
+                for peer, underlay in self._overlay.neighbour_addresses().items()
                 if self._uses_vxlan(self._context.me, peer)
-                and not isinstance(held.get(place.host), EspPolicy)
-                and (peer not in policies or policies[peer].is_changing or not policies[peer].is_sealed)
+                and not isinstance(held.get(underlay.host), EspPolicy)
+                and (peer not in policies or policies[peer].is_changing or not policies[peer].is_encrypted)
             )
             trusted += tuple(host for host in self._former_paths() if not isinstance(held.get(host), EspPolicy))
             # This object takes precedence over the one that `Overlay` yields later.
@@ -97,7 +97,7 @@ class EncryptionChange(Component):
     def _advance(self, peer: PeerName, policy: LinkPolicy, held: EspPolicy | PlaintextPeer | None) -> None:
         me, now_ms, detour = self._context.me, self._context.at.mono_ms, self._detours[policy.session]
         uses_vxlan = self._uses_vxlan(me, peer)
-        differs = policy.is_sealed != isinstance(held, EspPolicy) and (uses_vxlan or held is not None)
+        differs = policy.is_encrypted != isinstance(held, EspPolicy) and (uses_vxlan or held is not None)
         is_ready = self._transports.has_sleeve(peer) if uses_vxlan else not self._uses_vxlan(peer, me)
         if not differs or now_ms - detour.begun_ms >= DETOUR_MAX_MS:
             self._transports.end_change(peer)
@@ -112,7 +112,7 @@ class EncryptionChange(Component):
 
     def _former_paths(self) -> dict[str, None]:
         """Return the addresses to which the kernel still sends VXLAN over the previous agent's direct paths."""
-        known = {place.host: None for place in self._overlay.neighbour_addresses().values()}
+        known = {underlay.host: None for underlay in self._overlay.neighbour_addresses().values()}
         observed = self._reconciler.observed_of(EXPOSED) if self._transports.own_links.is_sparse else ()
         hops = (item for item in observed if isinstance(item, NextHop) and item.by == FASTDP)
         return {hop.address: None for hop in hops if hop.address not in known}

@@ -182,7 +182,7 @@ def _tunnels(
             number=number,
             address=policy.remote.host,
             port=policy.remote.port,
-            is_sealed=policy.is_sealed,
+            is_sealed=policy.is_encrypted,
             tries_fastdp=not (policy.no_fastdp or policy.is_changing),
             mtu=config.mtu,
             stream_port=policy.stream_port,
@@ -250,6 +250,6 @@ def _branches(
     via_sleeve: Mapping[PeerName, None],
 ) -> tuple[tuple[tuple[ShortId, str], ...], tuple[ShortId, ...]]:
     """Return all children of a tree, and the short IDs of those that the sleeve reaches."""
-    found = [child for child in children if child in ids and child in underlay]
-    onward = sorted((ids[child], underlay[child].host) for child in found)
-    return tuple(onward), tuple(sorted(ids[child] for child in found if child in via_sleeve))
+    reachable_children = [child for child in children if child in ids and child in underlay]
+    onward = sorted((ids[child], underlay[child].host) for child in reachable_children)
+    return tuple(onward), tuple(sorted(ids[child] for child in reachable_children if child in via_sleeve))

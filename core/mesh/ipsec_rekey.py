@@ -75,7 +75,7 @@ class _Associations:
     """The outbound SPIs by the neighbour's epoch, ascending."""
     used: int = LOST
     """The neighbour's epoch that this host uses for sending, and has confirmed."""
-    renewal_asked: int = LOST
+    renewal_requested: int = LOST
     """The neighbour's newest epoch for which this host has asked for a replacement."""
     installed: dict[tuple[str, ...], EspAssociation] = field(default_factory=dict)
     """The associations that the kernel was once known to hold."""
@@ -195,10 +195,10 @@ class IpsecRekey(Component):
         for peer, state in self._by_peer.items():
             if peer not in changing:
                 yield from self._objects(state, kept.get(state.policy.remote.host, []))
-        for peer, place in self._overlay.neighbour_addresses().items():
+        for peer, underlay in self._overlay.neighbour_addresses().items():
             if peer not in policies or peer in changing:
                 # Both kernels keep their state until the neighbour's agent is back, or frames have left VXLAN.
-                yield from kept.get(place.host, [])
+                yield from kept.get(underlay.host, [])
 
     def _objects(self, state: _Associations, kept: list[KernelObject]) -> Iterator[KernelObject]:
         address, port = state.policy.remote.host, self._context.config.vxlan_port
@@ -293,8 +293,8 @@ class IpsecRekey(Component):
             self._arm_timer(peer, state)
         spi = state.outbound.get(state.used)
         theirs = None if spi is None else present.get(self._outbound(state, state.used, spi).key)
-        if theirs is not None and theirs.size_bytes >= ASK_FACTOR * limit and state.renewal_asked < state.used:
-            state.renewal_asked = state.used
+        if theirs is not None and theirs.size_bytes >= ASK_FACTOR * limit and state.renewal_requested < state.used:
+            state.renewal_requested = state.used
             self._send(peer, EspTaken(LOST))
 
     def _renew_soon(self, state: _Associations) -> None:

@@ -23,9 +23,9 @@ from hashlib import blake2b
 from core.mesh.routing import Graph
 from core.types import PeerName
 
-PLACE_SIZE = 7
+POSITION_SIZE = 7
 """Bytes."""
-CIRCUMFERENCE = 1 << 8 * PLACE_SIZE
+CIRCUMFERENCE = 1 << 8 * POSITION_SIZE
 
 
 def walks(graph: Graph, me: PeerName, circles: int) -> Iterator[tuple[PeerName, ...]]:
@@ -51,17 +51,19 @@ def has_detour(graph: Graph, start: PeerName, end: PeerName, circles: int) -> bo
 
 
 def _length(one: PeerName, other: PeerName, circles: int) -> int:
-    apart = [abs(here - there) for here, there in zip(_places(one, circles), _places(other, circles), strict=True)]
+    apart = [
+        abs(here - there) for here, there in zip(_positions(one, circles), _positions(other, circles), strict=True)
+    ]
     return min(*apart, CIRCUMFERENCE - max(apart))
 
 
 @lru_cache(4)
 def _orders(names: tuple[PeerName, ...], circles: int) -> tuple[tuple[PeerName, ...], ...]:
-    by_circle = zip(*(_places(name, circles) for name in names), strict=True)
-    return tuple(tuple(name for _, name in sorted(zip(places, names, strict=True))) for places in by_circle)
+    by_circle = zip(*(_positions(name, circles) for name in names), strict=True)
+    return tuple(tuple(name for _, name in sorted(zip(positions, names, strict=True))) for positions in by_circle)
 
 
 @lru_cache(8_192)
-def _places(peer: PeerName, circles: int) -> tuple[int, ...]:
+def _positions(peer: PeerName, circles: int) -> tuple[int, ...]:
     texts = (f"{circle}\0{peer}".encode() for circle in range(circles))
-    return tuple(int.from_bytes(blake2b(text, digest_size=PLACE_SIZE).digest()) for text in texts)
+    return tuple(int.from_bytes(blake2b(text, digest_size=POSITION_SIZE).digest()) for text in texts)

@@ -53,9 +53,11 @@ def password_alarms(config: Config, sessions: Iterable[Session]) -> tuple[str, .
     if not config.has_two_passwords:
         return ()
     late = sorted(session.hello.nickname for session in sessions if session.hello and session.by_old_password)
-    who = "hosts without a password are still accepted" if config.accepts_none else "the old password is still accepted"
+    accepted = (
+        "hosts without a password are still accepted" if config.accepts_none else "the old password is still accepted"
+    )
     state = "all neighbours use the new password; once every host reports this, set it again without WEAVE_OLD_PASSWORD"
     if late:
         more = f" and {len(late) - NAMED_MAX} more" if len(late) > NAMED_MAX else ""
         state = f"not changed yet: {', '.join(late[:NAMED_MAX])}{more}"
-    return (f"the password is being changed, and {who}; {state}",)
+    return (f"the password is being changed, and {accepted}; {state}",)

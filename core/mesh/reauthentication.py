@@ -85,7 +85,7 @@ class Renewal(Component):
 
 
 def _is_due(session: Session, now_ms: int) -> bool:
-    if not session.is_sealed or session.hello is None:
+    if not session.is_encrypted or session.hello is None:
         return False
     if session.renew_ms is not None:
         return now_ms >= session.renew_ms

@@ -84,17 +84,19 @@ def trees(graph: Graph, me: PeerName) -> dict[PeerName, TreeRole]:
     """
     if me not in graph.indices:
         return {}
-    mine, names = graph.indices[me], graph.names
+    own_index, names = graph.indices[me], graph.names
     neighbours = [tuple(members(links)) for links in graph.adjacency]
     within = _within(neighbours)
-    parents = _parents(within, mine, neighbours[mine])
-    children = [(names[child], _parents(within, child, neighbours[child])[mine]) for child in neighbours[mine]]
+    parents = _parents(within, own_index, neighbours[own_index])
+    children = [
+        (names[child], _parents(within, child, neighbours[child])[own_index]) for child in neighbours[own_index]
+    ]
     return {
         names[source]: (
             next((names[parent] for parent, sources in parents.items() if sources >> source & 1), None),
             tuple(child for child, sources in children if sources >> source & 1),
         )
-        for source in members(within[-1][mine])
+        for source in members(within[-1][own_index])
     }
 
 

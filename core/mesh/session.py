@@ -54,7 +54,7 @@ class Session:
     """When the connection was made, on the monotonic clock."""
     session: str
     """The name of the secret that both ends share; empty if there is none."""
-    is_sealed: bool
+    is_encrypted: bool
     """The connection is encrypted."""
     by_old_password: bool = False
     """It was made with the old one of this host's two passwords."""

@@ -94,7 +94,7 @@ class Sessions(Component):
         self._dials = 0
         self._questions = 0
         self._heartbeat_due_ms = 0
-        self._told_unprobed: tuple[PeerName, ...] = ()
+        self._notified_unprobed: tuple[PeerName, ...] = ()
         self.duplicate_peers = DuplicatePeers(context)
         self._failed_inbound: deque[Closed] = deque(maxlen=CLOSED_SHOWN_MAX)
         self.terminations = 0
@@ -107,10 +107,10 @@ class Sessions(Component):
             Hello: self._hello_repeated,
             Heartbeat: self._heartbeat_received,
             NameTaken: self._refused,
-            Renew: self._renewal_asked,
+            Renew: self._renewal_requested,
         }
         return {
-            SessionState.GREETING: ({Hello: self._hello_received}, self._spoke_too_early),
+            SessionState.GREETING: ({Hello: self._hello_received}, self._message_before_hello),
             SessionState.WAITING: ({}, self._keep),
             SessionState.UP: (on_session, None),
             SessionState.ACCEPTED: (on_session, None),
@@ -170,7 +170,7 @@ class Sessions(Component):
             heard_ms=now,
             since_ms=now,
             session=event.session,
-            is_sealed=event.is_sealed,
+            is_encrypted=event.is_sealed,
             by_old_password=event.by_old_password,
             addresses=addresses_of(event),
         )
@@ -229,7 +229,7 @@ class Sessions(Component):
         self.duplicate_peers.accepted_by(_peer_of(session))
         return True
 
-    def _spoke_too_early(self, session: Session, message: Message) -> None:
+    def _message_before_hello(self, session: Session, message: Message) -> None:
         self.protocol_violated(ProtocolViolated(session.link, f"{type(message).__name__} before Hello"))
 
     def _hello_repeated(self, session: Session, _hello: Hello) -> None:
@@ -251,7 +251,7 @@ class Sessions(Component):
             if message.answers:
                 self._existing_answered(session, message.answers)
 
-    def _renewal_asked(self, session: Session, _message: Renew) -> None:
+    def _renewal_requested(self, session: Session, _message: Renew) -> None:
         if session.outbound:
             session.renew_by(self._context.at.mono_ms)
             self._context.timer(RENEWAL_TIMER, 0)
@@ -269,7 +269,7 @@ class Sessions(Component):
         if name == HEARTBEAT:
             self._send_heartbeats()
         elif name == PROBER_DOWN_TIMER:
-            self._tell_unprobed()
+            self._notify_unprobed()
         elif name.startswith(HANDSHAKE):
             session = self._sessions.get(LinkId(int(name.removeprefix(HANDSHAKE))))
             if session is not None and session.state is SessionState.GREETING:
@@ -317,14 +317,14 @@ class Sessions(Component):
             else:
                 self._context.emit(Send(link, Heartbeat()))
 
-    def _tell_unprobed(self) -> None:
+    def _notify_unprobed(self) -> None:
         """Notify neighbours while this host's prober is unavailable and cannot reply to probes, and when it is back."""
         unprobed = dict.fromkeys(peer for peer in self._transports.unprobed if peer in self._by_peer)
-        for peer in dict.fromkeys((*self._told_unprobed, *unprobed)):
+        for peer in dict.fromkeys((*self._notified_unprobed, *unprobed)):
             link = self._by_peer.get(peer)
             if link is not None:
                 self._context.emit(Send(link, Heartbeat(is_unprobed=peer in unprobed)))
-        self._told_unprobed = tuple(unprobed)
+        self._notified_unprobed = tuple(unprobed)
         if unprobed:
             self._context.timer(PROBER_DOWN_TIMER, PROBER_DOWN_NOTICE_MS)
 

@@ -25,9 +25,9 @@ class ShortIds:
         self._context = context
         self._seen: tuple[int, ...] | None = None
         self._by_peer: dict[PeerName, ShortId] = {}
-        self._news = context.facts.watch(ShortIdRecord)
-        self._news[context.me] = None
-        self._mine: ShortId | None = None
+        self._changes = context.facts.watch(ShortIdRecord)
+        self._changes[context.me] = None
+        self._own_id: ShortId | None = None
         self._in_kernel: int | None = None
 
     def of_peers(self) -> Mapping[PeerName, ShortId]:
@@ -47,17 +47,20 @@ class ShortIds:
 
         O(short IDs that have changed), or O(peers) if its own has.
         """
-        news, me = self._news, self._context.me
-        if news:
-            facts, number = self._context.facts, self._mine
-            if number is None or me in news:
-                self._mine = self.of_peers().get(me)
+        changes, me = self._changes, self._context.me
+        if changes:
+            facts, number = self._context.facts, self._own_id
+            if number is None or me in changes:
+                self._own_id = self.of_peers().get(me)
             elif any(
-                record.short_id == number for peer in news if peer < me for _, record in facts.of(peer, ShortIdRecord)
+                record.short_id == number
+                for peer in changes
+                if peer < me
+                for _, record in facts.of(peer, ShortIdRecord)
             ):
-                self._mine = None
-            news.clear()
-        return self._mine
+                self._own_id = None
+            changes.clear()
+        return self._own_id
 
     def kernel_dumped(self, number: ShortId | None) -> None:
         """Process the short ID that this host's kernel has, if any."""

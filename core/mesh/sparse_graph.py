@@ -38,7 +38,7 @@ TIMER = "mesh/sparse"
 REVIEW_MS = 1_000
 WRITE_MS = 4_000
 """The minimum interval between changes of this host's links, unless a change makes a peer reachable."""
-PATIENCE_MS = 10_000
+SKIP_AFTER_MS = 10_000
 """A chosen peer without a session for this long is skipped, and the next one on the circle is dialled as well. A
 restart takes less time."""
 PASSED_MAX = 8
@@ -51,7 +51,7 @@ CUT_OFF_MS = 5_000
 """A peer is dialled for being unreachable only after this time. A joining peer is briefly unreachable, too."""
 FORMER_MAX = 24
 """The maximum number of former neighbours that a host remembers."""
-CALLERS = 12
+CONCURRENT_DIALLERS = 12
 """The average number of hosts that dial an unreachable peer at a time."""
 TURN_MS, TURN_MAX = 15_000, 4
 """How long a host dials one random sample of the unreachable peers, and the maximum size of that sample."""
@@ -84,7 +84,7 @@ class SparseGraph(Component):
         self._turn: list[PeerName] = []
         self._next_turn_ms = 0
         self._detours: dict[PeerName, bool] = {}
-        self._called_since_ms: dict[PeerName, int] = {}
+        self._dialled_since_ms: dict[PeerName, int] = {}
         self._chosen: dict[PeerName, None] = {}
         self._paths: dict[PeerName, None] = {}
         self._has_enough = False
@@ -106,7 +106,7 @@ class SparseGraph(Component):
             self._review(is_graph_new=True)
             return
         for peer in self._sessions.links:
-            self._tell_need(peer)
+            self._announce_need(peer)
         self._publish_all()
         self._dialler.select(None, frozenset())
 
@@ -125,14 +125,16 @@ class SparseGraph(Component):
         else:
             self._publish_all()
 
-    def talked(self, event: PeerTrafficSeen) -> None:
+    def traffic_seen(self, event: PeerTrafficSeen) -> None:
         """Record the peers to which this host has sent frames."""
         numbers = dict.fromkeys(event.short_ids)
-        self._direct_paths.talked(peer for peer, number in self._short_ids.of_peers().items() if number in numbers)
+        self._direct_paths.traffic_seen(
+            peer for peer, number in self._short_ids.of_peers().items() if number in numbers
+        )
 
     def session_up(self, _link: LinkId, peer: PeerName) -> None:
         """Announce what the connection is needed for. This must be the first message after Hello."""
-        self._tell_need(peer)
+        self._announce_need(peer)
         if not self._links.is_sparse:
             self._publish_all()
 
@@ -181,19 +183,19 @@ class SparseGraph(Component):
                 self._chosen[peer] = None
                 if not self._has_failed(peer):
                     break
-        standing = sum(peer in published and published[peer].established for peer in self._chosen)
-        self._has_enough = standing >= max(1, min(self._circles, len(self._chosen)))
+        established_count = sum(peer in published and published[peer].established for peer in self._chosen)
+        self._has_enough = established_count >= max(1, min(self._circles, len(self._chosen)))
         room = max(0, limit_of(self._context.config) - len(published) - 2 * self._circles)
         for peer in filter(self._has_failed, self._paths):
             self._direct_paths.give_up(peer)
         self._paths = dict.fromkeys(self._direct_paths.wanted(room))
-        self._called_since_ms = {
-            peer: self._called_since_ms.get(peer, now_ms)
+        self._dialled_since_ms = {
+            peer: self._dialled_since_ms.get(peer, now_ms)
             for peer in (*self._chosen, *self._paths)
             if (session := self._sessions.session(peer)) is None or now_ms - session.since_ms < UNNEEDED_MS
         }
         for peer in self._sessions.links:
-            self._tell_need(peer)
+            self._announce_need(peer)
         self._write_links()
         self._close_surplus(room)
         self._note_former(published)
@@ -207,7 +209,7 @@ class SparseGraph(Component):
 
     def _has_failed(self, peer: PeerName) -> bool:
         now_ms = self._context.at.mono_ms
-        return peer not in self._sessions.links and now_ms - self._called_since_ms.get(peer, now_ms) >= PATIENCE_MS
+        return peer not in self._sessions.links and now_ms - self._dialled_since_ms.get(peer, now_ms) >= SKIP_AFTER_MS
 
     def _note_former(self, published: Iterable[PeerName]) -> None:
         """Remember the latest neighbours, because this host may be the only one that can connect to them."""
@@ -219,7 +221,7 @@ class SparseGraph(Component):
         context = self._context
         if cut_off and context.at.mono_ms >= self._next_turn_ms:
             self._next_turn_ms = context.at.mono_ms + TURN_MS
-            share = int(CALLERS * len(cut_off) / len(self._framed) + context.entropy.random())
+            share = int(CONCURRENT_DIALLERS * len(cut_off) / len(self._framed) + context.entropy.random())
             self._turn = context.entropy.sample(cut_off, min(share, TURN_MAX, len(cut_off)))
         return self._turn
 
@@ -236,7 +238,7 @@ class SparseGraph(Component):
                 return LINK
         return PATH if peer in self._paths else NOTHING
 
-    def _tell_need(self, peer: PeerName) -> None:
+    def _announce_need(self, peer: PeerName) -> None:
         session, need = self._session(peer), self._need(peer)
         if need != session.own_need:
             session.own_need = need

@@ -216,16 +216,16 @@ def read_graphs(
     names, indices = before[0].names, before[0].indices
     established, reported = list(before[0].adjacency), list(before[1].adjacency)
     for peer in filter(indices.__contains__, changed):
-        index, says_established, says = indices[peer], 0, 0
+        index, established_bits, linked_bits = indices[peer], 0, 0
         for key, record in facts.of(peer, LinkRecord):
             if (other := indices.get(read_link_key(key), index)) != index and record.silence != DISCONNECTED:
-                says |= 1 << other
-                says_established |= record.established << other
+                linked_bits |= 1 << other
+                established_bits |= record.established << other
         # Links for which this end's report matches the graphs are left to the other end.
-        for other in members((says ^ reported[index]) | (says_established ^ established[index])):
-            back = facts.get(names[other], link_key(peer), LinkRecord) if says >> other & 1 else None
+        for other in members((linked_bits ^ reported[index]) | (established_bits ^ established[index])):
+            back = facts.get(names[other], link_key(peer), LinkRecord) if linked_bits >> other & 1 else None
             _set_link(reported, index, other, is_there=back is not None and back.silence != DISCONNECTED)
-            is_established = back is not None and back.established and bool(says_established >> other & 1)
+            is_established = back is not None and back.established and bool(established_bits >> other & 1)
             _set_link(established, index, other, is_there=is_established)
     session_graph = Graph(names, indices, tuple(reported))
     return session_graph if established == reported else Graph(names, indices, tuple(established)), session_graph
@@ -249,8 +249,8 @@ def separated_peers(
     own = 1 << graph.indices[me]
     rest = Graph(graph.names, graph.indices, tuple(links & ~own for links in graph.adjacency))
     own_side = frozenset((me,)).union(*(rest.reachable(peer) for peer in neighbours))
-    found: frozenset[PeerName] = frozenset()
+    split_off: frozenset[PeerName] = frozenset()
     for one, other in forgotten:
         if (one in own_side) != (other in own_side):
-            found |= rest.reachable(other if one in own_side else one)
-    return found
+            split_off |= rest.reachable(other if one in own_side else one)
+    return split_off

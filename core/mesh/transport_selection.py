@@ -104,7 +104,7 @@ class _Neighbour:
     opened_ms: int
     """When the session came up, on the monotonic clock."""
     prober: ProberState = ProberState.STARTING
-    away_until_ms: int = 0
+    prober_down_until_ms: int = 0
     """The neighbour's prober counts as unavailable until then, on the monotonic clock."""
     is_open: bool = True
     """The session is up. Otherwise the link is held, because the neighbour may come back."""
@@ -257,8 +257,8 @@ class TransportSelection(Component):
         if neighbour is None or path is None:
             return
         self._prober_reported(neighbour)
-        is_excused = self._is_prober_away(neighbour) and path.state in (PathState.UP, PathState.ASSUMED)
-        if event.transport == FASTDP and (not neighbour.is_open or is_excused):
+        is_loss_ignored = self._is_prober_down(neighbour) and path.state in (PathState.UP, PathState.ASSUMED)
+        if event.transport == FASTDP and (not neighbour.is_open or is_loss_ignored):
             self._context.mark("paths.held-without-prober")
             if neighbour.is_open:
                 path.apply(PathInput.PROBER_UNAVAILABLE)
@@ -286,7 +286,7 @@ class TransportSelection(Component):
         if neighbour is None or not neighbour.policy.is_probed:
             return
         if is_away:
-            neighbour.away_until_ms = now_ms + PROBER_DOWN_VALID_MS
+            neighbour.prober_down_until_ms = now_ms + PROBER_DOWN_VALID_MS
             fast = neighbour.paths[FASTDP]
             is_silent = not neighbour.has_path(PathState.UP)
             if fast.lost_ms is not None and now_ms - fast.lost_ms < ASSUMED_MS and is_silent:
@@ -295,8 +295,8 @@ class TransportSelection(Component):
                 fast.lost_ms = None
                 self._update_link(neighbour)
             self._context.timer(TIMER + peer, PROBER_DOWN_VALID_MS)
-        elif self._is_prober_away(neighbour):
-            neighbour.away_until_ms = now_ms
+        elif self._is_prober_down(neighbour):
+            neighbour.prober_down_until_ms = now_ms
             self._restart_assuming(neighbour)
 
     def timer(self, name: str) -> None:
@@ -352,7 +352,7 @@ class TransportSelection(Component):
         """Return whether the sleeve's processes at both ends are known to carry frames, by UDP or by a stream."""
         neighbour = self._neighbours[peer]
         is_up = any(neighbour.paths[transport].state is PathState.UP for transport in (SLEEVE, STREAM))
-        return is_up and neighbour.is_open and not self._is_prober_away(neighbour)
+        return is_up and neighbour.is_open and not self._is_prober_down(neighbour)
 
     def reasons(self, peer: PeerName) -> list[tuple[Problem, str]]:
         """Return why each transport that is faster than the current one is not used, as code and text."""
@@ -429,15 +429,15 @@ class TransportSelection(Component):
                 return transport
         return ""
 
-    def _is_prober_away(self, neighbour: _Neighbour) -> bool:
+    def _is_prober_down(self, neighbour: _Neighbour) -> bool:
         """Return whether the neighbour's prober counts as unavailable."""
-        return self._context.at.mono_ms < neighbour.away_until_ms
+        return self._context.at.mono_ms < neighbour.prober_down_until_ms
 
     def _is_held(self, neighbour: _Neighbour, transport: str) -> bool:
         """Return whether a transport stays assumed, however long it takes, because a prober or an agent is down."""
         if transport == FASTDP:
             # The kernels forward without prober and agent.
-            return not neighbour.prober.is_reporting or not neighbour.is_open or self._is_prober_away(neighbour)
+            return not neighbour.prober.is_reporting or not neighbour.is_open or self._is_prober_down(neighbour)
         # The previous agent's sleeve keeps forwarding until the new one takes over.
         age_ms = self._context.at.mono_ms - neighbour.opened_ms
         return neighbour.prober is ProberState.STARTING and age_ms < HANDOVER_MS

@@ -54,7 +54,7 @@ class PendingWrites(Component):
         self._context = context
         self.own = context.store.stream(context.facts.me) or Stream.empty(context.facts.me)
         """Our stream with all numbered facts, whether or not they are durable."""
-        self._under_way: dict[Ticket, Commit] = {}
+        self._in_flight: dict[Ticket, Commit] = {}
         self._last_ticket = 0
         self._unsaved: dict[Origin, None] = {}
         self._undropped: dict[Origin, None] = {}
@@ -71,11 +71,11 @@ class PendingWrites(Component):
 
     def queues(self) -> dict[str, int]:
         """Return the number of commits in flight and of effects that are waiting for one."""
-        return {"commits": len(self._under_way), "effects": len(self._waiting)}
+        return {"commits": len(self._in_flight), "effects": len(self._waiting)}
 
     def persisted(self, event: Persisted) -> None:
         """Merge a confirmed commit into the store. Other components see it as `Context.saved`."""
-        context, commit = self._context, self._under_way.pop(event.ticket)
+        context, commit = self._context, self._in_flight.pop(event.ticket)
         if event.ticket == self._retry:
             self._retry, context.journal_error = None, ""
             context.mark("commits.disk-recovered")
@@ -88,7 +88,7 @@ class PendingWrites(Component):
 
     def failed(self, event: PersistFailed) -> None:
         """Keep a commit that failed, and try again later."""
-        commit = self._under_way.pop(event.ticket)
+        commit = self._in_flight.pop(event.ticket)
         self._unsaved.update((delta.origin, None) for delta in commit.foreign)
         self._undropped.update((origin, None) for origin in commit.dropped)
         if not self._context.journal_error:
@@ -100,7 +100,7 @@ class PendingWrites(Component):
 
     def timer(self, _name: str) -> None:
         """Retry all failed writes."""
-        if self._under_way:
+        if self._in_flight:
             self._context.mark("commits.retry-too-early")
             # Some commits from before the failure are still in flight.
             self._context.timer(DISK, DISK_RETRY_MS)
@@ -125,7 +125,7 @@ class PendingWrites(Component):
             self._unsaved.update((delta.origin, None) for delta in context.learnt)
             self._undropped.update((origin, None) for origin in context.dropped)
             context.learnt, context.dropped = [], []
-        elif len(self._under_way) >= COMMITS_MAX:
+        elif len(self._in_flight) >= COMMITS_MAX:
             context.mark("commits.gathered")
         elif context.in_sync or context.learnt or context.dropped:
             self._commit(tuple(context.learnt), tuple(context.dropped))
@@ -192,7 +192,7 @@ class PendingWrites(Component):
     def _persist(self, commit: Commit) -> None:
         self._last_ticket += 1
         ticket = Ticket(self._last_ticket)
-        self._under_way[ticket] = commit
+        self._in_flight[ticket] = commit
         deltas = commit.foreign if commit.own is None else (*commit.foreign, commit.own)
         self._context.emit(Persist(ticket, deltas, commit.dropped, sync=commit.own is not None))
 

@@ -41,7 +41,7 @@ ADOPTED = AttachmentRecord | ShortIdRecord | RetiredRecord | FenceRecord | NameR
 ADOPTED |= UnmaskedRecord | ClosedRecord | ServiceRecord | TurnRecord | KeptRecord | WorkloadRecord
 ADOPTED |= InterfaceRecord | PolicyRecord
 """Facts that a new incarnation republishes unchanged. The allocator handles leases and ranges."""
-_BEGINNINGS: dict[type[Body], str] = {
+_KEY_PREFIXES: dict[type[Body], str] = {
     AddressRecord: keys.ADDRESS_PREFIX,
     AttachmentRecord: keys.ATTACHMENT_PREFIX,
     ClosedRecord: keys.CLOSED_PREFIX,
@@ -92,7 +92,7 @@ def previous_facts(context: Context) -> Iterator[tuple[str, Body]]:
         assert stream is not None, "origins come from the store"
         for fact in stream.live():
             body = None if fact.body is None else parse(fact.kind, fact.body)
-            if body is not None and fact.key.startswith(_BEGINNINGS.get(type(body), "\0")):
+            if body is not None and fact.key.startswith(_KEY_PREFIXES.get(type(body), "\0")):
                 yield fact.key, body
 
 

@@ -14,7 +14,7 @@ from collections.abc import Hashable, Iterable
 from dataclasses import dataclass, field
 
 from core.kernel.policy_objects import (
-    ANYBODY,
+    ANY_CLASS,
     NO_SET,
     AddressClass,
     BlockClass,
@@ -30,10 +30,10 @@ from core.policy.digest import Numbers, digest, peer_digest
 from core.policy.equivalence_classes import Classes, Workload, WorkloadId, only_value
 from core.policy.model import NAMESPACE_LABEL, Peer, Policy, Tier, order
 from core.policy.rule_index import RuleIndex
-from core.policy.verdicts import NamedPort, Somebody, Verdict
+from core.policy.verdicts import NamedPort, PeerIdentity, Verdict
 from core.types import Address, Subnet, address_text
 
-UNKNOWN_IDENTITY = Somebody()
+UNKNOWN_IDENTITY = PeerIdentity()
 
 
 @dataclass(slots=True)
@@ -58,7 +58,7 @@ class RuleSet:
     index: RuleIndex
     users: dict[WorkloadId, None] = field(default_factory=dict)
     rules: dict[ClassId, tuple[PolicyRule, ...]] = field(default_factory=dict)
-    known: dict[Somebody, tuple[Verdict, ...]] = field(default_factory=dict)
+    known: dict[PeerIdentity, tuple[Verdict, ...]] = field(default_factory=dict)
     """A cache of verdicts, keyed by the part of a peer's identity that this set distinguishes."""
 
 
@@ -92,7 +92,7 @@ class Tables:
         """How many policies in force ask for a named port at the other end."""
         self._peer_users: dict[int, int] = {}
         self._numbers, self._set_numbers = Numbers(), Numbers()
-        self._identities: dict[ClassId, Somebody] = {}
+        self._identities: dict[ClassId, PeerIdentity] = {}
         self._class_users: dict[ClassId, int] = {}
         self._classes_of: dict[WorkloadId, dict[Address, ClassId]] = {}
         self._local: dict[WorkloadId, Sets] = {}
@@ -215,7 +215,7 @@ class Tables:
 
     def class_of(self, workload_id: WorkloadId, address: Address) -> ClassId:
         """Return the class of an address of a container on any host."""
-        return self._classes_of.get(workload_id, {}).get(address, ANYBODY)
+        return self._classes_of.get(workload_id, {}).get(address, ANY_CLASS)
 
     def selecting(self, workload: Workload, *, is_into: bool) -> tuple[tuple[Policy, int], ...]:
         """Return the policies that select a container in one direction, with their digests, in the order of
@@ -321,7 +321,7 @@ class Tables:
             rule_set = self.sets[set_id] = RuleSet(set_id, is_into, policies, versions, own_ports, index)
             for policy in policies:
                 self._acquire(policy)
-            for class_id in (ANYBODY, *self._identities):
+            for class_id in (ANY_CLASS, *self._identities):
                 self._add_rules(rule_set, class_id)
         return set_id
 
@@ -357,7 +357,7 @@ class Tables:
         workload, before = self.classes.workloads.get(workload_id), self._classes_of.pop(workload_id, {})
         if workload is not None:
             self._classes_of[workload_id] = {
-                address: self._enter(self.classes.somebody(workload, address)) for address in workload.addresses
+                address: self._enter(self.classes.identity_of(workload, address)) for address in workload.addresses
             }
         for class_id in before.values():
             self._class_users[class_id] -= 1
@@ -382,11 +382,11 @@ class Tables:
         if class_id is not None:
             self._put(("address", text), AddressClass(text, class_id))
 
-    def _enter(self, identity: Somebody) -> ClassId:
+    def _enter(self, identity: PeerIdentity) -> ClassId:
         """Return the class ID of an identity, and increment its reference count."""
-        class_id = ANYBODY if identity == UNKNOWN_IDENTITY else ClassId(self._numbers.of(identity))
+        class_id = ANY_CLASS if identity == UNKNOWN_IDENTITY else ClassId(self._numbers.of(identity))
         self._class_users[class_id] = self._class_users.get(class_id, 0) + 1
-        if class_id != ANYBODY and class_id not in self._identities:
+        if class_id != ANY_CLASS and class_id not in self._identities:
             self._identities[class_id] = identity
             for each in self.sets.values():
                 self._add_rules(each, class_id)
@@ -395,7 +395,7 @@ class Tables:
     def _drop_unused_classes(self) -> None:
         for class_id in [each for each, users in self._class_users.items() if not users]:
             del self._class_users[class_id]
-            if class_id == ANYBODY:
+            if class_id == ANY_CLASS:
                 continue
             self._numbers.forget(self._identities.pop(class_id))
             for each in self.sets.values():
@@ -405,7 +405,7 @@ class Tables:
     def _add_rules(self, rule_set: RuleSet, class_id: ClassId) -> None:
         identity = self._identities.get(class_id, UNKNOWN_IDENTITY)
         verdicts = self.verdicts(rule_set, identity)
-        if class_id == ANYBODY:
+        if class_id == ANY_CLASS:
             # The default is to drop, so a final deny rule is redundant.
             verdicts = verdicts if verdicts[0][-1] else verdicts[1:]
         elif verdicts == self.verdicts(rule_set, UNKNOWN_IDENTITY):
@@ -415,10 +415,10 @@ class Tables:
         for rule in rules:
             self._put(rule.key, rule)
 
-    def verdicts(self, rule_set: RuleSet, identity: Somebody) -> tuple[Verdict, ...]:
+    def verdicts(self, rule_set: RuleSet, identity: PeerIdentity) -> tuple[Verdict, ...]:
         """Return a set's verdicts for an identity, for every protocol and port."""
         matched = tuple(each for each in identity.seen(is_into=rule_set.is_into) if each in rule_set.index)
-        cache_key = Somebody(matched, () if rule_set.is_into else identity.ports)
+        cache_key = PeerIdentity(matched, () if rule_set.is_into else identity.ports)
         verdicts = rule_set.known.get(cache_key)
         if verdicts is None:
             verdicts = rule_set.known[cache_key] = rules_of.verdicts(

@@ -33,7 +33,7 @@ class Containers:
         self._attachments: dict[WorkloadId, dict[str, AttachmentRecord]] = {}
 
     @property
-    def has_news(self) -> bool:
+    def has_changes(self) -> bool:
         """Whether facts about containers have changed since `refresh`."""
         return bool(self._changed_keys)
 

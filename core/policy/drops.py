@@ -20,11 +20,11 @@ def drops_text(context: Context, tables: Tables, drops: tuple[PolicyDrop, ...]) 
         protocol = NAMES.get(drop.protocol, f"protocol {drop.protocol}")
         to = f"{target} on {drop.port}/{protocol}" if drop.port else f"{target} over {protocol}"
         count = f"{drop.packets} packet{'s' * (drop.packets != 1)}"
-        lines.append(f"{drop.age_ms // 1000} s ago: {source} to {to}, {count}: {_by_whom(tables, drop)}\n")
+        lines.append(f"{drop.age_ms // 1000} s ago: {source} to {to}, {count}: {_dropped_by(tables, drop)}\n")
     return "".join(lines)
 
 
-def _by_whom(tables: Tables, drop: PolicyDrop) -> str:
+def _dropped_by(tables: Tables, drop: PolicyDrop) -> str:
     known = tables.sets.get(drop.set_id)
     if known is None:
         return "denied by a policy that has since changed"

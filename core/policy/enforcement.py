@@ -77,7 +77,7 @@ class Enforcement(Component):
         return bool(self.tables.policies)
 
     @property
-    def trouble(self) -> str:
+    def problem(self) -> str:
         """Why the kernel does not enforce the present policies completely; empty if it does."""
         failure = self._reconciler.policy_failure
         return "" if failure is None else failure.result.why
@@ -105,7 +105,7 @@ class Enforcement(Component):
                 return
             self._containers = Containers(self._context, self.tables)
             self._reconciler.follow_policy()
-        if changed or self._containers.has_news:
+        if changed or self._containers.has_changes:
             self._apply_changes(changed, self._containers)
         if self._enforced() != self._reported() and not self._is_report_due:
             self._is_report_due = True
@@ -175,7 +175,7 @@ class Enforcement(Component):
 
     def describe(self) -> PolicyStatus | None:
         """Return the status for people and scripts; None if there is no policy. O(policies and containers here)."""
-        return describe(self._context, self.registry, self.tables, self.trouble) if self.registry.known else None
+        return describe(self._context, self.registry, self.tables, self.problem) if self.registry.known else None
 
     def timer(self, name: str) -> None:
         """Publish the digest of the policies that this host enforces."""
@@ -188,7 +188,7 @@ class Enforcement(Component):
 
     def _enforced(self) -> str:
         """Return the digest of the policies that the kernel enforces; empty if there are none, or not all."""
-        is_whole = self._reconciler.knows_policy and not self.trouble and bool(self.registry.known)
+        is_whole = self._reconciler.knows_policy and not self.problem and bool(self.registry.known)
         return f"{self.registry.digest:016x}" if is_whole else ""
 
     def _reported(self) -> str:

@@ -1,7 +1,7 @@
 """Groups addresses into equivalence classes: two addresses are in one class if no active policy tells them apart.
 
 A class consists of the rule peers that select an address, and of the named ports that egress rules refer to
-(`core.policy.verdicts.Somebody`). Labels matter only as far as rules select by them.
+(`core.policy.verdicts.PeerIdentity`). Labels matter only as far as rules select by them.
 
 `core/policy/compiler.py` reports containers, namespaces and active rules, and then collects the containers whose class
 may have changed. Updates are incremental: a new container is compared with the selectors that can match its namespace,
@@ -15,8 +15,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from core.policy.digest import peer_digest
-from core.policy.model import CLUSTER_LABEL, EVERYBODY, NAMESPACE_LABEL, Block, Operator, Peer, Selector, Workloads
-from core.policy.verdicts import UNKNOWN, NamedPort, Somebody, SomeHost
+from core.policy.model import CLUSTER_LABEL, MATCH_ALL, NAMESPACE_LABEL, Block, Operator, Peer, Selector, Workloads
+from core.policy.verdicts import UNKNOWN, NamedPort, PeerIdentity, SomeHost
 from core.types import Address, Subnet, cidr_of, is_v4
 
 WorkloadId = tuple[str, str]
@@ -130,21 +130,21 @@ class Classes:
             group.matched = self._matched(group)
             self.stale.update(group.members)
 
-    def somebody(self, workload: Workload, address: Address) -> Somebody:
+    def identity_of(self, workload: Workload, address: Address) -> PeerIdentity:
         """Return the class of a container at one of its addresses."""
         matched = {**self._groups[_group_of(workload)].matched, **self._blocks.around(address, 128)}
         ports = tuple(port for port in workload.ports if port[0] in self._port_names)
         own = [each for each in workload.underlay if is_v4(each) == is_v4(address)]
         if own:
-            return SomeHost(tuple(sorted(matched)), as_caller=self._blocks.of_host(address, own))
-        return Somebody(tuple(sorted(matched)), ports)
+            return SomeHost(tuple(sorted(matched)), as_client=self._blocks.of_host(address, own))
+        return PeerIdentity(tuple(sorted(matched)), ports)
 
-    def outside(self, address: Subnet) -> Somebody:
+    def outside(self, address: Subnet) -> PeerIdentity:
         """Return the class of an address that no container has."""
         matched = dict.fromkeys(self._blocks.around(address.lo, address.prefix + 128 - address.width))
         if any(address.lo in part for part in self._network):
             matched[UNKNOWN] = None
-        return Somebody(tuple(sorted(matched)))
+        return PeerIdentity(tuple(sorted(matched)))
 
     # Rules.
 
@@ -200,7 +200,7 @@ class Classes:
             self.stale_blocks.update(dict.fromkeys((*network, *self._network, *self._edges)))
             self._network = network
 
-    def class_of_block(self, block: Subnet) -> Somebody | None:
+    def class_of_block(self, block: Subnet) -> PeerIdentity | None:
         """Return the class of a CIDR's addresses, excluding containers and more specific CIDRs; None if no policy needs
         it."""
         if block not in self._edges and block not in self._network:
@@ -208,7 +208,7 @@ class Classes:
         matched = dict.fromkeys(self._blocks.around(block.lo, block.prefix + 128 - block.width))
         if any(item.lo <= block.lo and block.hi <= item.hi for item in self._network):
             matched[UNKNOWN] = None
-        return Somebody(tuple(sorted(matched)))
+        return PeerIdentity(tuple(sorted(matched)))
 
     # Internal.
 
@@ -337,7 +337,7 @@ def only_value(selector: Selector, key: str) -> str | None:
 
 
 def _single_values(selector: Selector) -> Iterator[tuple[str, str]]:
-    if selector is EVERYBODY:
+    if selector is MATCH_ALL:
         return
     for requirement in selector.requirements:
         if requirement.operator == Operator.IN.value and len(requirement.values) == 1:

@@ -69,7 +69,7 @@ def _decide(tables: Tables, ends: tuple[End, End], protocol: int, port: int, *, 
         width = 32 if is_v4(other.address) else 128
         identity = tables.classes.outside(Subnet(other.address, width))
     else:
-        identity = tables.classes.somebody(other.workload, other.address)
+        identity = tables.classes.identity_of(other.workload, other.address)
     named = own.workload.ports if is_into else other.workload.ports
     policies = sorted((policy for policy, _ in tables.selecting(own.workload, is_into=is_into)), key=order)
     variants = readings(policies, identity.seen(is_into=is_into), is_into=is_into)

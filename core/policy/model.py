@@ -91,7 +91,7 @@ class Selector:
         return all(requirement.is_met(labels) for requirement in self.requirements)
 
 
-EVERYBODY = Selector()
+MATCH_ALL = Selector()
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,7 @@ class Workloads:
     """Selects containers by their own labels and those of their namespace."""
 
     namespaces: Selector
-    containers: Selector = EVERYBODY
+    containers: Selector = MATCH_ALL
 
     def selects(self, namespace: Mapping[str, str], labels: Mapping[str, str]) -> bool:
         """Return whether a container matches. `namespace` holds the namespace's labels, including `NAMESPACE_LABEL`."""

@@ -17,7 +17,7 @@ from typing import Any
 
 from core.kernel.policy_objects import ANY_PROTOCOL
 from core.policy.model import (
-    EVERYBODY,
+    MATCH_ALL,
     NAMESPACE_LABEL,
     PROTOCOLS,
     Action,
@@ -98,7 +98,7 @@ def fail_closed_policy_of(document: Any) -> Policy:
             subject = Workloads(_named(namespace), selector(spec.get("podSelector", {}), "spec.podSelector"))
         else:
             subject = _workloads(spec.get("subject"), "spec.subject")
-    subject = subject or Workloads(_named(namespace) if namespace else EVERYBODY)
+    subject = subject or Workloads(_named(namespace) if namespace else MATCH_ALL)
     if kind == NETWORK_POLICY:
         return Policy(Tier.NAMESPACE, namespace, name, subject, (), (), problem=problem)
     return Policy(Tier.ADMIN, "", name, subject, deny, deny, problem=problem)

@@ -21,8 +21,10 @@ class RuleIndex:
         """`policies` have rules for that direction, and are in the order of evaluation."""
         self._policies = policies
         self._is_into = is_into
-        self._rules = [(place, rule) for place, one in enumerate(policies) for rule in one.rules(is_into=is_into) or ()]
-        self._isolating = [place for place, one in enumerate(policies) if one.tier == Tier.NAMESPACE][:1]
+        self._rules = [
+            (position, rule) for position, one in enumerate(policies) for rule in one.rules(is_into=is_into) or ()
+        ]
+        self._isolating = [position for position, one in enumerate(policies) if one.tier == Tier.NAMESPACE][:1]
         """One NetworkPolicy is always kept: it isolates the container even if none of its rules matches."""
         self._for_any_peer = [rank for rank, (_, rule) in enumerate(self._rules) if rule.peers is None]
         self._by_peer: dict[int, list[int]] = {UNKNOWN: []}
@@ -39,11 +41,11 @@ class RuleIndex:
 
     def policies_for(self, peers: Collection[int]) -> tuple[Policy, ...]:
         """Return policies that give a class the same verdicts as the whole set. O(n log n) in its matching rules."""
-        kept: dict[int, list[Rule]] = {place: [] for place in self._isolating}
+        kept: dict[int, list[Rule]] = {position: [] for position in self._isolating}
         for rank in sorted(dict.fromkeys(chain(self._for_any_peer, *(self._by_peer[peer] for peer in peers)))):
-            place, rule = self._rules[rank]
-            kept.setdefault(place, []).append(rule)
-        return tuple(self._with_rules(self._policies[place], tuple(kept[place])) for place in sorted(kept))
+            position, rule = self._rules[rank]
+            kept.setdefault(position, []).append(rule)
+        return tuple(self._with_rules(self._policies[position], tuple(kept[position])) for position in sorted(kept))
 
     def _with_rules(self, policy: Policy, rules: tuple[Rule, ...]) -> Policy:
         return replace(policy, ingress=rules) if self._is_into else replace(policy, egress=rules)

@@ -58,11 +58,11 @@ class PolicyStatus:
     """The number of reachable hosts, including this one."""
     enforcing: int
     """How many of them enforce exactly these policies."""
-    trouble: str
+    problem: str
     """Why the kernel of this host does not enforce them completely; empty if it does."""
 
 
-def describe(context: Context, registry: PolicyRegistry, tables: Tables, trouble: str) -> PolicyStatus:
+def describe(context: Context, registry: PolicyRegistry, tables: Tables, problem: str) -> PolicyStatus:
     """Return the status of all policies."""
     users: dict[tuple[str, str], dict[WorkloadId, None]] = {}
     for rule_set in tables.sets.values():
@@ -89,7 +89,7 @@ def describe(context: Context, registry: PolicyRegistry, tables: Tables, trouble
     by_name, reached = sorted(policies, key=lambda one: (one.name, one.author)), context.network.reached
     same = f"{registry.digest:016x}"
     enforcing = [peer for peer, _, one in context.facts.all(EnforcedRecord) if peer in reached and one.digest == same]
-    return PolicyStatus(tuple(by_name), tuple(sorted(has_none)), len(reached), len(enforcing), trouble)
+    return PolicyStatus(tuple(by_name), tuple(sorted(has_none)), len(reached), len(enforcing), problem)
 
 
 def _reach(tables: Tables, policy: Policy) -> Iterator[tuple[WorkloadId, ...] | None]:
@@ -103,7 +103,7 @@ def _reach(tables: Tables, policy: Policy) -> Iterator[tuple[WorkloadId, ...] | 
     )
     yield tuple(sorted(selected))
     matched = {
-        key: {each: None for address in one.addresses for each in classes.somebody(one, address).matched}
+        key: {each: None for address in one.addresses for each in classes.identity_of(one, address).matched}
         for key, one in containers.items()
     }
     for rules in (policy.ingress, policy.egress):

@@ -25,7 +25,7 @@ that would be allowed for every possible container is allowed; see `readings`.""
 
 
 @dataclass(frozen=True, slots=True)
-class Somebody:
+class PeerIdentity:
     """The identity of a remote peer: everything about it that policies can distinguish."""
 
     matched: tuple[int, ...] = ()
@@ -39,17 +39,17 @@ class Somebody:
 
 
 @dataclass(frozen=True, slots=True)
-class SomeHost(Somebody):
+class SomeHost(PeerIdentity):
     """The identity of a host's overlay address. Ingress rules also match it by the host's underlay addresses.
 
     Egress rules do not, because the overlay address gives access to imported services.
     """
 
-    as_caller: tuple[int, ...] = ()
+    as_client: tuple[int, ...] = ()
     """Takes the place of `matched` in ingress rules."""
 
     def seen(self, *, is_into: bool) -> tuple[int, ...]:
-        return self.as_caller if is_into else self.matched
+        return self.as_client if is_into else self.matched
 
 
 def rule_matches(rule: Rule, matched: Collection[int]) -> bool:
@@ -66,14 +66,15 @@ def readings(policies: Iterable[Policy], matched: Collection[int], *, is_into: b
     always at least as strict.
     """
     every = tuple(policies)
-    ways = (False, True) if UNKNOWN in matched else (False,)
+    cases = (False, True) if UNKNOWN in matched else (False,)
     return tuple(
-        tuple(_with_rules_for(policy, matched, is_into=is_into, is_passed_on=way) for policy in every) for way in ways
+        tuple(_with_rules_for(policy, matched, is_into=is_into, is_passed_on=case) for policy in every)
+        for case in cases
     )
 
 
 def verdicts(
-    policies: Iterable[Policy], identity: Somebody, own_ports: tuple[NamedPort, ...], *, is_into: bool
+    policies: Iterable[Policy], identity: PeerIdentity, own_ports: tuple[NamedPort, ...], *, is_into: bool
 ) -> tuple[Verdict, ...]:
     """Return a set's verdicts for packets from a peer (`is_into`) or to it. O(n log n) in ports.
 

@@ -18,24 +18,25 @@ def describe(
     registry: ServiceRegistry,
     me: PeerName,
     silent: Mapping[str, Mapping[tuple[Address, int], str]] = MappingProxyType({}),
-    troubles: Mapping[str, str] = MappingProxyType({}),
+    problems: Mapping[str, str] = MappingProxyType({}),
     conflicts: Mapping[str, str] = MappingProxyType({}),
 ) -> tuple[ServiceStatus, ...]:
     """Return the status of all services, sorted by name. O(services).
 
-    `troubles` explains why this host does not serve a service. `conflicts` gives what its name resolves to instead.
+    `problems` explains why this host does not serve a service. `conflicts` gives what its name resolves to instead.
     """
     statuses = []
     for record in registry.all():
         own = silent.get(record.name, {})
         healthy = {(Address(item.address), item.port): peer for peer, item in registry.endpoints(record.name)}
-        places = sorted({**dict.fromkeys(own, me), **healthy}.items())
-        trouble = troubles.get(record.name, "" if healthy else _no_endpoint_message(record))
+        with_peers = sorted({**dict.fromkeys(own, me), **healthy}.items())
+        problem = problems.get(record.name, "" if healthy else _no_endpoint_message(record))
         if record.name in conflicts:
             what = f"{record.name} resolves to {conflicts[record.name]}, not to this service"
-            trouble = f"{trouble}; {what}" if trouble else what
+            problem = f"{problem}; {what}" if problem else what
         endpoints = tuple(
-            EndpointStatus(*place, peer, "" if place in healthy else own[place]) for place, peer in places
+            EndpointStatus(*endpoint, peer, "" if endpoint in healthy else own[endpoint])
+            for endpoint, peer in with_peers
         )
         statuses.append(
             ServiceStatus(
@@ -47,7 +48,7 @@ def describe(
                 targets=record.targets,
                 check=record.check,
                 endpoints=endpoints,
-                trouble=trouble,
+                problem=problem,
                 at_ms=record.at_ms,
             )
         )
@@ -56,10 +57,10 @@ def describe(
 
 def _no_endpoint_message(record: ServiceRecord) -> str:
     """Return the message for a service without healthy endpoints."""
-    places = ", ".join(record.targets)
+    targets = ", ".join(record.targets)
     if record.kind == IMPORT:
-        return f"no healthy endpoint for {places}; run 'weave service ls' on a host that serves it to see why"
+        return f"no healthy endpoint for {targets}; run 'weave service ls' on a host that serves it to see why"
     return (
-        f"no healthy endpoint for {places}: attach a container with that name or address on any host, and start its "
+        f"no healthy endpoint for {targets}: attach a container with that name or address on any host, and start its "
         "server"
     )

@@ -180,7 +180,7 @@ class Commands:
         """
         services = {other.name: other for other in self._registry.all()} | {record.name: record}
         graph = _ServiceGraph(services, self._peers_by_address())
-        led_by, waiting = {record.name: ""}, [record.name]
+        referrers, waiting = {record.name: ""}, [record.name]
         while waiting:
             name = waiting.pop()
             successors = graph.of(services[name])
@@ -188,13 +188,13 @@ class Commands:
                 path = [record.name]
                 while name:
                     path.append(name)
-                    name = led_by[name]
+                    name = referrers[name]
                 raise Problem(
                     f"{record.name} would forward to itself ({' -> '.join(reversed(path))}); nothing was changed"
                 )
             for other in reversed(successors):
-                if other not in led_by:
-                    led_by[other] = name
+                if other not in referrers:
+                    referrers[other] = name
                     waiting.append(other)
 
     def _peers_by_address(self) -> dict[str, PeerName]:

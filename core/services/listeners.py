@@ -104,7 +104,7 @@ class Listeners:
     listeners: dict[ListenerKey, Listener] = field(default_factory=dict)
     owners: dict[ListenerKey, str] = field(default_factory=dict)
     """The service of each listener."""
-    troubles: dict[str, str] = field(default_factory=dict)
+    problems: dict[str, str] = field(default_factory=dict)
     """By service: why this host does not serve it although it should."""
 
 
@@ -121,9 +121,9 @@ def compute_listeners(
             targets = {"": selection.of(service.name, host.reached).targets}
         for address, addresses in targets.items():
             port = (service.protocol, address, service.port)
-            trouble = _trouble(result, port, host)
-            if trouble:
-                result.troubles[service.name] = trouble
+            problem = _problem(result, port, host)
+            if problem:
+                result.problems[service.name] = problem
             elif addresses:
                 result.owners[port] = service.name
                 result.listeners[port] = Listener(*port, addresses, _spares_loopback(port, host))
@@ -140,7 +140,7 @@ def _spares_loopback(port: ListenerKey, host: HostState) -> bool:
     return host.taken[protocol, number] or (protocol, number) in host.on_loopback
 
 
-def _trouble(result: Listeners, port: ListenerKey, host: HostState) -> str:
+def _problem(result: Listeners, port: ListenerKey, host: HostState) -> str:
     protocol, address, number = port
     if not host.has_address:
         return (
@@ -166,20 +166,20 @@ def _import_targets(
     These are the healthy targets or, if there are none, the healthy former targets.
     """
     for targets in (service.targets, service.former):
-        found: dict[str, Addresses] = {}
+        resolved: dict[str, Addresses] = {}
         for candidate in local_endpoints.candidates_of(service.name):
             if candidate.target not in targets:
                 continue
             here, result = address_text(candidate.cidr.address), local_endpoints.result_of(candidate.check)
-            addresses = found.setdefault(here, {})
+            addresses = resolved.setdefault(here, {})
             if result is None:
                 before = host.in_kernel.get((service.protocol, here, service.port))
                 addresses.update(dict.fromkeys(before.targets if before else ()))
                 continue
             for address in result.addresses:
-                place = (address, candidate.check.port)
-                if (":" in address) == (":" in here) and place != (here, service.port):
-                    addresses[place] = None
-        if any(found.values()):
-            return {here: tuple(sorted(addresses)) for here, addresses in found.items()}
+                endpoint = (address, candidate.check.port)
+                if (":" in address) == (":" in here) and endpoint != (here, service.port):
+                    addresses[endpoint] = None
+        if any(resolved.values()):
+            return {here: tuple(sorted(addresses)) for here, addresses in resolved.items()}
     return {}

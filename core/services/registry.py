@@ -90,7 +90,7 @@ class ServiceRegistry:
         own = (by_peer.get(self._context.me) for by_peer in self._records.values())
         return tuple(sorted((one for one in own if one and one.kind == REMOVED), key=lambda one: (one.at_ms, one.name)))
 
-    def is_mine(self, record: ServiceRecord) -> bool:
+    def is_own(self, record: ServiceRecord) -> bool:
         """Return whether this host has written the given revision of a service."""
         return self._records[record.name].get(self._context.me) == record
 

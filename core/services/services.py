@@ -132,16 +132,16 @@ class Services(Component):
                 why = f"{candidate.target}: {why}"
             if why:
                 known = silent.setdefault(candidate.service.name, {})
-                place = (candidate.cidr.address, candidate.port)
+                endpoint = (candidate.cidr.address, candidate.port)
                 # All targets of an import share one endpoint on this host.
-                known[place] = f"{known[place]}; {why}" if place in known else why
+                known[endpoint] = f"{known[endpoint]}; {why}" if endpoint in known else why
         too_many = (
             f"this host has more endpoints than it can health-check (limit {ENDPOINTS_MAX}): spread the containers "
             "over more hosts"
         )
-        troubles = {**dict.fromkeys(self._local_endpoints.left_out, too_many), **self._listeners.troubles}
+        problems = {**dict.fromkeys(self._local_endpoints.left_out, too_many), **self._listeners.problems}
         conflicts = conflicting_names(self._context, self._registry.all())
-        return describe(self._registry, self._context.me, silent, troubles, conflicts)
+        return describe(self._registry, self._context.me, silent, problems, conflicts)
 
     def _drop_former_targets(self) -> None:
         """Drop former targets once a new target is healthy, or after `FORMER_MS`.
@@ -149,7 +149,7 @@ class Services(Component):
         Each host does this for the services whose latest revision it wrote.
         """
         now_ms = self._context.at.mono_ms
-        bound = {item.name: item for item in self._registry.all() if item.former and self._registry.is_mine(item)}
+        bound = {item.name: item for item in self._registry.all() if item.former and self._registry.is_own(item)}
         self._rebound_ms = {name: self._rebound_ms.get(name, now_ms) for name in bound}
         for name, since_ms in self._rebound_ms.items():
             record = bound[name]

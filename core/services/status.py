@@ -16,7 +16,7 @@ class EndpointStatus:
     port: int
     peer: PeerName
     """The host that it is on."""
-    trouble: str
+    problem: str
     """Why it is unhealthy, or empty if it is healthy. This is known only for local endpoints."""
 
 
@@ -38,7 +38,7 @@ class ServiceStatus:
     """How endpoints are checked; see `health_checks`."""
     endpoints: tuple[EndpointStatus, ...]
     """By address and port."""
-    trouble: str
+    problem: str
     """Why it does not work, as far as this host can tell, and what to do; empty if it works."""
     at_ms: int
     """When it was last changed, on the wall clock of the host that did it."""
@@ -46,4 +46,4 @@ class ServiceStatus:
     @property
     def answering(self) -> int:
         """The number of healthy endpoints."""
-        return sum(not endpoint.trouble for endpoint in self.endpoints)
+        return sum(not endpoint.problem for endpoint in self.endpoints)

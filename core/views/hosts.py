@@ -51,7 +51,7 @@ def hosts(status: Status, facts: FactIndex) -> list[Item]:
 
 
 def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
-    called = ContainerNames(status, facts)
+    container_names = ContainerNames(status, facts)
     in_dns: dict[tuple[PeerName, str], dict[str, None]] = {}
     for entry in status.names:
         in_dns.setdefault((entry.peer, entry.container), {})[entry.name.removesuffix(".")] = None
@@ -60,7 +60,7 @@ def _containers(status: Status, facts: FactIndex) -> dict[PeerName, list[Item]]:
         addresses.setdefault((peer, read_attachment_key(key)[0]), []).extend(record.addresses)
     by_peer: dict[PeerName, list[Item]] = {}
     for (peer, container), cidrs in addresses.items():
-        name = status.workloads.get(container) or called.name_of(peer, container)
+        name = status.workloads.get(container) or container_names.name_of(peer, container)
         names = list(in_dns.get((peer, container), ()))
         by_peer.setdefault(peer, []).append({"ID": container, "Name": name, "Addresses": cidrs, "DNSNames": names})
     return by_peer

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from core.defaults import NAME_SERVER
-from core.health.diagnostic import LOOK, PEER_NAME, WRONG, Trouble
+from core.health.diagnostic import LOOK, PEER_NAME, WRONG, ReportedProblem
 from core.health.problems import Problem
 from core.mesh.status import ConnectionStatus, NameClash, PeerLink
 from core.views.advice import advice_for
@@ -30,7 +30,7 @@ def alarms(status: Status) -> tuple[str, ...]:
     return tuple(dict.fromkeys((*status.alarms, *tables, *(one.result for one in problems))))
 
 
-def troubles(status: Status) -> tuple[Trouble, ...]:
+def list_problems(status: Status) -> tuple[ReportedProblem, ...]:
     """Return all problems, those with the verdict `wrong` first."""
     problems = [*_dns_server(status), *_connections(status), *_containers(status), *_services_and_policies(status)]
     known = {one.result: None for one in problems}
@@ -39,35 +39,35 @@ def troubles(status: Status) -> tuple[Trouble, ...]:
     problems[:0] = [
         *(_alarm(status, text, clashes.get(text)) for text in status.alarms if text not in known),
         *(
-            Trouble(WRONG, "agent", f"{item.what}: {item.why}", item.hint, code=Problem.KERNEL_OPERATION)
+            ReportedProblem(WRONG, "agent", f"{item.what}: {item.why}", item.hint, code=Problem.KERNEL_OPERATION)
             for item in status.kernel
         ),
     ]
     return tuple(sorted(problems, key=lambda one: one.verdict != WRONG))
 
 
-def _alarm(status: Status, text: str, clash: NameClash | None) -> Trouble:
+def _alarm(status: Status, text: str, clash: NameClash | None) -> ReportedProblem:
     if clash is None or status.config.is_node:
-        return Trouble(WRONG, "agent", text, code=Problem.ALARM if clash is None else clash.code)
+        return ReportedProblem(WRONG, "agent", text, code=Problem.ALARM if clash is None else clash.code)
     if clash.code is Problem.NAME_CONFLICT:
         advice = "'weave doctor' on the refused host prints the command that renames it"
-        return Trouble(WRONG, "agent", clash.summary, advice, code=clash.code)
+        return ReportedProblem(WRONG, "agent", clash.summary, advice, code=clash.code)
     advice = "with its --join or --password added" * status.config.has_password
-    return Trouble(WRONG, PEER_NAME, clash.summary, advice, code=clash.code)
+    return ReportedProblem(WRONG, PEER_NAME, clash.summary, advice, code=clash.code)
 
 
-def _dns_server(status: Status) -> Iterator[Trouble]:
-    if status.server is None or not (status.server.has_failed or status.server.trouble):
+def _dns_server(status: Status) -> Iterator[ReportedProblem]:
+    if status.server is None or not (status.server.has_failed or status.server.problem):
         return
-    text = f"DNS server: {status.server.trouble}"
+    text = f"DNS server: {status.server.problem}"
     if status.server.has_failed:
-        yield Trouble(WRONG, "names", text, "see the agent's log", code=Problem.DNS_SERVER_FAILED)
+        yield ReportedProblem(WRONG, "names", text, "see the agent's log", code=Problem.DNS_SERVER_FAILED)
     else:
         advice = f"containers that query {NAME_SERVER} do not depend on the host's addresses"
-        yield Trouble(LOOK, "names", text, advice, code=Problem.DNS_LISTENER)
+        yield ReportedProblem(LOOK, "names", text, advice, code=Problem.DNS_LISTENER)
 
 
-def _connections(status: Status) -> Iterator[Trouble]:
+def _connections(status: Status) -> Iterator[ReportedProblem]:
     lines = [line for line in status.mesh.connections if line.code not in NOT_LISTED]
     if status.config.seed.is_imported:
         # During a migration, the routers of Weave Net and the migrated hosts keep dialling each other.
@@ -86,7 +86,7 @@ def _connections(status: Status) -> Iterator[Trouble]:
             yield replace(_no_connection(line, status.config.port), peer=peer_at.get(_host(line), ""))
 
 
-def _link(status: Status, line: ConnectionStatus) -> Iterator[Trouble]:
+def _link(status: Status, line: ConnectionStatus) -> Iterator[ReportedProblem]:
     """Yield why container traffic to a neighbour does not pass, or takes a slower transport than was configured."""
     assert line.peer is not None, "its Hello has arrived"
     attributes, name = dict(line.attributes), line.nickname or line.peer
@@ -103,58 +103,60 @@ def _link(status: Status, line: ConnectionStatus) -> Iterator[Trouble]:
     else:
         return
     causes = causes or [Problem.NOT_PROBED if is_probing else Problem.TRANSPORT_DISABLED]
-    yield Trouble(
+    yield ReportedProblem(
         verdict, "peers", text, advice_for(causes, _host(line), status.config.port), line.peer, code=causes[0]
     )
 
 
-def _departed(line: ConnectionStatus) -> Iterator[Trouble]:
+def _departed(line: ConnectionStatus) -> Iterator[ReportedProblem]:
     """Yield a departed host that the operator has named. Other targets disappear without any action."""
     if line.named_as:
         advice = f"run 'weave forget {shlex.quote(line.named_as)}', unless a host will be launched there again"
-        yield Trouble(LOOK, "peers", f"{line.address} has departed: {line.info}", advice, code=line.code)
+        yield ReportedProblem(LOOK, "peers", f"{line.address} has departed: {line.info}", advice, code=line.code)
 
 
-def _no_connection(line: ConnectionStatus, own_port: int) -> Trouble:
+def _no_connection(line: ConnectionStatus, own_port: int) -> ReportedProblem:
     host, _, port = line.address.rpartition(":")
     host = host.strip("[]")
     advice = advice_for((line.code,), host, int(port) if line.outbound and port.isdecimal() else own_port)
     if not line.outbound:
-        return Trouble(LOOK, "peers", f"a connection from {host} has failed: {line.info}", advice, code=line.code)
+        return ReportedProblem(
+            LOOK, "peers", f"a connection from {host} has failed: {line.info}", advice, code=line.code
+        )
     reason = line.info.partition(": ")[2] if line.info.startswith("dial tcp ") else line.info
     text = f"no connection to {line.address}: {reason or 'no answer yet'}"
     host_to_ping = host if line.code is Problem.HOST_UNREACHABLE else ""
-    return Trouble(LOOK, "peers", text, advice, host_to_ping=host_to_ping, code=line.code)
+    return ReportedProblem(LOOK, "peers", text, advice, host_to_ping=host_to_ping, code=line.code)
 
 
-def _containers(status: Status) -> Iterator[Trouble]:
+def _containers(status: Status) -> Iterator[ReportedProblem]:
     for text in () if status.ipam is None else status.ipam.warnings:
-        yield Trouble(LOOK, "addresses", text, code=Problem.ADDRESS_SPACE)
+        yield ReportedProblem(LOOK, "addresses", text, code=Problem.ADDRESS_SPACE)
     waiting = () if status.ipam is None else status.ipam.pending
     for wait in waiting:
         text = f"{wait.ident} is waiting for an address: {wait.why}"
-        yield Trouble(LOOK, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING)
+        yield ReportedProblem(LOOK, "addresses", text, "see 'weave status ipam'", code=Problem.ADDRESS_PENDING)
     known = {wait.ident: None for wait in waiting}
     for item in status.attachments:
         if item.waits_for and item.container not in known:
             text = f"the interface of {item.container} is not up: {item.waits_for}"
-            yield Trouble(LOOK, "containers", text, code=Problem.INTERFACE_DOWN)
+            yield ReportedProblem(LOOK, "containers", text, code=Problem.INTERFACE_DOWN)
 
 
-def _services_and_policies(status: Status) -> Iterator[Trouble]:
+def _services_and_policies(status: Status) -> Iterator[ReportedProblem]:
     for service in status.services:
-        if service.trouble:
-            text = f"{service.name}: {service.trouble}"
-            yield Trouble(LOOK, "services", text, "see 'weave service ls'", code=Problem.SERVICE)
+        if service.problem:
+            text = f"{service.name}: {service.problem}"
+            yield ReportedProblem(LOOK, "services", text, "see 'weave service ls'", code=Problem.SERVICE)
     if status.policy is None:
         return
     for policy in status.policy.policies:
         if policy.problem:
             text = f"{policy.name}: {policy.problem}"
-            yield Trouble(LOOK, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID)
-    if status.policy.trouble:
-        text = f"this host enforces stricter rules than the policies specify: {status.policy.trouble}"
-        yield Trouble(LOOK, "policy", text, code=Problem.POLICY_STRICTER)
+            yield ReportedProblem(LOOK, "policy", text, "see 'weave policy ls'", code=Problem.POLICY_INVALID)
+    if status.policy.problem:
+        text = f"this host enforces stricter rules than the policies specify: {status.policy.problem}"
+        yield ReportedProblem(LOOK, "policy", text, code=Problem.POLICY_STRICTER)
 
 
 def _host(line: ConnectionStatus | PeerLink) -> str:

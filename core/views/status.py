@@ -12,7 +12,7 @@ from core.attach.status import AttachmentStatus
 from core.config import Config
 from core.dns.status import DnsServerStatus, NameStatus
 from core.ipam.status import IpamStatus
-from core.kernel.reconciler import KernelTrouble
+from core.kernel.reconciler import FailingOperation
 from core.mesh.status import MeshStatus
 from core.policy.status import PolicyStatus
 from core.services.status import ServiceStatus
@@ -35,7 +35,7 @@ class Status:
     """All DNS records, sorted by name."""
     services: tuple[ServiceStatus, ...]
     """Sorted by name."""
-    kernel: tuple[KernelTrouble, ...]
+    kernel: tuple[FailingOperation, ...]
     """Kernel operations that are failing."""
     disk: str
     """Why changes cannot be saved; empty when they can."""

@@ -25,7 +25,7 @@
 #define BLOCKS_MAX 16384
 #define RULES_MAX 262144
 #define REFUSALS_MAX 4096
-#define ANYBODY 0
+#define ANY_CLASS 0
 // Bits of the packet mark. PENDING: the table `weave-policy` has yet to allow this packet, and a routing rule drops it
 // if the bit is still set. VOUCHED: the host's conntrack has identified this packet as a reply.
 #define PENDING 0x02000000
@@ -112,7 +112,7 @@ static __always_inline __u32 class_of(const struct address *address)
 		__builtin_memcpy(whole.words, address, sizeof(whole.words));
 		class = bpf_map_lookup_elem(&blocks, &whole);
 	}
-	return class ? *class : ANYBODY;
+	return class ? *class : ANY_CLASS;
 }
 
 static __always_inline int is_allowed(__u32 set, const struct address *other, __u8 protocol, __be16 port)
@@ -122,7 +122,7 @@ static __always_inline int is_allowed(__u32 set, const struct address *other, __
 	struct rule_key key = { 96, set, class_of(other), protocol, 0, port };
 	__u32 *verdict = bpf_map_lookup_elem(&rules, &key);
 	if (!verdict && key.class) {
-		key.class = ANYBODY;
+		key.class = ANY_CLASS;
 		verdict = bpf_map_lookup_elem(&rules, &key);
 	}
 	return verdict && *verdict;

@@ -121,7 +121,7 @@ class Sleeve:
         """The worker's drop and error counts, by reason."""
         self.deaths = 0
         """Number of workers that have died unexpectedly."""
-        self.trouble = ""
+        self.problem = ""
         """Why the last worker died, if it reported a reason; otherwise empty."""
 
     @property
@@ -236,7 +236,7 @@ class Sleeve:
         self._excused += self._silence.is_held_up()
         limit = HUNG_CHECKS if self._has_begun else START_CHECKS
         if self._missed - self._excused >= limit:
-            self.trouble = f"it did not answer for {self._missed * CHECK_MS / 1000:g} s"
+            self.problem = f"it did not answer for {self._missed * CHECK_MS / 1000:g} s"
             self._process.kill()
         elif self._missed == SILENT_CHECKS:
             yield from self._report_unknown("the sleeve's process does not answer")
@@ -271,7 +271,7 @@ class Sleeve:
             raise OSError(errno.EAGAIN, "the sleeve has not been started yet: its TAP device does not exist")
         now_ms = time.monotonic_ns() // 1_000_000
         if self._started_ms and now_ms - self._started_ms < RESTART_MS:
-            raise OSError(errno.EAGAIN, f"the sleeve process died a moment ago ({self.trouble or 'no reason given'})")
+            raise OSError(errno.EAGAIN, f"the sleeve process died a moment ago ({self.problem or 'no reason given'})")
         self._started_ms = now_ms
         tap, host, port = self._arguments
         control = self._process.spawn(tap, host, str(port), str(self._directory), kind=socket.SOCK_SEQPACKET)
@@ -367,7 +367,7 @@ class Sleeve:
                 with contextlib.suppress(OSError), unbound_socket(family) as unbound:
                     self._send_with_fd(message, unbound)
             case Failed(why):
-                self.trouble = why
+                self.problem = why
             case _:
                 raise AssertionError(f"unexpected message from the worker: {type(message).__name__}")
 
@@ -377,7 +377,7 @@ class Sleeve:
 
     def _on_worker_exit(self) -> Iterator[PathDown]:
         self.deaths += 1
-        why = f"the sleeve's process died ({self.trouble})" if self.trouble else "the sleeve's process died"
+        why = f"the sleeve's process died ({self.problem})" if self.problem else "the sleeve's process died"
         yield from tuple(self._report_unknown(why))
         self._stop_worker()
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from core.kernel.objects import ContainerAddress, ContainerLinkUp, Op, OpResult, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
-    ANYBODY,
+    ANY_CLASS,
     NO_SET,
     AddressClass,
     BlockClass,
@@ -181,4 +181,4 @@ def _class_at(host: Host, address: Address) -> ClassId:
         return exact.class_id
     blocks = [(subnet_of(one.cidr), one.class_id) for one in host.kernel.policy.values() if isinstance(one, BlockClass)]
     around = [(block.size, class_id) for block, class_id in blocks if address in block]
-    return min(around)[1] if around else ANYBODY
+    return min(around)[1] if around else ANY_CLASS

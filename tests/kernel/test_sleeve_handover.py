@@ -200,7 +200,7 @@ def test_a_worker_that_hangs_is_replaced(sealed: tuple[SleeveHost, SleeveHost]) 
     one.wait(lambda: one.last("prober") is not None, 3)
     assert one.sleeve.pid == first, "it may still come to itself"
     one.wait(lambda: one.sleeve.pid not in (None, first), 10)
-    assert "did not answer" in one.sleeve.trouble
+    assert "did not answer" in one.sleeve.problem
 
 
 def test_a_worker_that_comes_to_itself_stays(sealed: tuple[SleeveHost, SleeveHost]) -> None:

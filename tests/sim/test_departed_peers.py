@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from core.events import DialFailed, Forget, UnderlayChanged
-from core.health.diagnostic import Trouble
+from core.health.diagnostic import ReportedProblem
 from core.health.problems import Problem
 from core.replica import Replica
 from core.types import Instant
-from core.views.problem_list import troubles
+from core.views.problem_list import list_problems
 from core.views.status import Status
 from sim.actions import Attach, CutPower, Kill, ResetHost, Start
 from sim.world.names import address_of
@@ -20,8 +20,8 @@ def status_of_b(network: Watched) -> Status:
     return replica.describe(Instant(replica._context.at.mono_ms, 0))
 
 
-def problem_of_b(network: Watched) -> Trouble:
-    (problem,) = (one for one in troubles(status_of_b(network)) if one.what == "peers")
+def problem_of_b(network: Watched) -> ReportedProblem:
+    (problem,) = (one for one in list_problems(status_of_b(network)) if one.what == "peers")
     return problem
 
 

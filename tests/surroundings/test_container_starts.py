@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from adapters.shared.docker.stuck_allocations import PATIENCE_S
+from adapters.shared.docker.stuck_allocations import POLL_INTERVAL_S
 from tests.support.busybox import IMAGE
 from tests.support.docker_host import PROXY, DockerHost
 from tests.support.timeouts import SLOW_TIMEOUT_S
@@ -46,7 +46,7 @@ def test_a_compose_project_of_30_services_started_before_the_quorum_comes_up_who
         up = pool.submit(newest.try_run, *compose, "up", "-d", data=file, timeout_s=3 * SLOW_TIMEOUT_S)
         eventually(lambda: up.done() or waiting() == SERVICES, timeout_s=SLOW_TIMEOUT_S)
         # All of them now query the agent about why they wait.
-        time.sleep(2 * PATIENCE_S)
+        time.sleep(2 * POLL_INTERVAL_S)
         newest("sh", "-ec", SECOND_HOST)
         assert up.result().returncode == 0, up.result().stderr
     eventually(lambda: newest(*compose, "logs", data=file).count("inet 10.") == SERVICES)

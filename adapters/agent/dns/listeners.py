@@ -76,7 +76,7 @@ class Listeners:
         """By name. A socket that is removed from here is closed when its last reference is dropped."""
         self.addresses: tuple[SocketAddress, ...] = ()
         """The addresses that clients query, with host addresses first."""
-        self.trouble = ""
+        self.problem = ""
         """Why the server does not listen on some address; empty if all is well."""
 
     def inherit(self, sockets: Mapping[str, socket.socket]) -> None:
@@ -90,7 +90,7 @@ class Listeners:
     @property
     def needs_polling(self) -> bool:
         """Whether other programs can affect the result of `update` without changing an address."""
-        return bool(self._hosts or self._docker or self.trouble)
+        return bool(self._hosts or self._docker or self.problem)
 
     def update(self, *, is_serving: bool, has_new_addresses: bool) -> None:
         """Reconcile the sockets with the host's addresses, which are read again if they may be new. Raises: OSError.
@@ -117,7 +117,7 @@ class Listeners:
                 continue
             if host != DNS_NO_RECURSION_ADDRESS:
                 addresses.append(queried)
-        self.sockets, self.addresses, self.trouble = sockets, tuple(addresses), "; ".join(problems)
+        self.sockets, self.addresses, self.problem = sockets, tuple(addresses), "; ".join(problems)
         if is_serving:
             redirected = tuple(host for host, _ in addresses if is_redirected and host in hosts)
             # Docker's containers reach any address of the host.

@@ -140,7 +140,7 @@ class DnsServerProcess(AgentPart):
         return DnsServerStatus(
             tuple(map(host_port_text, self._listeners.addresses)),
             tuple(map(host_port_text, self._upstreams)),
-            "; ".join(filter(None, (self._problem, self._listeners.trouble))),
+            "; ".join(filter(None, (self._problem, self._listeners.problem))),
             has_failed=self._problem not in ("", STARTING),
         )
 
@@ -203,17 +203,17 @@ class DnsServerProcess(AgentPart):
     async def _update_listeners(self, *, has_new_addresses: bool) -> None:
         """Update the sockets to match the addresses, and retire previous workers once ours is receiving the queries."""
         listeners, is_serving = self._listeners, self._is_serving
-        sockets, trouble = listeners.sockets, listeners.trouble
+        sockets, problem = listeners.sockets, listeners.problem
         try:
             await asyncio.to_thread(listeners.update, is_serving=is_serving, has_new_addresses=has_new_addresses)
         except RuntimeError as error:
             raise BlockingIOError(f"the host has reached its process limit: {error}") from error
         finally:
-            if (listeners.sockets, listeners.trouble) != (sockets, trouble):
+            if (listeners.sockets, listeners.problem) != (sockets, problem):
                 self._send(listeners.sockets)
                 where = ", ".join(self.status.addresses) or "no address yet"
                 self._note(
-                    LogLevel.INFO, f"DNS server: {where}{f' ({listeners.trouble})' if listeners.trouble else ''}"
+                    LogLevel.INFO, f"DNS server: {where}{f' ({listeners.problem})' if listeners.problem else ''}"
                 )
             if is_serving and self._is_serving:
                 self._process.retire_predecessors()

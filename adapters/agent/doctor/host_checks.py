@@ -31,7 +31,7 @@ from adapters.shared.dns.sockets import socket_address
 from adapters.shared.options.settings import Settings
 from adapters.shared.peer_address import start_lookups
 from adapters.shared.problems import TIMEOUT_S, fetch_problems
-from core.health.diagnostic import LOOK, OK, WRONG, Finding, Trouble
+from core.health.diagnostic import LOOK, OK, WRONG, Finding, ReportedProblem
 from core.views.problem_list import ports_text
 
 CNI_EXTENSIONS = (".conf", ".conflist", ".json")
@@ -88,7 +88,10 @@ def _running_agent(settings: Settings) -> Iterator[Finding]:
     except RouteNotFound as error:
         extensions = json.loads(ask(settings.socket, "GET", "/report", timeout_s=TIMEOUT_S))["Weavenet"]
         texts = [*extensions["Alarms"], *(f"{item['What']}: {item['Why']}" for item in extensions["KernelTroubles"])]
-        problems = [*(Trouble(WRONG, "agent", text) for text in texts), Trouble(LOOK, "peers", f"not checked: {error}")]
+        problems = [
+            *(ReportedProblem(WRONG, "agent", text) for text in texts),
+            ReportedProblem(LOOK, "peers", f"not checked: {error}"),
+        ]
     reachable = ping.answering([problem.host_to_ping for problem in problems if problem.host_to_ping])
     for problem in problems:
         result, advice = with_short_ids(problem.result), problem.advice

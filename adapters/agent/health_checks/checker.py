@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar
 
-from adapters.agent.health_checks.probes import FOLDER, TcpChecks, run_check_program
+from adapters.agent.health_checks.probes import CHECKS_DIRECTORY, TcpChecks, run_check_program
 from adapters.agent.health_checks.resolver import Resolved, is_address, resolve
 from adapters.agent.part import AgentPart
 from adapters.shared.host_network import listening_on
@@ -91,7 +91,7 @@ class Checker(AgentPart):
         report: Callable[[EndpointsChecked], None],
         *,
         pace: Pace | None = None,
-        programs: Path = FOLDER,
+        programs: Path = CHECKS_DIRECTORY,
         resolve: Callable[[str], Resolved] = resolve,
     ) -> None:
         self._report = report

@@ -5,9 +5,9 @@ ACK is sent, so it is never accepted, nothing is logged, and no state remains at
 work the same way. A check costs about 20 µs using epoll directly; an asyncio future and timer for each would cost ten
 times as much.
 
-The host's administrator installs check programs in one directory, `FOLDER`, and `Checker` runs them on threads. The
-program is selected by a fact, which any peer can write. A fact therefore contains only a program name, never a path,
-and a program runs only if root alone can modify it.
+The host's administrator installs check programs in one directory, `CHECKS_DIRECTORY`, and `Checker` runs them on
+threads. The program is selected by a fact, which any peer can write. A fact therefore contains only a program name,
+never a path, and a program runs only if root alone can modify it.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ NO_ANSWER = "no answer"
 
 OnResult = Callable[[str], None]
 """Receives the reason why the check failed; empty if it succeeded."""
-FOLDER = Path("/etc/weave/checks.d")
+CHECKS_DIRECTORY = Path("/etc/weave/checks.d")
 TIMEOUT_S = 1.0
 NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}")
 SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

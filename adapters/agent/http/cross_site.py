@@ -107,7 +107,7 @@ def _lines(file: Path) -> list[list[str]]:
         text = file.read_text(encoding="utf-8-sig", errors="replace")
     except OSError:
         return []
-    return [words for line in text.splitlines() if (words := line.partition("#")[0].split())]
+    return [fields for line in text.splitlines() if (fields := line.partition("#")[0].split())]
 
 
 def _name_of(host: str) -> str:

@@ -20,7 +20,7 @@ from adapters.agent.http.sanitize import lines_of
 from adapters.agent.http.service_text import services_text
 from adapters.agent.http.time_parser import moment
 from adapters.agent.storage.history_reader import HistoryError, learnt, past
-from adapters.agent.storage.history_reader import Past as Found
+from adapters.agent.storage.history_reader import Past as StoredPast
 from core.config import Config
 from core.health.drop_counters import Counters
 from core.kernel.plan import EXPOSED
@@ -74,7 +74,7 @@ def at(config: Config, history: Path, now_ms: int, when: str, what: str, argumen
     """Answer `weave at WHEN WHAT [ARGUMENT]`. Raises: QueryError."""
     try:
         state = past(history, moment(when, now_ms))
-        past_view = Past(config, state.streams, state.asked_ms, random.Random(0))
+        past_view = Past(config, state.streams, state.requested_ms, random.Random(0))
         if what == "why":
             facts = learnt(history, history_search_terms(argument, past_view), until=state.number)
             return _headline(state, "") + why_text(explain(argument, past_view, facts))
@@ -117,8 +117,8 @@ def why_text(explanation: Explanation) -> str:
     lines = [explanation.headline]
     for step in explanation.steps:
         when = utc_text(step.at_ms) if step.at_ms else ""
-        cited = f"  [{step.fact}]" if step.fact else ""
-        lines.append(f"  {when:<19}  {'  ' * step.depth}{step.text}{cited}")
+        citation = f"  [{step.fact}]" if step.fact else ""
+        lines.append(f"  {when:<19}  {'  ' * step.depth}{step.text}{citation}")
     return lines_of(line.rstrip() for line in lines)
 
 
@@ -137,8 +137,8 @@ def why_json(explanation: Explanation) -> str:
     return json.dumps(document, indent=4) + "\n"
 
 
-def _headline(state: Found, unknown: str) -> str:
-    notes = [f"as of {utc_text(state.asked_ms)} UTC on this host; the last change arrived at "]
+def _headline(state: StoredPast, unknown: str) -> str:
+    notes = [f"as of {utc_text(state.requested_ms)} UTC on this host; the last change arrived at "]
     notes[0] += f"{utc_text(state.entry_ms)}"
     if state.is_stepped:
         notes.append(
@@ -151,10 +151,10 @@ def _headline(state: Found, unknown: str) -> str:
     return "".join(f"# {note}\n" for note in notes)
 
 
-def _report(state: Found, status: Status, template: str) -> str:
+def _report(state: StoredPast, status: Status, template: str) -> str:
     document: dict[str, Any] = report(status, Counters())
     document["AsOf"] = {
-        "AskedMS": state.asked_ms,
+        "AskedMS": state.requested_ms,
         "LearntMS": state.entry_ms,
         "Entry": state.number,
         "ClockWasSetBack": state.is_stepped,

@@ -32,7 +32,7 @@ FIELDS_MAX = 16_384
 """The maximum number of request parameters. It exceeds the limits on peers and policies, whose errors are more
 specific."""
 URL_ENCODED = "application/x-www-form-urlencoded"
-STRANGERS_MAX = 128
+PUBLIC_CONNECTIONS_MAX = 128
 """The connection limit of a listener that any local user can reach."""
 ROOT_CONNECTIONS_MAX = 4_096
 """The connection limit of the control socket, where requests wait for containers, addresses and peers."""

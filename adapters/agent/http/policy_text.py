@@ -36,11 +36,11 @@ def policies_text(status: Status) -> str:
             else ""
         )
         lines.append(f"! the labels of these containers are unknown, so they are treated as unlabelled: {shown}{more}")
-    if policy_status.trouble:
+    if policy_status.problem:
         lines.append(
-            f"! this host is stricter than the policies because the kernel rejected an update: {policy_status.trouble}"
+            f"! this host is stricter than the policies because the kernel rejected an update: {policy_status.problem}"
         )
-    return lines_of(lines) if policy_status.policies or policy_status.trouble else ""
+    return lines_of(lines) if policy_status.policies or policy_status.problem else ""
 
 
 def policies_json(status: Status) -> str:

@@ -259,5 +259,5 @@ def _dropped(counters: Counters) -> dict[str, Any]:
         "Guard": dict(counters.guard),
         "Sleeve": dict(counters.sleeve),
         "SleeveDeaths": counters.sleeve_deaths,
-        "Trouble": counters.trouble,
+        "Trouble": counters.problem,
     }

@@ -45,10 +45,10 @@ def service_entry(service: ServiceStatus) -> dict[str, Any]:
         "Targets": list(service.targets),
         "Check": service.check,
         "Endpoints": [
-            {"Address": address_text(item.address), "Port": item.port, "Peer": item.peer, "Trouble": item.trouble}
+            {"Address": address_text(item.address), "Port": item.port, "Peer": item.peer, "Trouble": item.problem}
             for item in service.endpoints
         ],
-        "Trouble": service.trouble,
+        "Trouble": service.problem,
         "AtMS": service.at_ms,
     }
 
@@ -62,9 +62,9 @@ def _row(service: ServiceStatus, labels: dict[str, str]) -> tuple[str, ...]:
 def _detail_lines(service: ServiceStatus, labels: dict[str, str]) -> Iterator[str]:
     for endpoint in service.endpoints:
         host = labels.get(endpoint.peer, endpoint.peer)
-        yield f"{_endpoint_address(endpoint)} at {host}: {endpoint.trouble or 'healthy'}"
-    if service.trouble:
-        yield f"! {with_short_ids(service.trouble)}"
+        yield f"{_endpoint_address(endpoint)} at {host}: {endpoint.problem or 'healthy'}"
+    if service.problem:
+        yield f"! {with_short_ids(service.problem)}"
 
 
 def _endpoint_address(endpoint: EndpointStatus) -> str:

@@ -19,7 +19,7 @@ from adapters.agent.http.service_text import services_text
 from adapters.agent.kernel.kernel_access import KernelAccess
 from adapters.agent.part import AgentPart, Audience, Handler, Route, routes_for
 from adapters.agent.status_reader import StatusReader
-from core.views.problem_list import troubles
+from core.views.problem_list import list_problems
 from core.views.status import Status
 
 if TYPE_CHECKING:
@@ -156,7 +156,7 @@ class StatusRoutes(AgentPart):
         omitted = "" if request.query.get("code") == "true" else "code"
 
         def as_json(status: Status) -> str:
-            problems = map(asdict, troubles(status))
+            problems = map(asdict, list_problems(status))
             return json.dumps([{key: one[key] for key in one if key != omitted} for one in problems])
 
         text = await (await self._status.snapshot()).text(f"troubles/{omitted}", as_json)

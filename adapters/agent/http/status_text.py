@@ -135,8 +135,8 @@ def _dns(status: Status) -> Iterator[tuple[str, str]]:
     yield "Entries", str(sum(entry.is_present for entry in status.names))
     if server is not None:
         yield "Address", ", ".join(server.addresses) or "none yet"
-        if server.trouble:
-            yield "Trouble", server.trouble
+        if server.problem:
+            yield "Trouble", server.problem
 
 
 def _services(status: Status) -> Iterator[tuple[str, str]]:
@@ -145,8 +145,8 @@ def _services(status: Status) -> Iterator[tuple[str, str]]:
     yield "Services", str(len(status.services))
     yield "Endpoints", str(sum(service.answering for service in status.services))
     for service in status.services:
-        if service.trouble:
-            yield "Trouble", f"{service.name}: {with_short_ids(service.trouble)}"
+        if service.problem:
+            yield "Trouble", f"{service.name}: {with_short_ids(service.problem)}"
 
 
 def _policies(policy: PolicyStatus) -> Iterator[tuple[str, str]]:
@@ -155,8 +155,8 @@ def _policies(policy: PolicyStatus) -> Iterator[tuple[str, str]]:
     yield "Policies", str(len(policy.policies))
     yield "InForce", f"{policy.enforcing} of {policy.hosts} hosts"
     yield from (("Trouble", f"{one.name}: {one.problem}") for one in policy.policies if one.problem)
-    if policy.trouble:
-        yield "Trouble", f"this host is stricter than the policies: {policy.trouble}"
+    if policy.problem:
+        yield "Trouble", f"this host is stricter than the policies: {policy.problem}"
 
 
 def _router(status: Status) -> str:

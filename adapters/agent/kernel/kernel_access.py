@@ -59,7 +59,7 @@ class KernelAccess:
         return await self._loop.run_on_kernel_thread(lambda: self._driver.try_join(bridge))
 
     async def _read_counters(self) -> Counters:
-        timed_out = Counters(trouble=f"timed out after {TIMEOUT_S:g} s waiting for other kernel operations; try again")
+        timed_out = Counters(problem=f"timed out after {TIMEOUT_S:g} s waiting for other kernel operations; try again")
         return await self._with_timeout(self._driver.counters, timed_out)
 
     async def _with_timeout(self, read: Callable[[], T], default: T) -> T:

@@ -80,18 +80,18 @@ class ApiClient:
         `selector` is a field selector, such as `spec.nodeName=n1`.
         """
         query = {"limit": str(PAGE_SIZE), **({"fieldSelector": selector} if selector else {})}
-        found: list[Json] = []
+        collected: list[Json] = []
         for _ in range(PAGES_MAX):
             # Without a resource version in the request, the server reads from etcd rather than from its cache.
-            async with self._asked("GET", path, query, _limits()) as response:
+            async with self._send_request("GET", path, query, _limits()) as response:
                 answer = _object(await _body(response, ANSWER_SIZE_MAX))
             items, meta = answer.get("items"), metadata_of(answer)
             if items is not None and not isinstance(items, list):
                 raise ApiError(f"{path}: the answer is no list")
-            found += [item for item in items or () if isinstance(item, dict)]
+            collected += [item for item in items or () if isinstance(item, dict)]
             following = meta.get("continue")
             if not following:
-                return found, version_of(answer)
+                return collected, version_of(answer)
             query = {**query, "continue": str(following)}
         raise ApiError(f"{path} has more than {PAGES_MAX * PAGE_SIZE} objects")
 
@@ -109,7 +109,7 @@ class ApiClient:
         }
         query |= {"fieldSelector": selector} if selector else {}
         limits = _limits(limit_s)
-        async with self._asked("GET", path, query, limits) as response:
+        async with self._send_request("GET", path, query, limits) as response:
             # The server may send no event for minutes.
             yield "BOOKMARK", {}
             rest = b""
@@ -123,24 +123,24 @@ class ApiClient:
 
     async def read(self, path: str) -> Json:
         """Return the current state of one object. Raises: ApiError."""
-        async with self._asked("GET", path, {}, _limits()) as response:
+        async with self._send_request("GET", path, {}, _limits()) as response:
             return _object(await _body(response, ANSWER_SIZE_MAX))
 
     async def write(self, method: str, path: str, item: Json) -> None:
         """Create an object (`POST`), or replace one that still has the same version (`PUT`). Raises: ApiError."""
         limits, kind = _limits(), {"Content-Type": "application/json"}
-        async with self._asked(method, path, {}, limits, json.dumps(item).encode(), kind) as response:
+        async with self._send_request(method, path, {}, limits, json.dumps(item).encode(), kind) as response:
             await _body(response, ANSWER_SIZE_MAX)
 
     async def patch(self, path: str, change: Json) -> None:
         """Apply a strategic merge patch to an object. Raises: ApiError."""
         kind = {"Content-Type": "application/strategic-merge-patch+json"}
         limits = _limits()
-        async with self._asked("PATCH", path, {}, limits, json.dumps(change).encode(), kind) as response:
+        async with self._send_request("PATCH", path, {}, limits, json.dumps(change).encode(), kind) as response:
             await _body(response, ANSWER_SIZE_MAX)
 
     @asynccontextmanager
-    async def _asked(
+    async def _send_request(
         self,
         method: str,
         path: str,
@@ -187,14 +187,14 @@ class ApiClient:
 
 def version_of(item: Json) -> str:
     """Return the version of an object or list; empty if it has none."""
-    found = metadata_of(item).get("resourceVersion")
-    return found if isinstance(found, str) else ""
+    version = metadata_of(item).get("resourceVersion")
+    return version if isinstance(version, str) else ""
 
 
 def metadata_of(item: Json) -> Json:
     """Return the metadata of an object or list."""
-    found = item.get("metadata")
-    return found if isinstance(found, dict) else {}
+    metadata = item.get("metadata")
+    return metadata if isinstance(metadata, dict) else {}
 
 
 def _limits(watch_s: float = 0.0) -> aiohttp.ClientTimeout:
@@ -238,12 +238,12 @@ async def _body(response: aiohttp.ClientResponse, size_max: int) -> bytes:
 
 def _object(text: bytes) -> Json:
     try:
-        found = json.loads(text)
+        parsed = json.loads(text)
     except (ValueError, RecursionError) as error:
         raise ApiError(f"the answer is no JSON: {error}") from error
-    if not isinstance(found, dict):
+    if not isinstance(parsed, dict):
         raise ApiError("the answer is no object")
-    return found
+    return parsed
 
 
 def _event(path: str, line: bytes) -> tuple[str, Json]:
@@ -253,19 +253,19 @@ def _event(path: str, line: bytes) -> tuple[str, Json]:
         raise ApiError(f"{path}: an event has no object")
     if kind == "ERROR":
         code = item.get("code")
-        raise ApiError(f"{path}: {_said(item)}", code if isinstance(code, int) else 0)
+        raise ApiError(f"{path}: {_status_message(item)}", code if isinstance(code, int) else 0)
     return (kind if kind in WATCH_TYPES else "BOOKMARK"), item
 
 
 def _refusal(status: int, text: bytes) -> str:
     try:
-        said = _said(_object(text))
+        message = _status_message(_object(text))
     except ApiError:
-        said = text[:200].decode("utf-8", "replace")
-    return f"it answers {status}: {said}"
+        message = text[:200].decode("utf-8", "replace")
+    return f"it answers {status}: {message}"
 
 
-def _said(status: Json) -> str:
+def _status_message(status: Json) -> str:
     """Return the message of a `Status` of the API, as one line."""
     text = str(status.get("message") or status.get("reason") or "no reason given")
     return " ".join(text[:500].split())
@@ -273,12 +273,12 @@ def _said(status: Json) -> str:
 
 def _socket(where: Any) -> socket.socket:  # a tuple as `getaddrinfo` returns it
     family, kind, protocol, _, _ = where
-    made = socket.socket(family, kind, protocol)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    sock = socket.socket(family, kind, protocol)
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in KEEPALIVE:
-        made.setsockopt(socket.IPPROTO_TCP, option, value)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
-    return made
+        sock.setsockopt(socket.IPPROTO_TCP, option, value)
+    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, SILENCE_MS)
+    return sock
 
 
 async def pause(least_s: float) -> None:

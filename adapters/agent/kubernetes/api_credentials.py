@@ -77,7 +77,7 @@ class ApiAccess:
             return None
         ca = _read(self.ca_file) if self.ca_file else self.ca
         pair = [_read(file) if file else "" for file in self.certificate]
-        texts = (ca, *(found or data for found, data in zip(pair, self.certificate_data, strict=True)))
+        texts = (ca, *(loaded or data for loaded, data in zip(pair, self.certificate_data, strict=True)))
         if self._context is None or self._context[0] != texts:
             try:
                 self._context = texts, _context(*texts, is_verified=self.is_verified)
@@ -92,7 +92,7 @@ def load_api_access(options: KubernetesOptions, env: Mapping[str, str]) -> ApiAc
     return from_kubeconfig(options.kubeconfig) if options.kubeconfig else from_service_account(env)
 
 
-def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) -> ApiAccess:
+def from_service_account(env: Mapping[str, str], directory: str = SERVICE_ACCOUNT) -> ApiAccess:
     """Return the credentials of the service account that kubelet mounts into pods. Raises: AccessError."""
     host, port = env.get("KUBERNETES_SERVICE_HOST", ""), env.get("KUBERNETES_SERVICE_PORT") or "443"
     if not host:
@@ -100,7 +100,9 @@ def from_service_account(env: Mapping[str, str], folder: str = SERVICE_ACCOUNT) 
             "KUBERNETES_SERVICE_HOST is not set, so this is no pod of Kubernetes: run the agent by its manifest, or "
             "name a kubeconfig with --kubeconfig"
         )
-    return ApiAccess(url=f"https://{_bracketed(host)}:{port}", token_file=f"{folder}/token", ca_file=f"{folder}/ca.crt")
+    return ApiAccess(
+        url=f"https://{_bracketed(host)}:{port}", token_file=f"{directory}/token", ca_file=f"{directory}/ca.crt"
+    )
 
 
 def from_kubeconfig(path: str) -> ApiAccess:
@@ -117,8 +119,8 @@ def from_kubeconfig(path: str) -> ApiAccess:
     beside = Path(path).parent
 
     def file(entry: Mapping[str, Any], name: str) -> str:
-        found = _text(entry.get(name))
-        return str(beside / found) if found else ""
+        value = _text(entry.get(name))
+        return str(beside / value) if value else ""
 
     return ApiAccess(
         url=url,
@@ -160,8 +162,8 @@ def _named(config: Mapping[str, Any], plural: str, kind: str, name: str, path: s
     entries = config.get(plural)
     for entry in entries if isinstance(entries, list) else ():
         if isinstance(entry, dict) and entry.get("name") == name and isinstance(entry.get(kind), dict):
-            found: Mapping[str, Any] = entry[kind]
-            return found
+            section: Mapping[str, Any] = entry[kind]
+            return section
     raise AccessError(f"{path} has no {kind} called {name!r}")
 
 
@@ -197,8 +199,8 @@ def _context(ca: str, certificate: str, key: str, *, is_verified: bool) -> ssl.S
         context.verify_mode = ssl.CERT_NONE
     if certificate and key:
         # OpenSSL reads these from files only.
-        with tempfile.TemporaryDirectory() as folder:
-            file = os.path.join(folder, "both")
+        with tempfile.TemporaryDirectory() as directory:
+            file = os.path.join(directory, "both")
             with open(os.open(file, os.O_CREAT | os.O_WRONLY, 0o600), "w", encoding="ascii") as both:
                 both.write(f"{certificate}\n{key}\n")
             context.load_cert_chain(file)

@@ -94,8 +94,8 @@ def has_host_port(item: Json) -> bool:
 
 def ranges_of(service_cidr: Json) -> list[str]:
     """Return the ranges of a ServiceCIDR."""
-    found = _part(service_cidr, "spec").get("cidrs")
-    return list(map(_text, found)) if isinstance(found, list) else []
+    cidrs = _part(service_cidr, "spec").get("cidrs")
+    return list(map(_text, cidrs)) if isinstance(cidrs, list) else []
 
 
 def string_fields(item: Json, entries: str, field: str) -> list[str]:
@@ -139,13 +139,13 @@ def _named_ports(container: Json) -> Iterator[str]:
 
 
 def _part(item: Json, name: str) -> Json:
-    found = item.get(name)
-    return found if isinstance(found, Mapping) else {}
+    value = item.get(name)
+    return value if isinstance(value, Mapping) else {}
 
 
 def _list(item: Json, name: str) -> list[Json]:
-    found = item.get(name)
-    return [one for one in found if isinstance(one, Mapping)] if isinstance(found, list) else []
+    value = item.get(name)
+    return [one for one in value if isinstance(one, Mapping)] if isinstance(value, list) else []
 
 
 def _text(value: object) -> str:

@@ -43,8 +43,8 @@ class Runtime:
 
     def find(self, name: str) -> Path | None:
         """Return the plugin that it would run; None if it finds none."""
-        places = (node_path(f"{folder}/{name}") for folder in self.plugins)
-        return next(filter(os.path.isfile, places), None)
+        paths = (node_path(f"{directory}/{name}") for directory in self.plugins)
+        return next(filter(os.path.isfile, paths), None)
 
 
 def find_runtime() -> Runtime | None:
@@ -55,9 +55,9 @@ def find_runtime() -> Runtime | None:
             # Pods may have runtimes of their own.
             if read is not None and (process / "ns/net").samefile(PROCESSES / "self/ns/net"):
                 # containerd's shim has the socket on its command line. Under CRI-O the parent is another program.
-                found = read(process, _option(_words(PROCESSES / str(os.getppid())), "-address"))
-                if found is not None:
-                    return found
+                runtime = read(process, _option(_cmdline(PROCESSES / str(os.getppid())), "-address"))
+                if runtime is not None:
+                    return runtime
         except (OSError, ValueError, TypeError, AttributeError):
             # The process has exited, or its files have become invalid since it read them.
             continue
@@ -82,11 +82,11 @@ def node_path(path: str) -> Path:
 
 
 def _containerd(process: Path, socket: str) -> Runtime | None:
-    words = _words(process)
-    file = PurePath(_option(words, "--config", "-config", "-c") or "/etc/containerd/config.toml")
+    args = _cmdline(process)
+    file = PurePath(_option(args, "--config", "-config", "-c") or "/etc/containerd/config.toml")
     tables = _tables([file])
     tables += _tables(file.parent / pattern for table in tables for pattern in table.get("imports", ()))
-    address = _option(words, "--address", "-a") or _grpc_address(tables)
+    address = _option(args, "--address", "-a") or _grpc_address(tables)
     if socket != (address or CONTAINERD_SOCKET):
         return None
     cni = _merged(table.get("plugins", {}).get(name, {}).get("cni", {}) for table in tables for name in CRI_PLUGINS)
@@ -96,17 +96,17 @@ def _containerd(process: Path, socket: str) -> Runtime | None:
 
 def _grpc_address(tables: Sequence[Table]) -> str:
     """Return the socket in containerd's configuration; empty for the default. Later files override earlier ones."""
-    places = ((table.get("grpc", {}), table.get("plugins", {}).get(GRPC_PLUGIN, {})) for table in tables)
-    return str(_merged(place for pair in places for place in pair).get("address") or "")
+    sections = ((table.get("grpc", {}), table.get("plugins", {}).get(GRPC_PLUGIN, {})) for table in tables)
+    return str(_merged(section for pair in sections for section in pair).get("address") or "")
 
 
 def _crio(process: Path, socket: str) -> Runtime | None:
     if socket:
         return None
-    words = _words(process)
-    file = _option(words, "--config", "-c") or "/etc/crio/crio.conf"
-    folder = _option(words, "--config-dir", "-d") or "/etc/crio/crio.conf.d"
-    tables = _tables([PurePath(file), PurePath(folder, "*")])
+    args = _cmdline(process)
+    file = _option(args, "--config", "-c") or "/etc/crio/crio.conf"
+    directory = _option(args, "--config-dir", "-d") or "/etc/crio/crio.conf.d"
+    tables = _tables([PurePath(file), PurePath(directory, "*")])
     cni = _merged(table.get("crio", {}).get("network", {}) for table in tables)
     plugins = cni.get("plugin_dirs") or [PLUGINS]
     return Runtime("CRI-O", process, tuple(map(str, plugins)), str(cni.get("network_dir") or NETWORKS))
@@ -122,14 +122,14 @@ def _merged(tables: Iterable[Table]) -> Table:
     return {name: value for table in tables for name, value in table.items()}
 
 
-def _words(process: Path) -> list[str]:
+def _cmdline(process: Path) -> list[str]:
     return os.fsdecode((process / "cmdline").read_bytes()).split("\0")
 
 
-def _option(words: Sequence[str], *names: str) -> str:
+def _option(args: Sequence[str], *names: str) -> str:
     """Return the value of an option in a command line; empty if it is not there."""
-    for word, following in zip(words, (*words[1:], ""), strict=True):
-        name, equals, value = word.partition("=")
+    for arg, following in zip(args, (*args[1:], ""), strict=True):
+        name, equals, value = arg.partition("=")
         if name in names:
             return value if equals else following
     return ""

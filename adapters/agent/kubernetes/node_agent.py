@@ -45,7 +45,7 @@ from core.types import PeerName
 
 WORKLOAD_TIMEOUT_S = 2.0
 """The timeout for looking up an unknown pod. The runtime retries if the lookup fails."""
-WISH_CHECK_S = 5.0
+RELIST_CHECK_S = 5.0
 """The interval between checks whether the replica needs a new node list."""
 RETRY_S = 2.5
 """The minimum delay before retrying the request for the cluster's identity, or the update of the node's status."""
@@ -86,8 +86,8 @@ def node_agent(
     """Return the part of an agent that talks to the API server. Raises: AccessError."""
 
     def workloads() -> Iterable[SetWorkload]:
-        found = workloads_of(replica.facts, PeerName(replica.facts.me.peer))
-        return (SetWorkload("", one.namespace, one.name, one.uid, one.labels, one.ports) for one in found)
+        own_workloads = workloads_of(replica.facts, PeerName(replica.facts.me.peer))
+        return (SetWorkload("", one.namespace, one.name, one.uid, one.labels, one.ports) for one in own_workloads)
 
     def policy_copy(key: str, cluster: str) -> str:
         record = replica.policy.registry.newest(key, cluster)
@@ -128,7 +128,7 @@ class NodeAgent(AgentPart):
         self._cluster = ""
         self._is_identified = asyncio.Event()
         self._nodes: dict[str, Node] = {}
-        self._said: tuple[object, ...] = ()
+        self._last_report: tuple[object, ...] = ()
         self._version = 0
         """The resource version of the node list."""
         self._divided_among: tuple[str, ...] = ()
@@ -137,21 +137,21 @@ class NodeAgent(AgentPart):
         self._unpublished: dict[str, SetWorkload] = {}
         self._before = {one.uid: one for one in agent.workloads()}
         """The pods in the journal at startup. The journal drops a pod's old container before its new one exists."""
-        self._has_news = asyncio.Event()
+        self._has_changes = asyncio.Event()
         self._is_unmarked = asyncio.Event()
-        self._troubles: dict[str, str] = {}
+        self._errors: dict[str, str] = {}
         self._node_watcher = Watcher(
             self._client,
             NODES,
             "",
             listed=self._nodes_listed,
             changed=self._node_changed,
-            trouble=lambda why: self._set_trouble("nodes", why),
+            on_error=lambda why: self._set_error("nodes", why),
         )
         self._policies = PolicyWatch(
             self._client,
             agent.report,
-            self._set_trouble,
+            self._set_error,
             lambda key: agent.policy_copy(key, self._cluster),
             node_count=lambda: len(self._nodes),
             hints=agent.cluster_policies,
@@ -162,14 +162,14 @@ class NodeAgent(AgentPart):
             f"spec.nodeName={node}",
             listed=self._pods_listed,
             changed=self._pod_changed,
-            trouble=lambda why: self._set_trouble("pods", why),
+            on_error=lambda why: self._set_error("pods", why),
         )
 
     def alarm(self) -> str:
         """Return why requests to the API server are failing; empty if they succeed."""
-        why = next(iter(self._troubles.values()), "")
+        why = next(iter(self._errors.values()), "")
         if not why:
-            return ". Also, ".join(filter(None, (self._division.trouble, self._policies.alarm())))
+            return ". Also, ".join(filter(None, (self._division.problem, self._policies.alarm())))
         return f"the API server at {self._client.url} is away: {why}. Pods and their network go on without it"
 
     async def run(self) -> None:
@@ -243,15 +243,15 @@ class NodeAgent(AgentPart):
             try:
                 self._cluster = await read_cluster_identity(self._client)
             except ApiError as error:
-                self._set_trouble("nodes", str(error))
+                self._set_error("nodes", str(error))
                 await pause(RETRY_S)
-        self._set_trouble("nodes", "")
+        self._set_error("nodes", "")
         self._is_identified.set()
         await self._node_watcher.run()
 
     def _nodes_listed(self, items: Sequence[Json], version: int) -> None:
         self._nodes = {node.about.uid: node for node in filter(None, map(node_of, items))}
-        self._said, self._version = (), version
+        self._last_report, self._version = (), version
         self._division.recheck()
         self._report_nodes(is_fresh=True)
 
@@ -269,9 +269,9 @@ class NodeAgent(AgentPart):
         """Report the nodes if they differ from those reported last: most changes are heartbeats."""
         there = sorted((node for node in self._nodes.values() if node.has_agent), key=_age)
         nodes = tuple(node.about for node in there)
-        said = (nodes, self._divided_among)
-        if said != self._said:
-            self._said = said
+        node_report = (nodes, self._divided_among)
+        if node_report != self._last_report:
+            self._last_report = node_report
             among = self._divided_among
             self._agent.report(NodesListed(self._cluster, self._node, self._version, nodes, is_fresh, among))
         if any(node.about.name == self._node and not node.is_marked for node in there):
@@ -280,7 +280,7 @@ class NodeAgent(AgentPart):
     async def _renew_list(self) -> None:
         """List all nodes again when the replica requests it."""
         while True:
-            await asyncio.sleep(WISH_CHECK_S)
+            await asyncio.sleep(RELIST_CHECK_S)
             if self._agent.wants_nodes():
                 self._node_watcher.relist()
 
@@ -352,13 +352,13 @@ class NodeAgent(AgentPart):
 
     def _publish(self, pod: SetWorkload) -> None:
         self._unpublished[pod.uid] = pod
-        self._has_news.set()
+        self._has_changes.set()
 
     async def _publish_pods(self) -> None:
         """Publish the changed pods, one at a time."""
         while True:
-            await self._has_news.wait()
-            self._has_news.clear()
+            await self._has_changes.wait()
+            self._has_changes.clear()
             while self._unpublished:
                 workload = self._unpublished.pop(next(iter(self._unpublished)))
                 reply = await self._agent.ask(workload)
@@ -367,19 +367,15 @@ class NodeAgent(AgentPart):
 
     # Helpers.
 
-    def _set_trouble(self, what: str, why: str) -> None:
-        was_away = bool(self._troubles)
+    def _set_error(self, what: str, why: str) -> None:
+        was_unreachable = bool(self._errors)
         if why:
-            self._troubles[what] = why
+            self._errors[what] = why
         else:
-            self._troubles.pop(what, None)
-        if bool(self._troubles) != was_away:
+            self._errors.pop(what, None)
+        if bool(self._errors) != was_unreachable:
             self._note(
-                *(
-                    (LogLevel.WARNING, self.alarm())
-                    if self._troubles
-                    else (LogLevel.INFO, "the API server answers again")
-                )
+                *((LogLevel.WARNING, self.alarm()) if self._errors else (LogLevel.INFO, "the API server answers again"))
             )
 
 

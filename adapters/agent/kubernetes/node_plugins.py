@@ -26,7 +26,7 @@ CHECK_S = 3.0
 
 def plugin_directories(env: Mapping[str, str], root: str = "") -> list[Path]:
     """Return the default plugin directory, and those of distributions that exist under a root (`HOST` by default)."""
-    others = (Path(root or HOST, place.lstrip("/")) for place in OTHER_PLUGINS)
+    others = (Path(root or HOST, directory.lstrip("/")) for directory in OTHER_PLUGINS)
     return [install.plugin_directory(env), *filter(os.path.isdir, others)]
 
 
@@ -43,16 +43,16 @@ class NodePlugins(AgentPart):
         self._installed: dict[Path, None] = {}
         self._written_for: object = None
         """The `portmap` for which the configuration was written."""
-        self._trouble = self._port_trouble = ""
+        self._problem = self._port_problem = ""
         self._is_offered = asyncio.Event()
 
     def alarm(self) -> str:
         """Return why pod networking or `hostPort` does not work; empty if both do."""
         pods = self._with_host_port()
-        if self._trouble or not pods or not self._port_trouble:
-            return self._trouble
+        if self._problem or not pods or not self._port_problem:
+            return self._problem
         more = f" and of {len(pods) - 1} more pods" if len(pods) > 1 else ""
-        return f"the hostPort of {min(pods)}{more} does nothing: {self._port_trouble}, and restart the pods"
+        return f"the hostPort of {min(pods)}{more} does nothing: {self._port_problem}, and restart the pods"
 
     async def offer(self) -> None:
         """Write the files for the first time, which lets pods start. Raises: InstallError."""
@@ -68,7 +68,7 @@ class NodePlugins(AgentPart):
             try:
                 await asyncio.to_thread(self._update)
             except InstallError as error:
-                self._trouble = f"the network configuration of pods is out of date: {error}"
+                self._problem = f"the network configuration of pods is out of date: {error}"
 
     def _update(self) -> None:
         """Inspect the node, and update the files that are out of date. Raises: InstallError."""
@@ -81,19 +81,21 @@ class NodePlugins(AgentPart):
             install.update_network(self._networks, portmap)
             self._written_for = state
         named = [str(plugin.get("type")) for plugin in install.read_network(self._networks)["plugins"]]
-        folders = " or ".join(self._runtime.plugins) if self._runtime else str(install.plugin_directory(self._env))
-        advice = f"add portmap to {self._networks / NETWORK}" if portmap else f"install the plugin portmap in {folders}"
-        self._port_trouble = "" if "portmap" in named else advice
-        lack = self._lack(named, folders)
-        self._trouble = "; ".join((f"new pods get no network: {lack}", *failures)) if lack else ""
+        directories = " or ".join(self._runtime.plugins) if self._runtime else str(install.plugin_directory(self._env))
+        advice = (
+            f"add portmap to {self._networks / NETWORK}" if portmap else f"install the plugin portmap in {directories}"
+        )
+        self._port_problem = "" if "portmap" in named else advice
+        lack = self._lack(named, directories)
+        self._problem = "; ".join((f"new pods get no network: {lack}", *failures)) if lack else ""
 
     def _install(self) -> Iterator[str]:
         """Install the plugin where it is missing or outdated; yield the errors. A read-only `/usr` may be harmless."""
-        for place in plugin_directories(self._env):
-            if place not in self._installed or not os.path.exists(place / PLUGIN):
+        for directory in plugin_directories(self._env):
+            if directory not in self._installed or not os.path.exists(directory / PLUGIN):
                 try:
-                    install.install_plugin(place)
-                    self._installed[place] = None
+                    install.install_plugin(directory)
+                    self._installed[directory] = None
                 except InstallError as error:
                     yield str(error)
 
@@ -104,20 +106,20 @@ class NodePlugins(AgentPart):
         """
         if self._runtime is not None:
             return self._runtime.find(name)
-        places = plugin_directories(self._env)[:1] if self._is_pod else plugin_directories(self._env, "/")
-        return next(filter(os.path.isfile, (place / name for place in places)), None)
+        directories = plugin_directories(self._env)[:1] if self._is_pod else plugin_directories(self._env, "/")
+        return next(filter(os.path.isfile, (directory / name for directory in directories)), None)
 
-    def _lack(self, named: list[str], folders: str) -> str:
+    def _lack(self, named: list[str], directories: str) -> str:
         """Return what the runtime cannot find, and the remedy; empty if nothing is missing."""
         runtime = self._runtime
         if self._find(PLUGIN) is None:
             advice = "name that folder in the manifest's volume 'plugins'" if self._is_pod else "run 'weave setup-cni'"
-            return f"the container runtime looks for plugins in {folders}, and {PLUGIN} is not there; {advice}"
+            return f"the container runtime looks for plugins in {directories}, and {PLUGIN} is not there; {advice}"
         if runtime is None or not named:
             return ""
         missing = [name for name in named if runtime.find(name) is None]
         if missing:
-            return f"{NETWORK} names the plugin {missing[0]}, which is not in {folders}; install it, or take it out"
+            return f"{NETWORK} names the plugin {missing[0]}, which is not in {directories}; install it, or take it out"
         if not os.path.exists(node_path(f"{runtime.networks}/{NETWORK}")):
             advice = "name that folder in the manifest's volume 'networks'"
             return f"{runtime.name} looks for networks in {runtime.networks}, and {NETWORK} is not there; {advice}"

@@ -66,19 +66,19 @@ class PolicyWatch:
         self,
         client: ApiClient,
         report: Callable[[PoliciesListed], None],
-        trouble: Callable[[str, str], None],
+        on_error: Callable[[str, str], None],
         copy_of: Callable[[str], str] = lambda _key: "",
         *,
         node_count: Callable[[], int] = int,
         hints: Callable[[], ClusterPolicyHints] = ClusterPolicyHints,
     ) -> None:
-        """`trouble` is called with a kind and the error of its request, and with an empty string on recovery.
+        """`on_error` is called with a kind and the error of its request, and with an empty string on recovery.
 
         `copy_of` returns a policy's JSON from the facts; empty if there is no copy.
         """
         self._client = client
         self._report = report
-        self._trouble = trouble
+        self._on_error = on_error
         self._copy_of = copy_of
         self._node_count = node_count
         self._hints = hints
@@ -115,7 +115,7 @@ class PolicyWatch:
             "",
             listed=partial(self._kind_listed, kind),
             changed=partial(self._changed, kind),
-            trouble=partial(self._kind_trouble, kind),
+            on_error=partial(self._kind_failed, kind),
         )
 
     async def _follow_extension(self) -> None:
@@ -126,7 +126,7 @@ class PolicyWatch:
             try:
                 served = await self._served_version()
             except ApiError as error:
-                self._trouble(CLUSTER_POLICY, str(error))
+                self._on_error(CLUSTER_POLICY, str(error))
             else:
                 self._version = served or VERSION
                 if not served:
@@ -217,13 +217,13 @@ class PolicyWatch:
         if len(self._listed) == len(PATHS):
             self._report(PoliciesListed((), (key,)) if change == "DELETED" else PoliciesListed((text,)))
 
-    def _kind_trouble(self, kind: str, why: str) -> None:
+    def _kind_failed(self, kind: str, why: str) -> None:
         if why and kind == CLUSTER_POLICY and self._watcher(kind, self._version).status == MISSING:
             self._is_missing.set()
             # The server has responded, so it is reachable.
-            self._trouble(kind, "")
+            self._on_error(kind, "")
         else:
-            self._trouble(kind, why)
+            self._on_error(kind, why)
 
 
 def key_of(kind: str, item: Json) -> str:

@@ -24,7 +24,7 @@ from core.ipam.bootstrap import NAMES_MAX
 from core.log_level import LogLevel, WriteLog
 
 NAMESPACE, NAME = "kube-system", "weave-net"
-FOLDER = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
+CONFIG_MAPS_PATH = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
 CONFLICT = 409
 """The HTTP status code if an object has changed since it was read, or already exists."""
 TRIES_MAX = 5
@@ -59,7 +59,7 @@ class RangeDivision:
         self._note = note
         self._kept: tuple[str, ...] = ()
         self._is_doubted = asyncio.Event()
-        self.trouble = ""
+        self.problem = ""
         """Why the division cannot be stored; empty if it can."""
 
     def recheck(self) -> None:
@@ -76,10 +76,10 @@ class RangeDivision:
 
     async def _settle(self) -> None:
         """Retry until there is a division."""
-        has_asked, wait_s = False, RETRY_S
+        has_requested, wait_s = False, RETRY_S
         while True:
             names = self._division()
-            if has_asked and not names:
+            if has_requested and not names:
                 await asyncio.sleep(CHECK_S)
                 continue
             try:
@@ -89,7 +89,7 @@ class RangeDivision:
                 await pause(wait_s)
                 wait_s = min(2 * wait_s, RETRY_MAX_S)
                 continue
-            has_asked, self.trouble = True, ""
+            has_requested, self.problem = True, ""
             if kept:
                 break
         if kept != self._kept:
@@ -97,13 +97,13 @@ class RangeDivision:
             self._report(kept)
 
     def _fail(self, why: str) -> None:
-        is_new = not self.trouble
-        self.trouble = (
+        is_new = not self.problem
+        self.problem = (
             f"the API server does not keep how the range of addresses is divided: {why}. On a new cluster no pod gets "
             "an address before it does: apply the manifest of this version"
         )
         if is_new:
-            self._note(LogLevel.WARNING, self.trouble)
+            self._note(LogLevel.WARNING, self.problem)
 
 
 async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tuple[str, ...]:
@@ -114,19 +114,26 @@ async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tupl
     # ConfigMap keys allow only a limited character set.
     key = "divided-among." + re.sub(r"[^0-9a-z.]", "_", universe)
     for _ in range(TRIES_MAX):
-        found = await _read(client)
-        data = (found or {}).get("data") or {}
+        stored = await _read(client)
+        data = (stored or {}).get("data") or {}
         kept = _peers(data.get(key) if isinstance(data, Mapping) else None)
         if kept or not names:
             return kept
         try:
-            if found is None:
+            if stored is None:
                 about = {"name": NAME, "namespace": NAMESPACE}
-                made = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": about, "data": {key: " ".join(names)}}
-                await client.write("POST", FOLDER, made)
+                config_map = {
+                    "apiVersion": "v1",
+                    "kind": "ConfigMap",
+                    "metadata": about,
+                    "data": {key: " ".join(names)},
+                }
+                await client.write("POST", CONFIG_MAPS_PATH, config_map)
             else:
                 # The object includes the resource version that was read.
-                await client.write("PUT", f"{FOLDER}/{NAME}", {**found, "data": {**data, key: " ".join(names)}})
+                await client.write(
+                    "PUT", f"{CONFIG_MAPS_PATH}/{NAME}", {**stored, "data": {**data, key: " ".join(names)}}
+                )
         except ApiError as error:
             if error.status != CONFLICT:
                 raise
@@ -137,7 +144,7 @@ async def keep(client: ApiClient, universe: str, names: tuple[str, ...]) -> tupl
 
 async def _read(client: ApiClient) -> Json | None:
     try:
-        return await client.read(f"{FOLDER}/{NAME}")
+        return await client.read(f"{CONFIG_MAPS_PATH}/{NAME}")
     except ApiError as error:
         if error.status == MISSING:
             return None

@@ -60,14 +60,14 @@ class Removal(AgentPart):
         self._mark.unlink(missing_ok=True)
         # Other alarms report an unreachable server.
         watcher = Watcher(
-            self._client, *self._where, listed=self._listed, changed=self._changed, trouble=lambda _: None
+            self._client, *self._where, listed=self._listed, changed=self._changed, on_error=lambda _: None
         )
         self._following = asyncio.create_task(watcher.run())
         await asyncio.shield(self._following)
 
     async def close(self, *, is_over: bool = False) -> None:
         """Decide whether the agent was removed, and stop watching."""
-        if self._is_deleted and await self._has_lost_rights():
+        if self._is_deleted and await self._has_lost_permissions():
             self._note(LogLevel.INFO, "weavenet was removed from the cluster: cleaning this node")
             self._mark.touch()
         elif self._is_deleted:
@@ -80,7 +80,7 @@ class Removal(AgentPart):
             await asyncio.wait([self._following])
         await self._client.close()
 
-    async def _has_lost_rights(self) -> bool:
+    async def _has_lost_permissions(self) -> bool:
         """Return whether the agent's permissions stay revoked and no new DaemonSet appears."""
         begun_s = allowed_s = time.monotonic()
         is_refused = False
@@ -123,10 +123,10 @@ def remove_runtime_config(env: Mapping[str, str]) -> None:
     """Remove the network from the container runtime. This comes first, so that no further pod is attached."""
     with contextlib.suppress(InstallError):
         remove_network(Path(NETWORKS))
-    for place in plugin_directories(env):
+    for directory in plugin_directories(env):
         # The plugin was never installed in a read-only directory.
         with contextlib.suppress(InstallError):
-            remove_plugin(place)
+            remove_plugin(directory)
 
 
 def empty(*directories: Path) -> None:

@@ -30,19 +30,19 @@ class Watcher:
         *,
         listed: Callable[[Sequence[Json], int], None],
         changed: Callable[[str, Json, int], None],
-        trouble: Callable[[str], None],
+        on_error: Callable[[str], None],
     ) -> None:
         """Set the callbacks.
 
         `listed` gets all objects and their resource version. `changed` gets `ADDED`, `MODIFIED` or `DELETED`, the
-        object and its resource version. `trouble` gets the error of a failed request, and an empty string on recovery.
+        object and its resource version. `on_error` gets the error of a failed request, and an empty string on recovery.
         """
         self._client = client
         self._path = path
         self._selector = selector
         self._listed = listed
         self._changed = changed
-        self._trouble = trouble
+        self._on_error = on_error
         self._version = ""
         """The resource version to resume from; empty if a list is needed."""
         self._newest = 0
@@ -70,7 +70,7 @@ class Watcher:
                     self._version = ""
                 else:
                     self.status = error.status
-                    self._trouble(str(error))
+                    self._on_error(str(error))
                     if begun_at and begun_at != self._version:
                         # The watch was working, so the backoff starts over.
                         wait_s = RETRY_S
@@ -99,13 +99,13 @@ class Watcher:
                 raise ApiError(f"{self._path}: the response is not a list: it has no resourceVersion")
             self._check_age(number_of(version))
             self._version, self._newest = version, number_of(version)
-            self._trouble("")
+            self._on_error("")
             self._listed(items, self._newest)
         async for kind, item in self._client.watch(self._path, self._version, self._selector):
             version = version_of(item)
             self._version = version or self._version
             self._newest = max(self._newest, number_of(version))
-            self._trouble("")
+            self._on_error("")
             if kind != "BOOKMARK":
                 self._changed(kind, item, self._newest)
 

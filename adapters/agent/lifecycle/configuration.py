@@ -63,8 +63,8 @@ class Configuration(AgentPart):
     def entry(self) -> Entry:
         """Return the options in effect. The peers are left out, because `weave status targets` has the current ones."""
         start = self._start
-        options, _ = split_peers(password.split(start.words, {})[1])
-        options = ["<redacted>" if resembles_token(word) else word for word in options if not is_resume(word)]
+        options, _ = split_peers(password.split(start.args, {})[1])
+        options = ["<redacted>" if resembles_token(arg) else arg for arg in options if not is_resume(arg)]
         variables = {name: os.environ[name] for name in SHOWN_VARIABLES if name in os.environ}
         source = "none" if start.key is None else "saved key" if start.saves_key else "supplied at every start"
         lines = [("Service", "configuration"), ("Options", _one_line(options) or "none")]
@@ -117,5 +117,5 @@ class Configuration(AgentPart):
         return web.json_response(password.fingerprints(self._start.key))
 
 
-def _one_line(words: Iterable[str]) -> str:
-    return sanitize_for_terminal(shlex.join(words)).replace("\n", "?")
+def _one_line(args: Iterable[str]) -> str:
+    return sanitize_for_terminal(shlex.join(args)).replace("\n", "?")

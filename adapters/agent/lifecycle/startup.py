@@ -49,7 +49,7 @@ class Start:
     """How an agent starts."""
 
     settings: Settings
-    words: Sequence[str] = ()
+    args: Sequence[str] = ()
     """The options and peers from which `settings` were parsed."""
     key: bytes | None = field(default=None, repr=False)
     """A result of `password.stretched`; None without a password."""
@@ -66,9 +66,9 @@ class Start:
     alarms: tuple[str, ...] = ()
 
 
-def split_internal(words: Sequence[str]) -> tuple[dict[str, str], list[str]]:
+def split_internal(args: Sequence[str]) -> tuple[dict[str, str], list[str]]:
     """Split the arguments of the agent into the internal options and the rest."""
-    internal, rest = dict[str, str](), list(words)
+    internal, rest = dict[str, str](), list(args)
     while len(rest) > 1 and rest[0] in INTERNAL:
         internal[rest[0]], rest = rest[1], rest[2:]
     return internal, rest
@@ -98,19 +98,19 @@ def open_ready_fd(internal: Mapping[str, str], env: Mapping[str, str]) -> int | 
     return fd
 
 
-def resolve(words: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool) -> Start:
+def resolve(args: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool) -> Start:
     """Return how this agent starts, and apply the variables and the working directory of its launch.
 
     `is_awaited`: a command is waiting for the result. Raises: Failure, LaunchError, PasswordError, OSError.
     """
     if is_unit(env):
-        return _unit_start(words, internal, env, is_awaited=is_awaited)
-    settings = settings_of(words, env)
+        return _unit_start(args, internal, env, is_awaited=is_awaited)
+    settings = settings_of(args, env)
     ensure_root()
     key, saves_key = _key(internal)
     replaces = int(internal[REPLACES]) if REPLACES in internal else None
     resumes = replaces is not None or is_restarted_container(env) or settings.config.resume
-    start = Start(settings, words, key, saves_key, is_standalone=not is_awaited, replaces=replaces)
+    start = Start(settings, args, key, saves_key, is_standalone=not is_awaited, replaces=replaces)
     if settings.config.is_node and not is_awaited:
         return _completed(start, resumes=resumes)
     saved = saved_config.load(settings.data)
@@ -120,10 +120,10 @@ def resolve(words: list[str], internal: Mapping[str, str], env: MutableMapping[s
 
 
 def _unit_start(
-    words: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool
+    args: list[str], internal: Mapping[str, str], env: MutableMapping[str, str], *, is_awaited: bool
 ) -> Start:
     defaults = etc_default_weave.read()
-    words = defaults.without_comment(words, value_options())
+    args = defaults.without_comment(args, value_options())
     key, _ = _key(internal)
     problems = defaults.problems()
     if key is None and defaults.has_password and not problems:
@@ -131,9 +131,9 @@ def _unit_start(
             f"systemd did not pass the password from {etc_default_weave.FILE} to the agent; see 'systemctl cat weave'"
         ]
     launch = saved_config.unit_launch()
-    restored = saved_config.load(data_directory(env)).launch if launch is None and not words else None
-    words = _apply(launch or restored, words, env)
-    settings = settings_of(words, env)
+    restored = saved_config.load(data_directory(env)).launch if launch is None and not args else None
+    args = _apply(launch or restored, args, env)
+    settings = settings_of(args, env)
     saved = saved_config.load(settings.data, is_unit=True)
     saves_key = launch.has_key if launch is not None else key is None and saved.has_key
     if saves_key:
@@ -148,22 +148,22 @@ def _unit_start(
         launch = restored or Launch([], [], {}, os.getcwd(), has_key=True, resume=False)
         problems += filter(None, [saved_config.write_unit_launch(launch, key if saves_key else None)])
     resumes = settings.config.resume or bool(replaces) or (launch is not None and (launch.resume or not is_awaited))
-    start = Start(settings, words, key, saves_key, saved, is_unit=True, replaces=replaces, alarms=tuple(problems))
+    start = Start(settings, args, key, saves_key, saved, is_unit=True, replaces=replaces, alarms=tuple(problems))
     start = replace(start, is_standalone=launch is None, is_new_launch=is_awaited and not resumes)
     return _completed(start, resumes=resumes)
 
 
-def _apply(launch: Launch | None, words: list[str], env: MutableMapping[str, str]) -> list[str]:
+def _apply(launch: Launch | None, args: list[str], env: MutableMapping[str, str]) -> list[str]:
     """Apply a launch's environment and working directory; return the unit's arguments merged with the launch's."""
     if launch is not None:
         env.update(launch.variables)
         with contextlib.suppress(OSError):
             os.chdir(launch.folder)
-        words = with_detected(launch.found, [*words, *launch.words])
+        args = with_detected(launch.found, [*args, *launch.words])
     # Versions up to 0.6.0 treated a malformed token as a peer, and so sent it to the resolver and showed it to all
     # users.
-    leaked = [peer for peer in split_peers(words)[1] if resembles_token(peer)]
-    return [word for word in words if word not in leaked]
+    leaked = [peer for peer in split_peers(args)[1] if resembles_token(peer)]
+    return [arg for arg in args if arg not in leaked]
 
 
 def _key(internal: Mapping[str, str]) -> tuple[bytes | None, bool]:

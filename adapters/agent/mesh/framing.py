@@ -46,7 +46,7 @@ class Channel(Protocol):
     def seal(self, frame: bytes) -> bytes:
         """Encrypt a frame."""
 
-    def open(self, sealed: bytes) -> bytes:
+    def open(self, ciphertext: bytes) -> bytes:
         """Decrypt a frame. Raises: PeerFault when it is not from the peer, or out of order."""
 
 
@@ -58,8 +58,8 @@ class PlaintextChannel:
     def seal(self, frame: bytes) -> bytes:
         return frame
 
-    def open(self, sealed: bytes) -> bytes:
-        return sealed
+    def open(self, ciphertext: bytes) -> bytes:
+        return ciphertext
 
 
 def packed(frame: bytes) -> bytes:
@@ -128,21 +128,21 @@ class EncryptedChannel:
         """Encrypt a frame."""
         out, now = self._out, self._now()
         is_last = out.needs_new_key(len(frame), now)
-        sealed = crypto_aead_chacha20poly1305_ietf_encrypt(
+        ciphertext = crypto_aead_chacha20poly1305_ietf_encrypt(
             (LAST if is_last else NOT_LAST) + frame, None, out.nonce(), out.key
         )
         out.used(len(frame))
         if is_last:
             out.advance(now)
-        return sealed
+        return ciphertext
 
-    def open(self, sealed: bytes) -> bytes:
+    def open(self, ciphertext: bytes) -> bytes:
         """Decrypt a frame. Raises: PeerFault when it is not from the peer, or out of order."""
         inbound = self._in
-        if len(sealed) < OVERHEAD:
-            raise PeerFault(f"encrypted frame is too short: {len(sealed)} bytes (minimum {OVERHEAD})")
+        if len(ciphertext) < OVERHEAD:
+            raise PeerFault(f"encrypted frame is too short: {len(ciphertext)} bytes (minimum {OVERHEAD})")
         try:
-            plaintext = crypto_aead_chacha20poly1305_ietf_decrypt(sealed, None, inbound.nonce(), inbound.key)
+            plaintext = crypto_aead_chacha20poly1305_ietf_decrypt(ciphertext, None, inbound.nonce(), inbound.key)
         except CryptoError:
             raise PeerFault("frame failed authentication: it is forged, corrupted or out of order") from None
         marker, frame = plaintext[:1], plaintext[1:]

@@ -94,7 +94,7 @@ class HandshakeSucceeded:
     control: bytes = field(repr=False)
     """32 bytes, for the encryption of this connection alone. It cannot be computed from `secret`, which is kept
     longer."""
-    is_sealed: bool
+    is_encrypted: bool
     """Both ends have proved that they know the password, so the connection is encrypted."""
     version: int
     """The highest version that both ends know."""
@@ -248,7 +248,7 @@ class Handshake:
                 # The acceptor sends nothing before it has received a share, so that strangers learn less.
                 self.wants, self._next = SHARE_SIZE, self._on_share
                 return b""
-            self.outcome = self._agreement(b"", is_sealed=False)
+            self.outcome = self._agreement(b"", is_encrypted=False)
         return reply
 
     def _on_share(self, data: bytes) -> bytes:
@@ -263,8 +263,8 @@ class Handshake:
             return b""
         first, second = (self._share, data) if self._is_dialler else (data, self._share)
         self._transcript += first + second
-        self._agreed = self._agreement(key, is_sealed=True)
-        proofs = [self._derive(key, person) for person in (b"weave proof o", b"weave proof i")]
+        self._agreed = self._agreement(key, is_encrypted=True)
+        proofs = [self._derive(key, label) for label in (b"weave proof o", b"weave proof i")]
         self._our_proof, self._their_proof = proofs if self._is_dialler else reversed(proofs)
         self._spake = None
         self.wants, self._next = PROOF_SIZE, self._on_proof
@@ -288,13 +288,13 @@ class Handshake:
         except (NoPoint, SPAKEError):
             return None
 
-    def _agreement(self, key: bytes, *, is_sealed: bool) -> HandshakeSucceeded:
+    def _agreement(self, key: bytes, *, is_encrypted: bool) -> HandshakeSucceeded:
         secret, control = self._derive(key, b"weave link"), self._derive(key, b"weave channel")
-        return HandshakeSucceeded(secret, control, is_sealed, self._version, self._by_old_password)
+        return HandshakeSucceeded(secret, control, is_encrypted, self._version, self._by_old_password)
 
-    def _derive(self, key: bytes, person: bytes) -> bytes:
-        """Derive 32 bytes for one purpose (`person`) from the key and all bytes that were exchanged."""
-        return blake2b(self._transcript, digest_size=SECRET_SIZE, key=key, person=person).digest()
+    def _derive(self, key: bytes, label: bytes) -> bytes:
+        """Derive 32 bytes for one purpose (`label`) from the key and all bytes that were exchanged."""
+        return blake2b(self._transcript, digest_size=SECRET_SIZE, key=key, person=label).digest()
 
     def _refuse(self, code: Problem, reason: str) -> Refused:
         self.outcome = refused = Refused(reason, code, self._peer_has_two)

@@ -51,7 +51,7 @@ UNSENT_SIZE_MAX = 64 * 1024 * 1024
 """The maximum send queue per peer in bytes. A new host requests the whole store at once: 20 MiB with 1,000 hosts."""
 CONNECTIONS_MAX = 2_048
 """Twice as many connections as the replica keeps. More are closed at once."""
-STRANGERS_MAX = 256
+UNAUTHENTICATED_MAX = 256
 """Incoming connections that have not completed the handshake, or have not sent a valid message since. Each phase may
 take 10 s."""
 TCP_TIMEOUT_MS = 30_000
@@ -221,7 +221,7 @@ class Transport(AgentPart):
 
     def _on_accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         unverified = len(self._handshakes) + len(self._unverified)
-        if len(self._connections) + len(self._handshakes) >= CONNECTIONS_MAX or unverified >= STRANGERS_MAX:
+        if len(self._connections) + len(self._handshakes) >= CONNECTIONS_MAX or unverified >= UNAUTHENTICATED_MAX:
             if not self._handshakes:
                 writer.transport.abort()
                 return
@@ -243,7 +243,7 @@ class Transport(AgentPart):
             link = self._new_link_id()
             self._report(LinkUp(link, False, _address(*peer), None))
             self._report(LinkDown(link, refused.reason, refused.code))
-            # The refused connection is closed within this task, so that it still counts towards `STRANGERS_MAX`.
+            # The refused connection is closed within this task, so that it still counts towards `UNAUTHENTICATED_MAX`.
             await _close(reader, writer)
 
     async def _authenticate(
@@ -293,7 +293,9 @@ class Transport(AgentPart):
         )
         if not is_dialler:
             self._unverified[link] = None
-        self._report(LinkUp(link, is_dialler, remote, target, session, agreed.is_sealed, local, agreed.by_old_password))
+        self._report(
+            LinkUp(link, is_dialler, remote, target, session, agreed.is_encrypted, local, agreed.by_old_password)
+        )
         if link in self._connections:
             connection.reading = self._spawn(self._read(link, connection), self._tasks)
 
@@ -370,7 +372,7 @@ def _address(host: str, port: int, _flow: int = 0, zone: int = 0) -> HostPort:
 
 
 def _channel(agreed: HandshakeSucceeded, *, is_dialler: bool) -> Channel:
-    if not agreed.is_sealed:
+    if not agreed.is_encrypted:
         return PlaintextChannel()
     # Imported only here: agents without a password need not load libsodium.
     from adapters.agent.mesh.framing import EncryptedChannel

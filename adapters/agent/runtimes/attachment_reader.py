@@ -72,7 +72,7 @@ class AttachmentReader:
             route.partition(" ")[0] for settings in records if settings is not None for route in settings.routes
         )
 
-    def made_for(self, network: str) -> Iterator[AttachmentId]:
+    def created_in(self, network: str) -> Iterator[AttachmentId]:
         """Yield the attachments that runtimes have created in a CNI network. O(interfaces)."""
         facts, me = self._replica.facts, self.config.peer
         for key, _ in facts.of(me, AttachmentRecord):

@@ -48,19 +48,19 @@ _SCHEMA = (
 
 Heads = dict[Origin, tuple[int, int]]
 """The latest sequence number and the fingerprint of each fact stream."""
-News = tuple[int, list[Delta], tuple[Origin, ...]]
+TimedCommit = tuple[int, list[Delta], tuple[Origin, ...]]
 """A commit: its time on the wall clock, the deltas, and the streams that were deleted."""
 
 
 class History:
     """The history file, open for writing.
 
-    Disk errors are never raised: they are stored in `trouble`, and the next commit retries.
+    Disk errors are never raised: they are stored in `problem`, and the next commit retries.
     """
 
     def __init__(self, path: Path, streams: Callable[[], Iterable[Delta]], *, size_max: int) -> None:
         """Prepare a file of at most `size_max` bytes; `begin` opens it. `streams` yields all streams of the journal."""
-        self.trouble = ""
+        self.problem = ""
         """Why the history cannot be written; empty if it can."""
         self._path = path
         self._streams = streams
@@ -78,7 +78,7 @@ class History:
         """Open or create the file after a start. `heads` are the streams of the journal."""
         for _ in range(2):
             # If the file is damaged, the first attempt deletes it and the second one creates a new one.
-            self.trouble = ""
+            self.problem = ""
             self._catching_disk_errors(self._open)
         if heads != self._heads and self._heads:
             self._gap = "the agent was stopped before it could write the history, or its journal was replaced"
@@ -93,8 +93,8 @@ class History:
         if not commits:
             return
         at_ms = commits[-1][0]
-        if self._database is None or self.trouble or self._segment_first == 0:
-            self.trouble = ""
+        if self._database is None or self.problem or self._segment_first == 0:
+            self.problem = ""
             if self._database is None:
                 self._catching_disk_errors(self._open)
             self._catching_disk_errors(lambda: self._begin_segment(at_ms))
@@ -116,10 +116,10 @@ class History:
             self._database.close()
             self._database = None
 
-    def _new_deltas(self, commits: Sequence[tuple[int, Persist]]) -> list[News]:
+    def _new_deltas(self, commits: Sequence[tuple[int, Persist]]) -> list[TimedCommit]:
         """Return the commits without the deltas that the journal contained already."""
         latest_seq: dict[Origin, int] = {}
-        fresh: list[News] = []
+        fresh: list[TimedCommit] = []
         for at_ms, persist in commits:
             deltas = []
             for delta in persist.deltas:
@@ -131,7 +131,7 @@ class History:
                 fresh.append((at_ms, deltas, persist.dropped))
         return fresh
 
-    def _append(self, entries: list[News]) -> None:
+    def _append(self, entries: list[TimedCommit]) -> None:
         database = self._database
         assert database is not None, "the database must be open"
         number, size, rows = self._number, 0, []
@@ -214,8 +214,8 @@ class History:
         )
 
     def _catching_disk_errors(self, work: Callable[[], None]) -> None:
-        """Call `work`. On a disk error, roll back its transaction and set `trouble`."""
-        if self.trouble:
+        """Call `work`. On a disk error, roll back its transaction and set `problem`."""
+        if self.problem:
             return
         try:
             work()
@@ -225,7 +225,7 @@ class History:
     def _fail(self, error: Exception) -> None:
         if self._database is not None and self._database.in_transaction:
             self._database.execute("ROLLBACK")
-        self.trouble = str(error)
+        self.problem = str(error)
         self._gap = f"the history could not be written: {error}"
         if isinstance(error, sqlite3.DatabaseError) and not isinstance(error, sqlite3.OperationalError):
             # The file is corrupt. The old entries are lost, but new ones can go to a new file.

@@ -25,7 +25,7 @@ from core.views.why.history import HistoryFact
 from crdt.fact import STREAM_FACTS_MAX, Delta, Fact, Origin, StreamHead
 from crdt.store import Joined, Store
 
-LEARNT_MAX = 100_000
+MATCHES_MAX = 100_000
 """The maximum number of facts that one query returns: more than anyone would read."""
 
 
@@ -37,7 +37,7 @@ class HistoryError(Exception):
 class Past:
     """The facts of a host at some time."""
 
-    asked_ms: int
+    requested_ms: int
     """The requested time, on the wall clock of the host."""
     entry_ms: int
     """The time of the last entry before that."""
@@ -140,8 +140,8 @@ def learnt(path: Path, key_parts: Sequence[str], *, until: int | None = None) ->
             is_older = oldest_ms is not None and at_ms == oldest_ms[0]
             for origin, fact in _facts_about(number, body, key_parts):
                 matches.setdefault((origin, fact.seq), HistoryFact(number, at_ms, is_older, origin, fact))
-            if len(matches) > LEARNT_MAX:
-                raise HistoryError(f"more than {LEARNT_MAX} facts match; narrow the query")
+            if len(matches) > MATCHES_MAX:
+                raise HistoryError(f"more than {MATCHES_MAX} facts match; narrow the query")
     return tuple(matches.values())
 
 

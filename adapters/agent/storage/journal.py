@@ -123,8 +123,8 @@ class Journal:
         history = None
         if history_size_max:
             history = History(path.with_name(HISTORY_FILE), opened.file.streams, size_max=history_size_max)
-            found = opened.recovered.streams
-            heads = {delta.origin: (delta.head.seq, delta.head.fingerprint) for delta in found}
+            streams = opened.recovered.streams
+            heads = {delta.origin: (delta.head.seq, delta.head.fingerprint) for delta in streams}
             history.begin(heads, clock().wall_ms)
         return Journal(opened, lock, post, clock=clock, history=history), opened.recovered
 
@@ -146,10 +146,10 @@ class Journal:
                 self._changed.notify()
 
     @property
-    def history_trouble(self) -> str:
+    def history_error(self) -> str:
         """Return why the history cannot be written; empty if it can, or if it is disabled."""
-        trouble = "" if self._history is None else self._history.trouble
-        return f"cannot write the history: {trouble}" if trouble else ""
+        problem = "" if self._history is None else self._history.problem
+        return f"cannot write the history: {problem}" if problem else ""
 
     def close(self) -> None:
         """Write the queue, then close the file. Blocks for as long as the disk takes."""

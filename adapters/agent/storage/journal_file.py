@@ -145,7 +145,7 @@ class JournalFile:
             # After some errors SQLite has rolled back already.
             if database.in_transaction:
                 database.execute("ROLLBACK")
-            return [trouble_text(self._path, error)] * len(persists)
+            return [error_text(self._path, error)] * len(persists)
         return results
 
     def streams(self) -> Iterator[Delta]:
@@ -312,7 +312,7 @@ class UnwritableJournalFile:
         self._file.close()
 
 
-def trouble_text(path: Path, error: sqlite3.Error) -> str:
+def error_text(path: Path, error: sqlite3.Error) -> str:
     """Return a message that says what failed and what to do about it."""
     code = _primary_code(error)
     if code == sqlite3.SQLITE_FULL:
@@ -330,7 +330,7 @@ def _open_error_text(path: Path, error: Exception) -> str:
     if isinstance(error, sqlite3.Error):
         # When SQLite cannot grow its shared-memory file, it reports an I/O error and not the full disk.
         is_full = getattr(error, "sqlite_errorname", "") == "SQLITE_IOERR_SHMSIZE"
-        return _full_text(path) if is_full else trouble_text(path, error)
+        return _full_text(path) if is_full else error_text(path, error)
     if isinstance(error, OSError):
         return f"journal {path}: {(error.strerror or str(error)).lower()}; it must be a writable file"
     return str(error)

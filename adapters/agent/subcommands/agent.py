@@ -24,13 +24,13 @@ from adapters.shared.command_line import Failure, protect_files
 from adapters.shared.password import PasswordError
 
 
-def agent(words: list[str]) -> int:
+def agent(args: list[str]) -> int:
     """Run the agent. Raises: Failure."""
-    internal, words = startup.split_internal(words)
+    internal, args = startup.split_internal(args)
     protect_files()
     ready_fd = startup.open_ready_fd(internal, os.environ)
     try:
-        start = startup.resolve(words, internal, os.environ, is_awaited=ready_fd is not None)
+        start = startup.resolve(args, internal, os.environ, is_awaited=ready_fd is not None)
     except (Failure, LaunchError, PasswordError, OSError) as error:
         main.report_to_launcher(ready_fd, str(error))
         raise Failure(str(error) if isinstance(error, Failure) else f"weave agent: {error}") from error
@@ -43,7 +43,7 @@ def agent(words: list[str]) -> int:
         return EXIT_RUNNING
     settings.runtime.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_pid(settings.runtime)
-    write_options(settings.runtime, start.words)
+    write_options(settings.runtime, start.args)
     remember(settings.runtime, os.environ)
     try:
         status = main.run(start, ready_fd)

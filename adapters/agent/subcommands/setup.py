@@ -12,7 +12,7 @@ from adapters.agent.runtimes.netavark import install as netavark
 from adapters.shared.command_line import Failure, show
 
 
-def setup(_words: list[str]) -> int:
+def setup(_args: list[str]) -> int:
     """Check the prerequisites of `weave launch`; there are no images to pull. Raises: Failure."""
     missing = main.lacking()
     if missing:

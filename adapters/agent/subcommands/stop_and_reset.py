@@ -14,7 +14,7 @@ from adapters.shared.last_launch import last_settings, record_data_directory
 from adapters.shared.options.settings import Settings, runtime_directory
 
 
-def stop(_words: list[str]) -> int:
+def stop(_args: list[str]) -> int:
     """Stop the helper processes, which would otherwise wait for the next agent."""
     runtime = runtime_directory(os.environ)
     # A previous agent's sleeve runs until its successor is ready, and the agent may have exited before that.
@@ -27,7 +27,7 @@ def stop(_words: list[str]) -> int:
     return 0
 
 
-def reset(_words: list[str]) -> int:
+def reset(_args: list[str]) -> int:
     """Remove all of weavenet's state from this host. Raises: Failure."""
     # The port and the bridge may not be the defaults.
     settings = last_settings()
@@ -38,7 +38,7 @@ def reset(_words: list[str]) -> int:
     return 0
 
 
-def uninstall(_words: list[str]) -> int:
+def uninstall(_args: list[str]) -> int:
     """Make containers independent of weavenet, because its package is being removed. Raises: Failure."""
     settings = last_settings()
     main.stop_leftovers(settings.runtime)

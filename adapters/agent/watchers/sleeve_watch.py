@@ -19,7 +19,7 @@ class Sleeve(Protocol):
     """Whether to stop the process when the agent exits."""
     deaths: int
     """How often it has died."""
-    trouble: str
+    problem: str
     """The cause of its last death; empty if unknown."""
 
     def fileno(self) -> int:
@@ -51,6 +51,6 @@ class SleeveWatch(AgentPart):
         for event in self._sleeve.read():
             self._report(event)
         if self._sleeve.deaths > deaths:
-            why = self._sleeve.trouble or "no reason given"
+            why = self._sleeve.problem or "no reason given"
             self._log(LogLevel.WARNING, f"the sleeve process died and is being restarted: {why}")
             self._report(KernelChanged(HOST_SCOPE))

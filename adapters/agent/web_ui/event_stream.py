@@ -20,7 +20,7 @@ from dataclasses import asdict, dataclass, field
 from typing import Protocol
 
 from adapters.shared.clock import now
-from core.views.topology_map.event_log import news
+from core.views.topology_map.event_log import describe_changes
 from core.views.topology_map.snapshot import Picture, Section, differences
 
 CLIENTS_MAX = 16
@@ -35,7 +35,7 @@ RATES_S = 1.0
 """How often the traffic counters of links are read."""
 SHARE_MAX = 0.015
 """The fraction of one CPU that computing the map may use."""
-NEWS_KEPT = 200
+EVENTS_KEPT = 200
 """The number of recent change messages that a new client receives."""
 
 
@@ -64,10 +64,10 @@ class Client:
     """The client needs a full snapshot before it can apply deltas."""
     resyncs: int = -1
     """How often the client has fallen behind."""
-    has_news: asyncio.Event = field(default_factory=asyncio.Event)
+    has_events: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when `take` has something to return."""
 
-    def tell(self, event: bytes) -> None:
+    def enqueue(self, event: bytes) -> None:
         """Queue an event. If the queue is full, drop it all; the client will receive a full snapshot."""
         if self.is_behind:
             return
@@ -76,13 +76,13 @@ class Client:
             self.is_behind = True
         else:
             self.waiting.append(event)
-        self.has_news.set()
+        self.has_events.set()
 
     async def take(self) -> bytes:
         """Wait for the next event and return it."""
         while not self.is_behind and not self.waiting:
-            self.has_news.clear()
-            await self.has_news.wait()
+            self.has_events.clear()
+            await self.has_events.wait()
         if self.is_behind:
             self.is_behind = False
             self.resyncs += 1
@@ -110,7 +110,7 @@ class EventStream:
         self._seq = 0
         self._snapshot = (-1, b"")
         self._text = (-1, b"")
-        self._news: deque[dict[str, object]] = deque(maxlen=NEWS_KEPT)
+        self._event_log: deque[dict[str, object]] = deque(maxlen=EVENTS_KEPT)
         self._computed_s = 0.0
         self._due_s = 0.0
         self._has_just_changed = True
@@ -175,8 +175,8 @@ class EventStream:
             at_ms = now().wall_ms
             if self._clients:
                 # Without clients nothing was polling, so the times of the changes are unknown.
-                lines = [{"at_ms": at_ms, **asdict(line)} for line in news(self._picture, picture)]
-                self._news.extend(lines)
+                lines = [{"at_ms": at_ms, **asdict(line)} for line in describe_changes(self._picture, picture)]
+                self._event_log.extend(lines)
             self._picture = picture
             self._seq += 1
             self._broadcast("change", {"seq": self._seq, "at_ms": at_ms, "changes": changes, "news": lines})
@@ -194,7 +194,12 @@ class EventStream:
     def _snapshot_event(self) -> bytes:
         """Return the event with a full snapshot. It is encoded once per version and shared by all clients."""
         if self._snapshot[0] != self._seq:
-            payload = {"seq": self._seq, "at_ms": now().wall_ms, "picture": self._picture, "news": tuple(self._news)}
+            payload = {
+                "seq": self._seq,
+                "at_ms": now().wall_ms,
+                "picture": self._picture,
+                "news": tuple(self._event_log),
+            }
             self._snapshot = (self._seq, event("picture", payload))
         return self._snapshot[1]
 
@@ -202,7 +207,7 @@ class EventStream:
         if any(not client.is_behind for client in self._clients):
             data = event(name, payload)
             for client in self._clients:
-                client.tell(data)
+                client.enqueue(data)
 
 
 def _report_failure(task: asyncio.Task[None]) -> None:

@@ -17,7 +17,7 @@ from adapters.shared.options.settings import Settings
 from core.config import Config
 from core.views.past_status import Past
 from core.views.topology_map.build_snapshot import draw
-from core.views.topology_map.event_log import News, news
+from core.views.topology_map.event_log import LogEntry, describe_changes
 from core.views.topology_map.snapshot import Picture
 
 COLUMNS = 240
@@ -48,15 +48,15 @@ class TopologyHistory:
         try:
             state = past(self._file(), at_ms)
             picture = self._draw(state)
-            lines: tuple[News, ...] = ()
+            lines: tuple[LogEntry, ...] = ()
             if since_ms < state.entry_ms:
                 with contextlib.suppress(HistoryError):
                     # If the history begins after `since`, no changes are shown.
-                    lines = news(self._draw(past(self._file(), since_ms)), picture)
+                    lines = describe_changes(self._draw(past(self._file(), since_ms)), picture)
         except HistoryError as error:
             raise QueryError(str(error)) from None
         document = {
-            "at_ms": state.asked_ms,
+            "at_ms": state.requested_ms,
             "learnt_ms": state.entry_ms,
             "entry": state.number,
             "is_stepped": state.is_stepped,
@@ -83,7 +83,7 @@ class TopologyHistory:
         return json.dumps(document, separators=(",", ":"))
 
     def _draw(self, state: HistoryPast) -> Picture:
-        past_view = Past(self.config, state.streams, state.asked_ms, random.Random(0))
+        past_view = Past(self.config, state.streams, state.requested_ms, random.Random(0))
         return draw(past_view.describe(), past_view.context.facts)
 
     def _file(self) -> Path:

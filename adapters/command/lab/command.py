@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from adapters.command.lab import kernel
-from adapters.command.lab.file import LabError, called, load
+from adapters.command.lab.file import LabError, load, renamed
 from adapters.command.lab.hosts import (
     COPY_NAME,
     Lab,
@@ -50,7 +50,7 @@ def main(argv: Sequence[str]) -> int:
 
 def _up(parsed: argparse.Namespace) -> int:
     file, text = load(Path(parsed.file))
-    Lab(called(file, parsed.name) if parsed.name else file, text=text).up()
+    Lab(renamed(file, parsed.name) if parsed.name else file, text=text).up()
     return 0
 
 
@@ -84,7 +84,7 @@ def _launch(parsed: argparse.Namespace) -> int:
         file, _ = load(kernel.directory(name) / COPY_NAME)
     except LabError as error:
         raise LabError(f"{error}; run 'weave lab down {name}', then up again") from error
-    Lab(called(file, name)).launch(parsed.host)
+    Lab(renamed(file, name)).launch(parsed.host)
     return 0
 
 

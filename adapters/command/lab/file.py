@@ -140,7 +140,7 @@ def load(path: Path) -> tuple[LabFile, str]:
         raise LabError(f"{path}: {error}") from error
 
 
-def called(lab: LabFile, name: str) -> LabFile:
+def renamed(lab: LabFile, name: str) -> LabFile:
     """Return a lab under another name. Raises: LabError."""
     return replace(lab, name=_text({"name": name}, "--lab", "name", LAB_PATTERN, LAB_NAME))
 

@@ -50,7 +50,7 @@ class Lab:
         messages."""
         self.file = file
         self._text = text
-        self._say = say
+        self._report_progress = say
 
     def __enter__(self) -> Lab:
         """Bring the lab up."""
@@ -83,14 +83,16 @@ class Lab:
                 if container.attach:
                     self.attach(container.host, container.name)
         except BaseException:
-            self._say(f"lab {self.file.name}: cleaning up")
+            self._report_progress(f"lab {self.file.name}: cleaning up")
             self.down()
             raise
-        self._say(f"lab {self.file.name} is up; try: weave lab exec {self.file.hosts[0].name} -- weave status")
+        self._report_progress(
+            f"lab {self.file.name} is up; try: weave lab exec {self.file.hosts[0].name} -- weave status"
+        )
 
     def down(self) -> None:
         """Remove everything of this lab, also after a crash. Raises: LabError."""
-        remove(self.file.name, self._say)
+        remove(self.file.name, self._report_progress)
 
     def _require_fresh(self) -> None:
         existing = [namespace for namespace in kernel.namespaces() if namespace.lab == self.file.name]
@@ -102,7 +104,7 @@ class Lab:
         raise LabError(f"lab {self.file.name} is {state}; run 'weave lab down {self.file.name}' first")
 
     def _make_namespaces(self) -> None:
-        self._say(f"lab {self.file.name}: hosts {', '.join(host.name for host in self.file.hosts)}")
+        self._report_progress(f"lab {self.file.name}: hosts {', '.join(host.name for host in self.file.hosts)}")
         members = [self.namespace(host.name) for host in self.file.hosts]
         members += [self.namespace(container.host, container.name) for container in self.file.containers]
         kernel.directory(self.file.name).mkdir(parents=True, mode=0o700)
@@ -125,10 +127,10 @@ class Lab:
             kernel.batch(lines, self.namespace(host.name))
         for link in self.file.links:
             impairments = [f"{arg} {value}" for arg in ("delay", "rate", "loss") if (value := getattr(link, arg))]
-            self._say(f"  link {link.a} – {link.b} {' '.join(impairments)}".rstrip())
+            self._report_progress(f"  link {link.a} – {link.b} {' '.join(impairments)}".rstrip())
             ends = ((self.namespace(link.a), f"to-{link.b}"), (self.namespace(link.b), f"to-{link.a}"))
             for warning in kernel.shape(ends, link):
-                self._say(f"  WARNING: {warning}")
+                self._report_progress(f"  WARNING: {warning}")
 
     def _set_up_hosts(self) -> None:
         for host in self.file.hosts:
@@ -180,7 +182,7 @@ class Lab:
             raise LabError(f"weave attach of {host}.{container} failed: {result.stderr.strip()}")
         if self.file.names:
             self._weave(host, "dns-add", path, "-h", f"{container}.{DOMAIN}")
-        self._say(f"  container {host}.{container} has {result.stdout.strip()}")
+        self._report_progress(f"  container {host}.{container} has {result.stdout.strip()}")
         return result.stdout.strip()
 
     def _serve_names(self) -> None:
@@ -240,7 +242,7 @@ class Lab:
             raise LabError(f"weave launch on {host.name} did not return within {LAUNCH_TIMEOUT_S:.0f} s") from error
         if status:
             raise LabError(f"weave launch on {host.name} failed:\n{log.read_text().strip()}")
-        self._say(f"  agent on {host.name} is running")
+        self._report_progress(f"  agent on {host.name} is running")
 
     # -- links -------------------------------------------------------------------------------------------------------
 
@@ -266,36 +268,36 @@ class Lab:
         """Return the namespace of a host, or of a container on it."""
         return Namespace(self.file.name, host, container)
 
-    def command(self, place: str, *args: str) -> tuple[str, ...]:
+    def command(self, target: str, *args: str) -> tuple[str, ...]:
         """Return the argument list that runs a command in `HOST` or `HOST.CONTAINER`."""
-        host, _, container = place.partition(".")
+        host, _, container = target.partition(".")
         return command(self.namespace(host, container or None), args)
 
-    def environment(self, place: str) -> dict[str, str]:
+    def environment(self, target: str) -> dict[str, str]:
         """Return the environment in which `weave` talks to that host's agent."""
-        return environment(self.namespace(place.partition(".")[0]))
+        return environment(self.namespace(target.partition(".")[0]))
 
-    def run(self, place: str, *args: str, timeout_s: float | None = None) -> subprocess.CompletedProcess[str]:
+    def run(self, target: str, *args: str, timeout_s: float | None = None) -> subprocess.CompletedProcess[str]:
         """Run a command at a host or container and wait for it; never raises for its exit status."""
         return subprocess.run(
-            self.command(place, *args),
+            self.command(target, *args),
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             check=False,
             timeout=timeout_s,
-            env=self.environment(place),
+            env=self.environment(target),
         )
 
-    def start(self, place: str, *args: str) -> subprocess.Popen[str]:
+    def start(self, target: str, *args: str) -> subprocess.Popen[str]:
         """Start a command in a host or container, with piped output. It is killed when the lab is removed."""
         return subprocess.Popen(
-            self.command(place, *args),
+            self.command(target, *args),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-            env=self.environment(place),
+            env=self.environment(target),
         )
 
 
@@ -335,14 +337,14 @@ def link_names(host: Namespace) -> dict[str, bool]:
     }
 
 
-def find_host(lab: str, place: str) -> Namespace:
+def find_host(lab: str, target: str) -> Namespace:
     """Return the namespace of `HOST` or `HOST.CONTAINER` of a running lab. Raises: LabError that lists them."""
     existing = [namespace for namespace in kernel.namespaces() if namespace.lab == lab]
     for namespace in existing:
-        if place == (namespace.host if namespace.container is None else f"{namespace.host}.{namespace.container}"):
+        if target == (namespace.host if namespace.container is None else f"{namespace.host}.{namespace.container}"):
             return namespace
     hosts = ", ".join(namespace.host for namespace in existing if namespace.container is None)
-    raise LabError(f"lab {lab} has no host {place}; its hosts are {hosts or 'none'}")
+    raise LabError(f"lab {lab} has no host {target}; its hosts are {hosts or 'none'}")
 
 
 def command(namespace: Namespace, args: tuple[str, ...]) -> tuple[str, ...]:

@@ -70,7 +70,7 @@ PASSING = (409, 500)
 """Docker's statuses while a container is being restarted or removed; a retry may succeed."""
 
 
-class Found(NamedTuple):
+class AgentContainer(NamedTuple):
     """The agent's container, as recorded in the marker file."""
 
     docker: str
@@ -91,10 +91,10 @@ def image(env: Mapping[str, str]) -> str:
     return f"{env.get('DOCKERHUB_USER') or 'weavenet'}/weave:{env.get('WEAVE_VERSION') or VERSION}"
 
 
-def find(runtime: Path) -> Found | None:
+def find(runtime: Path) -> AgentContainer | None:
     """Return the container that was launched with this directory; None if none was. Raises: LaunchError."""
     try:
-        return Found(**json.loads((runtime / MARKER).read_text()))
+        return AgentContainer(**json.loads((runtime / MARKER).read_text()))
     except FileNotFoundError:
         return None
     except (OSError, ValueError, TypeError) as error:
@@ -141,7 +141,7 @@ def launch(settings: Settings, args: Sequence[str], env: Mapping[str, str], key:
     for directory in (settings.runtime, settings.data):
         directory.mkdir(parents=True, exist_ok=True, mode=0o700)
     with saved_config.container_key(settings.data, settings.runtime, key) as key_file:
-        agent_container = Found(docker, env.get("WEAVE_CONTAINER_NAME") or NAME, str(key_file))
+        agent_container = AgentContainer(docker, env.get("WEAVE_CONTAINER_NAME") or NAME, str(key_file))
         return _run(settings, args, env, agent_container, has_key=key is not None)
 
 
@@ -152,7 +152,7 @@ def typed_options(args: Sequence[str]) -> list[str]:
 
 
 def _run(
-    settings: Settings, args: Sequence[str], env: Mapping[str, str], agent_container: Found, *, has_key: bool
+    settings: Settings, args: Sequence[str], env: Mapping[str, str], agent_container: AgentContainer, *, has_key: bool
 ) -> str:
     """Create and start the container, and remove it if the agent does not start. Raises: as `launch`."""
     ready = settings.runtime / READY
@@ -173,7 +173,13 @@ def _run(
 
 
 def description(
-    settings: Settings, args: Sequence[str], env: Mapping[str, str], agent_container: Found, root: str, *, has_key: bool
+    settings: Settings,
+    args: Sequence[str],
+    env: Mapping[str, str],
+    agent_container: AgentContainer,
+    root: str,
+    *,
+    has_key: bool,
 ) -> dict[str, Any]:
     """Return the body of the container create request."""
     internal_args = [READY_FILE, str(settings.runtime / READY)]
@@ -278,11 +284,11 @@ def _is_shared(path: str) -> bool:
     return is_shared
 
 
-def _path(agent_container: Found) -> str:
+def _path(agent_container: AgentContainer) -> str:
     return f"/containers/{quote(agent_container.name, safe='')}"
 
 
-def _state(agent_container: Found) -> str:
+def _state(agent_container: AgentContainer) -> str:
     """Return the container's status; GONE if it does not exist, or an unrelated container has its name.
 
     Raises: DockerError.
@@ -294,7 +300,7 @@ def _state(agent_container: Found) -> str:
     return str(inspected["State"]["Status"]) if LABEL in (inspected["Config"]["Labels"] or {}) else GONE
 
 
-def _stop_agent(agent_container: Found) -> None:
+def _stop_agent(agent_container: AgentContainer) -> None:
     """Stop the agent gracefully, if Docker allows it in time. Raises: DockerError if Docker does not respond."""
     try:
         # Otherwise Docker would start it again.
@@ -327,7 +333,7 @@ def _request_stop() -> bool:
     return True
 
 
-def _remove(agent_container: Found, runtime: Path) -> None:
+def _remove(agent_container: AgentContainer, runtime: Path) -> None:
     """Stop and remove a container. Raises: DockerError."""
     if _state(agent_container) != GONE:
         # Another process may remove it at the same time.
@@ -352,7 +358,7 @@ def _retry(request: Callable[[], object]) -> None:
         time.sleep(POLL_S)
 
 
-def _create(agent_container: Found, body: Mapping[str, Any]) -> str:
+def _create(agent_container: AgentContainer, body: Mapping[str, Any]) -> str:
     request = (agent_container.address, "POST", f"/containers/create?name={quote(agent_container.name, safe='')}", body)
     name = str(body["Image"])
     try:
@@ -365,7 +371,7 @@ def _create(agent_container: Found, body: Mapping[str, Any]) -> str:
         raise LaunchError(_no_image(agent_container, name)) from error
 
 
-def _load(agent_container: Found, name: str) -> None:
+def _load(agent_container: AgentContainer, name: str) -> None:
     """Load the locally built image into Docker. Raises: LaunchError when there is none, DockerError, OSError."""
     file = BUILD / f"weave-{name.rpartition(':')[2]}.tar"
     if not file.exists():
@@ -374,7 +380,7 @@ def _load(agent_container: Found, name: str) -> None:
     load(agent_container.address, file)
 
 
-def _no_image(agent_container: Found, name: str) -> str:
+def _no_image(agent_container: AgentContainer, name: str) -> str:
     text = f"there is no image {name} at {agent_container.docker}: build it with 'make image'"
     return f"{text}, or load one with 'docker load -i', or launch without --container"
 

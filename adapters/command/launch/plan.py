@@ -42,7 +42,7 @@ class Plan:
 
     settings: Settings
     """Including those that `/etc/default/weave` adds for the unit."""
-    words: list[str]
+    args: list[str]
     """The arguments for an agent that is not the unit's."""
     launch: Launch
     previous: SavedConfig
@@ -84,14 +84,18 @@ def plan_launch(args: list[str], secret: str, env: MutableMapping[str, str]) -> 
 
     if is_secure and not secret and not _keeps_key(previous, resumes=resumes):
         secret = token.new_password(has_peers=bool(explicit.config.targets) or resumes)
-    key = password.stretched(secret) if secret else _saved_key(previous, data, defaults, is_asked=resumes or is_secure)
+    key = (
+        password.stretched(secret)
+        if secret
+        else _saved_key(previous, data, defaults, is_requested=resumes or is_secure)
+    )
     if key is None and resumes and not defaults.has_password:
         _refuse_downgrade(previous, data, is_unit=uses_unit)
     has_token = (is_secure or has_joined) and secret
     saved_peers = split_peers(previous.launch.words)[1] if resumes and previous.launch else []
     return Plan(
         settings=settings,
-        words=with_detected(detected, args),
+        args=with_detected(detected, args),
         launch=describe(settings, [*args, *saved_peers], env),
         previous=previous,
         unit=unit,
@@ -205,9 +209,9 @@ def _keeps_key(saved: SavedConfig, *, resumes: bool) -> bool:
     return saved.encryption is Encryption.REQUIRED or (resumes and saved.has_key)
 
 
-def _saved_key(saved: SavedConfig, data: Path, defaults: Defaults, *, is_asked: bool) -> bytes | None:
-    """Return the key for a launch without a password. `is_asked`: by `--resume` or `--secure`. Raises: Failure."""
-    if saved.has_key and (is_asked or (saved.encryption is Encryption.REQUIRED and not defaults.has_password)):
+def _saved_key(saved: SavedConfig, data: Path, defaults: Defaults, *, is_requested: bool) -> bytes | None:
+    """Return the key for a launch without a password. `is_requested`: by `--resume` or `--secure`. Raises: Failure."""
+    if saved.has_key and (is_requested or (saved.encryption is Encryption.REQUIRED and not defaults.has_password)):
         return saved.required_key(data)
     return None
 

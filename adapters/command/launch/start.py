@@ -43,7 +43,7 @@ def launch(args: list[str], secret: str) -> int:
     plan = plan_launch(args, secret, os.environ)
     is_starting = plan.unit is not None and plan.unit.is_starting
     if agent_process.running_pid(plan.settings.runtime) is not None or is_starting:
-        started: int | str | None = systemd.restarted_pid(plan.words, os.environ, plan.key) if plan.uses_unit else None
+        started: int | str | None = systemd.restarted_pid(plan.args, os.environ, plan.key) if plan.uses_unit else None
     else:
         started = _start(plan, secret)
     if started is None:
@@ -97,22 +97,22 @@ def _start(plan: Plan, secret: str) -> int | str:
         docker_queries.check_client(os.environ)
         docker_tls.check_tls(settings.proxy)
         container.clear(settings.runtime)
-        if container.OPTION in plan.words:
-            args = [arg for arg in plan.words if arg != container.OPTION]
+        if container.OPTION in plan.args:
+            args = [arg for arg in plan.args if arg != container.OPTION]
             started: int | str = container.launch(settings, args, os.environ, plan.key)
         elif plan.uses_unit:
             started = systemd.launch(plan.launch, plan.key)
         else:
-            started = daemon.launch(settings.runtime, plan.words, plan.key)
+            started = daemon.launch(settings.runtime, plan.args, plan.key)
     except (agent_process.LaunchError, DockerError, OSError) as error:
         is_blocked = running_agent.is_weave_net_running(settings.config.port)
         raise Failure(f"{error}\n{WEAVE_NET}" if is_blocked else str(error)) from error
-    if plan.unit is not None and {systemd.NO_RESTART, container.OPTION} & set(plan.words):
+    if plan.unit is not None and {systemd.NO_RESTART, container.OPTION} & set(plan.args):
         # The unit would start a second agent at boot.
         systemd.leave(os.environ)
     elif plan.unit is not None and not plan.unit.file:
         print(NO_UNIT.format("\n  ".join(systemd_unit.install_commands())), file=sys.stderr)
-    _warn_about_docker(settings, plan.words)
+    _warn_about_docker(settings, plan.args)
     for peer, why in unknown_peers().items():
         text = f"cannot resolve peer {peer}: {why}; the agent keeps trying. If the name is wrong"
         warn(f"{text}: 'weave forget {peer}', then 'weave connect' with the right one")

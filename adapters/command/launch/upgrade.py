@@ -101,22 +101,22 @@ def _checked_key(secret: str, saved: SavedConfig, before: Running, *, is_unit: b
     if is_unit and not saved.has_key:
         _check_defaults_file(secret, saved, before)
         return None, True
-    given = stretched(secret) if secret else None
+    new_key = stretched(secret) if secret else None
     if not before.has_password:
-        if given is not None:
+        if new_key is not None:
             raise Failure(f"{NOT_REPLACED}: it has no password; to encrypt the network, use 'weave set-password'")
         return None, True
     actual = running_agent.key_fingerprints()
     # A saved key is out of date if saving has failed since.
     known = saved.key if actual is None or actual == fingerprints(saved.key) else None
-    if given is None and known is None:
+    if new_key is None and known is None:
         text = "this network has a password, and its key is not saved on this host: pass it as for 'weave launch',"
         raise Failure(f"{text} in WEAVE_PASSWORD or with --password, or pass its token with --join")
-    if given is not None and known is not None and not set(fingerprints(given)) <= set(fingerprints(known)):
+    if new_key is not None and known is not None and not set(fingerprints(new_key)) <= set(fingerprints(known)):
         raise Failure(WRONG_PASSWORD)
-    if known is None and actual is not None and fingerprints(given) != actual:
+    if known is None and actual is not None and fingerprints(new_key) != actual:
         raise Failure(WRONG_PASSWORD)
-    return known or given, known is not None or actual is not None
+    return known or new_key, known is not None or actual is not None
 
 
 def _check_defaults_file(secret: str, saved: SavedConfig, before: Running) -> None:

@@ -33,15 +33,16 @@ class HelperService:
         agent: socket.socket,
         setup: Setup,
         sockets: Callable[[], Mapping[str, socket.socket]],
-        agent_came: Callable[[], None] = lambda: None,
+        on_new_agent: Callable[[], None] = lambda: None,
     ) -> None:
-        """`agent` is the connection to the agent that started this process; `agent_came` is called for each later one.
+        """`agent` is the connection to the agent that started this process; `on_new_agent` is called for each later
+        one.
 
         `sockets` returns the sockets on which clients connect, by name. Raises: OSError.
         """
         self._loop = asyncio.get_running_loop()
         self._control = ControlSocket(setup, sockets)
-        self._on_new_agent = agent_came
+        self._on_new_agent = on_new_agent
         self._agent: socket.socket | None = None
         self.leaving = asyncio.Event()
         """Set when this process must stop accepting clients, drain its requests and exit."""

@@ -15,10 +15,10 @@ REPLACED = "# replaced by Weave: "
 EMPTY_BLOCK = f"{BEGIN}\n{END}\n"
 
 
-def name_servers(given: Sequence[str], ours: str) -> list[str]:
+def name_servers(configured: Sequence[str], ours: str) -> list[str]:
     """Return a container's DNS servers. Ours comes first: the user's would answer NXDOMAIN for our names."""
-    users = [server for server in given if server not in (ours, DNS_NO_RECURSION_ADDRESS)]
-    return [DNS_NO_RECURSION_ADDRESS, *users] if users and ours not in given else [ours, *users]
+    users = [server for server in configured if server not in (ours, DNS_NO_RECURSION_ADDRESS)]
+    return [DNS_NO_RECURSION_ADDRESS, *users] if users and ours not in configured else [ours, *users]
 
 
 def pointed(text: str, servers: Sequence[str], search: Sequence[str]) -> str:

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from adapters.shared.agent_client import Agent, AgentError
 from core.ipam.pending_reasons import Obstacle
 
-PATIENCE_S = 3.0
+POLL_INTERVAL_S = 3.0
 """The interval between queries to the agent. Hosts that can grant an address do so within a second."""
 STUCK = (Obstacle.FULL, Obstacle.DISAGREED, Obstacle.ELSEWHERE, Obstacle.UNREACHABLE)
 """Obstacles that need an operator. Requests keep waiting while hosts are forming a network or catching up."""
@@ -43,7 +43,7 @@ async def fail_if_stuck(
 async def _why_stuck(agent: Agent, holder: str, obstacles: Collection[Obstacle]) -> str:
     """Return only when the agent reports one of the obstacles. A query that fails proves nothing, and is repeated."""
     while True:
-        await asyncio.sleep(PATIENCE_S)
+        await asyncio.sleep(POLL_INTERVAL_S)
         with contextlib.suppress(AgentError):
             obstacle, why = await agent.why_waiting(holder)
             if obstacle in obstacles:

@@ -97,7 +97,7 @@ class Settings:
     """Directory of the journal."""
     level: str
     """The minimum log level."""
-    name_is_given: bool
+    is_name_explicit: bool
     """The peer name was set explicitly."""
     range_is_default: bool
     """No address range was set."""
@@ -203,16 +203,16 @@ def parse(argv: Sequence[str], env: Mapping[str, str], *, has_password: bool = F
     return Settings(
         config=config,
         host=parsed.host,
-        http=http_listener("--http-addr", _first_given(parsed.http_addr, env.get("WEAVE_HTTP_ADDR"), HTTP_ADDRESS)),
+        http=http_listener("--http-addr", _first_set(parsed.http_addr, env.get("WEAVE_HTTP_ADDR"), HTTP_ADDRESS)),
         http_names=tuple(parsed.http_names.replace(",", " ").split()),
         status=http_listener(
-            "--status-addr", _first_given(parsed.status_addr, env.get("WEAVE_STATUS_ADDR"), STATUS_ADDRESS)
+            "--status-addr", _first_set(parsed.status_addr, env.get("WEAVE_STATUS_ADDR"), STATUS_ADDRESS)
         ),
         metrics=http_listener("--metrics-addr", parsed.metrics_addr),
         runtime=runtime,
         data=data,
         level=level,
-        name_is_given=bool(parsed.name),
+        is_name_explicit=bool(parsed.name),
         range_is_default=parsed.ipalloc_range is None,
         mtu_is_default=not mtu,
         history_size_max=number("--history-size", parsed.history_size, 0, HISTORY_MIB_MAX) * MIB,
@@ -354,6 +354,6 @@ def _name_server(parsed: argparse.Namespace, config: Config, env: Mapping[str, s
     )
 
 
-def _first_given(*values: str | None) -> str:
+def _first_set(*values: str | None) -> str:
     """Return the first value that is not None. An empty string counts, because it disables a listener."""
     return next(value for value in values if value is not None)

@@ -117,7 +117,9 @@ def _peers(status: Status) -> Iterator[tuple[str, Item]]:
 
 def _links(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
     """Yield each link with what its two ends say; of our own links, also what only we know."""
-    standing = {(peer.peer, link.peer): None for peer in status.mesh.peers for link in peer.links if link.established}
+    established = {
+        (peer.peer, link.peer): None for peer in status.mesh.peers for link in peer.links if link.established
+    }
     ours = {
         connection.peer: connection
         for connection in status.mesh.connections
@@ -131,11 +133,11 @@ def _links(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
     me = status.config.peer
     for key, records in ends.items():
         one, two = key.split("\t", 1)
-        is_standing = (one, two) in standing or (two, one) in standing
+        is_established = (one, two) in established or (two, one) in established
         other = PeerName(two if one == me else one)
         connection = ours.get(other) if me in (one, two) else None
         transport = next((record.transport for record in records.values() if record.transport), "")
-        state = "established" if is_standing else "half" if transport else "pending"
+        state = "established" if is_established else "half" if transport else "pending"
         yield key, _link(one, two, state, transport, records, connection)
 
 
@@ -247,7 +249,7 @@ def _policies(status: Status) -> Iterator[tuple[str, Item]]:
 def _services(status: Status) -> Iterator[tuple[str, Item]]:
     for service in status.services:
         endpoints: tuple[Value, ...] = tuple(
-            {"address": address_text(one.address), "port": one.port, "peer": one.peer, "trouble": one.trouble}
+            {"address": address_text(one.address), "port": one.port, "peer": one.peer, "trouble": one.problem}
             for one in service.endpoints
         )
         yield (
@@ -260,7 +262,7 @@ def _services(status: Status) -> Iterator[tuple[str, Item]]:
                 "hosts": service.hosts,
                 "targets": service.targets,
                 "endpoints": endpoints,
-                "trouble": service.trouble,
+                "trouble": service.problem,
                 "at_ms": _number(service.at_ms),
             },
         )

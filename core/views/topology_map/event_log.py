@@ -9,14 +9,14 @@ from itertools import islice
 from core.kernel.plan import EXPOSED
 from core.views.topology_map.snapshot import Item, Picture, Section
 
-NEWS_MAX = 100
+LINES_MAX = 100
 """Lines of one comparison. When a network starts, thousands of things happen at once, and nobody reads them all."""
 SHOWN_MAX = 80
 """Characters of a name in a line."""
 
 
 @dataclass(frozen=True, slots=True)
-class News:
+class LogEntry:
     """One line of news."""
 
     section: str
@@ -26,33 +26,33 @@ class News:
     text: str
 
 
-def news(before: Picture, after: Picture) -> tuple[News, ...]:
-    """Return what has changed, at most `NEWS_MAX` lines and one that says that there are more. O(items)."""
-    lines = islice(_all(before, after), NEWS_MAX + 1)
+def describe_changes(before: Picture, after: Picture) -> tuple[LogEntry, ...]:
+    """Return what has changed, at most `LINES_MAX` lines and one that says that there are more. O(items)."""
+    lines = islice(_all(before, after), LINES_MAX + 1)
     entries = tuple(lines)
-    if len(entries) > NEWS_MAX:
-        entries = (*entries[:NEWS_MAX], News("host", "me", "and more at the same time"))
+    if len(entries) > LINES_MAX:
+        entries = (*entries[:LINES_MAX], LogEntry("host", "me", "and more at the same time"))
     return entries
 
 
-def _all(before: Picture, after: Picture) -> Iterator[News]:
+def _all(before: Picture, after: Picture) -> Iterator[LogEntry]:
     names = _Names(before.get("peers", {}), after.get("peers", {}))
     parts = {"alarms": _alarm, "peers": _peer, "links": _link, "containers": _container, "services": _service}
-    for section, tell in parts.items():
+    for section, describe in parts.items():
         old, new = before.get(section, {}), after.get(section, {})
         for key in dict.fromkeys((*old, *new)):
             was, item = old.get(key), new.get(key)
             if was != item:
-                for text in tell(names, key, was, item):
-                    yield News(section, key, text)
+                for text in describe(names, key, was, item):
+                    yield LogEntry(section, key, text)
     for section in ("names", "ranges"):
         old, new = before.get(section, {}), after.get(section, {})
         if old != new:
-            tell_of = _name if section == "names" else _range
+            describe_item = _name if section == "names" else _range
             for key in dict.fromkeys((*old, *new)):
                 was, item = old.get(key), new.get(key)
                 if was != item:
-                    yield from (News(section, key, text) for text in tell_of(names, was, item))
+                    yield from (LogEntry(section, key, text) for text in describe_item(names, was, item))
 
 
 class _Names:
@@ -79,21 +79,21 @@ def _alarm(_names: _Names, key: str, was: Item | None, item: Item | None) -> Ite
 
 
 def _peer(names: _Names, key: str, was: Item | None, item: Item | None) -> Iterator[str]:
-    who = names.of(key)
+    label = names.of(key)
     if item is None:
-        yield f"{who} has left"
+        yield f"{label} has left"
     elif was is None:
-        yield f"{who} has joined"
+        yield f"{label} has joined"
     else:
         if was["born_ms"] != item["born_ms"]:
-            yield f"{who} has lost its journal and started a new incarnation"
+            yield f"{label} has lost its journal and started a new incarnation"
         if was["is_reachable"] != item["is_reachable"]:
-            yield f"{who} is {'reachable again' if item['is_reachable'] else 'unreachable'}"
+            yield f"{label} is {'reachable again' if item['is_reachable'] else 'unreachable'}"
         elif was["via"] != item["via"] and item["via"]:
-            way = "directly" if item["via"] == key else f"via {names.of(item['via'])}"
-            yield f"{who} is now reachable {way}"
+            path = "directly" if item["via"] == key else f"via {names.of(item['via'])}"
+            yield f"{label} is now reachable {path}"
         if was["version"] != item["version"]:
-            yield f"{who} runs version {_short(item['version'])}"
+            yield f"{label} runs version {_short(item['version'])}"
 
 
 def _link(names: _Names, _key: str, was: Item | None, item: Item | None) -> Iterator[str]:
@@ -118,16 +118,16 @@ def _container(names: _Names, _key: str, was: Item | None, item: Item | None) ->
     if known["container"] == EXPOSED[0]:
         yield from _exposed(host, was, item)
         return
-    who = f"{_short(known.get('workload') or known.get('name') or 'a container')} on {host}"
+    label = f"{_short(known.get('workload') or known.get('name') or 'a container')} on {host}"
     if item is None:
-        yield f"{who} is detached"
+        yield f"{label} is detached"
     elif was is None or was["addresses"] != item["addresses"]:
         addresses = item["addresses"]
         assert isinstance(addresses, tuple), "drawn so"
         listed = ", ".join(map(str, addresses)) or "no address"
-        yield f"{who} {'is attached with' if was is None else 'now has'} {listed}"
+        yield f"{label} {'is attached with' if was is None else 'now has'} {listed}"
     elif was["is_up"] != item["is_up"]:
-        yield f"{who} is up" if item["is_up"] else f"{who} is not ready: {_short(item['waits_for'])}"
+        yield f"{label} is up" if item["is_up"] else f"{label} is not ready: {_short(item['waits_for'])}"
 
 
 def _exposed(host: str, was: Item | None, item: Item | None) -> Iterator[str]:

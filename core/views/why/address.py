@@ -27,8 +27,8 @@ def address_steps(evidence: Evidence, address: Address) -> tuple[str, tuple[Step
     text = address_text(address)
     holders = [fact for fact in evidence.live(AddressRecord) if fact.body.address == address]
     users = [fact for fact in evidence.live(AttachmentRecord) if _carries(fact.body, address)]
-    places = dict.fromkeys([*map(_holder, holders), *map(_user, users)])
-    names = [f"{ident} on {evidence.of(peer)}" for peer, ident in places]
+    holder_names = dict.fromkeys([*map(_holder, holders), *map(_user, users)])
+    names = [f"{ident} on {evidence.of(peer)}" for peer, ident in holder_names]
     if not names:
         headline = f"{text} is not in use"
     elif len(names) == 1:
@@ -105,8 +105,8 @@ def _earlier(evidence: Evidence, address: Address) -> Iterator[Step]:
         text = f"{evidence.of(one.origin.peer)} released it from {read_address_key(one.fact.key)[0]}"
         steps.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
     yield from sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]
-    if evidence.history_trouble:
-        yield Step(f"previous holders are unknown: {evidence.history_trouble}", depth=1)
+    if evidence.history_error:
+        yield Step(f"previous holders are unknown: {evidence.history_error}", depth=1)
 
 
 def _range(evidence: Evidence, address: Address) -> Iterator[Step]:

@@ -89,8 +89,8 @@ def _earlier(evidence: Evidence, name: str) -> Iterator[Step]:
         text = f"{evidence.of(one.origin.peer)} removed the record of {read_name_key(one.fact.key)[1]}"
         steps.append(Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1))
     yield from sorted(steps, key=lambda step: -step.at_ms)[:EARLIER_MAX]
-    if evidence.history_trouble:
-        yield Step(f"previous records are unknown: {evidence.history_trouble}", depth=1)
+    if evidence.history_error:
+        yield Step(f"previous records are unknown: {evidence.history_error}", depth=1)
 
 
 def _earlier_text(evidence: Evidence, fact: ParsedFact[NameRecord]) -> str:

@@ -70,10 +70,10 @@ class ParsedFact(Generic[B]):
 class Evidence:
     """The facts of one host at one time, sorted for explanations."""
 
-    def __init__(self, past: Past, history: Iterable[HistoryFact], history_trouble: str) -> None:
+    def __init__(self, past: Past, history: Iterable[HistoryFact], history_error: str) -> None:
         self.past = past
         self.me = past.context.me
-        self.history_trouble = history_trouble
+        self.history_error = history_error
         """Why the history is unavailable; empty if it is available."""
         self._history = tuple(history)
         self._labels = PeerLabels(past.context)
@@ -116,10 +116,10 @@ class Evidence:
             if isinstance(body, kind) and not self._is_live(one.origin, one.fact):
                 yield ParsedFact(one.origin, one.fact.seq, one.fact.key, body, False, 0 if one.is_older else one.at_ms)
 
-    def deletions(self, is_meant: Callable[[str], bool]) -> Iterator[HistoryFact]:
+    def deletions(self, matches: Callable[[str], bool]) -> Iterator[HistoryFact]:
         """Yield deletions of keys, oldest first, as far as the history goes."""
         for one in self._history:
-            if one.fact.body is None and is_meant(one.fact.key):
+            if one.fact.body is None and matches(one.fact.key):
                 yield one
 
     def history(self) -> tuple[HistoryFact, ...]:
@@ -162,8 +162,8 @@ class Evidence:
 
     def _is_live(self, origin: Origin, fact: Fact) -> bool:
         stream = self.past.context.store.stream(origin)
-        standing = None if stream is None else stream.get(fact.key)
-        return standing is not None and standing.seq == fact.seq
+        current = None if stream is None else stream.get(fact.key)
+        return current is not None and current.seq == fact.seq
 
 
 def cited(origin: Origin, seq: int) -> str:

@@ -97,13 +97,13 @@ def history_search_terms(what: str, past: Past) -> tuple[str, ...]:
     return tuple(terms)
 
 
-def explain(what: str, past: Past, history: tuple[HistoryFact, ...], history_trouble: str = "") -> Explanation:
+def explain(what: str, past: Past, history: tuple[HistoryFact, ...], history_error: str = "") -> Explanation:
     """Explain a word. O(all facts).
 
-    `history` holds the facts that the history found for `history_search_terms`; `history_trouble` says why there are
+    `history` holds the facts that the history found for `history_search_terms`; `history_error` says why there are
     none.
     """
-    evidence = Evidence(past, history, history_trouble)
+    evidence = Evidence(past, history, history_error)
     meaning = _meaning(what, evidence)
     parts: list[tuple[str, str, tuple[Step, ...]]] = []
     if meaning.address is not None:
@@ -199,8 +199,8 @@ def _container_steps(evidence: Evidence, ident: str) -> tuple[str, tuple[Step, .
     for address in tuple(addresses)[:ADDRESSES_MAX]:
         headline, chain = address_steps(evidence, address)
         steps += [Step(headline), *(step.one_level_deeper() for step in chain)]
-    place = f"is on {', '.join(hosts)}" if is_here else "is no longer on the network"
-    return f"container {ident} {place}", tuple(steps)
+    location = f"is on {', '.join(hosts)}" if is_here else "is no longer on the network"
+    return f"container {ident} {location}", tuple(steps)
 
 
 def _shown(key: str) -> str:

@@ -103,8 +103,8 @@ def _links(evidence: Evidence, peer: PeerName) -> Iterator[Step]:
     for one in evidence.deletions(lambda key: key == link_key(peer)):
         text = f"{evidence.of(one.origin.peer)} lost its connection to it"
         yield Step(text, one.at_ms, cited(one.origin, one.fact.seq), 1)
-    if evidence.history_trouble:
-        yield Step(f"earlier events are unknown: {evidence.history_trouble}", depth=1)
+    if evidence.history_error:
+        yield Step(f"earlier events are unknown: {evidence.history_error}", depth=1)
 
 
 def _owned(evidence: Evidence, peer: PeerName) -> Iterator[Step]:

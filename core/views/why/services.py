@@ -54,8 +54,8 @@ def _endpoints(evidence: Evidence, record: ServiceRecord) -> Iterator[Step]:
     for fact in evidence.live(EndpointRecord):
         body = fact.body
         if body.service == record.name and body.target in (*record.targets, *record.former):
-            place = f"{address_text(Address(body.address))} port {body.port}"
-            text = f"{evidence.of(fact.peer)} reports {place} as a healthy endpoint for {body.target}"
+            endpoint = f"{address_text(Address(body.address))} port {body.port}"
+            text = f"{evidence.of(fact.peer)} reports {endpoint} as a healthy endpoint for {body.target}"
             yield Step(text, body.at_ms, fact.cited, 1)
 
 
@@ -75,5 +75,5 @@ def _earlier(
         how = "removed it" if record.kind == REMOVED else f"had its port {record.port}/{record.protocol}"
         where = "" if record.kind == REMOVED else f" {_forwarding_text(record).replace('forwards', 'forward', 1)}"
         yield Step(f"previously, {evidence.of(one.peer)} {how}{where}", record.at_ms, cited(one.origin, one.seq), 1)
-    if evidence.history_trouble:
-        yield Step(f"previous definitions are unknown: {evidence.history_trouble}", depth=1)
+    if evidence.history_error:
+        yield Step(f"previous definitions are unknown: {evidence.history_error}", depth=1)

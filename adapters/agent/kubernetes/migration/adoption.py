@@ -134,9 +134,9 @@ class Adoption(AgentPart):
         exposed = replica.interfaces.latest(EXPOSED)
         if exposed is None or not replica.interfaces.is_complete(EXPOSED, exposed):
             return "the node's own address is not adopted; see the agent's log"
-        is_written = replica.reconciler.knows_policy and not policy.trouble and not policy.tables.has_changed
+        is_written = replica.reconciler.knows_policy and not policy.problem and not policy.tables.has_changed
         if policy.is_active and not (is_written and all(map(replica.reconciler.has, policy.desired_objects()))):
-            return policy.trouble or "the network policies are not in the kernel"
+            return policy.problem or "the network policies are not in the kernel"
         return ""
 
     def _release(self) -> None:

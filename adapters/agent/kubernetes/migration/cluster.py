@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from adapters.agent.kubernetes.api_client import ApiClient, ApiError, Json, metadata_of
 from adapters.agent.kubernetes.api_objects import MIGRATION_LABEL, PENDING
 from adapters.agent.kubernetes.node_agent import NAMESPACES, NODES
-from adapters.agent.kubernetes.range_division import FOLDER, NAME, NAMESPACE
+from adapters.agent.kubernetes.range_division import CONFIG_MAPS_PATH, NAME, NAMESPACE
 
 SWITCHING, DONE = "switching", "done"
 GATEWAY_LABEL, ERROR_ANNOTATION = "weavenet/gateway", "weavenet/migration-error"
@@ -75,7 +75,7 @@ class Cluster:
 
     async def leave_peer_list(self, peer: str) -> None:
         """Remove a peer from Weave Net's list, so that its routers never reclaim ranges that are ours now."""
-        config_map = await self.client.read(f"{FOLDER}/{NAME}")
+        config_map = await self.client.read(f"{CONFIG_MAPS_PATH}/{NAME}")
         metadata = metadata_of(config_map)
         annotations = metadata.get("annotations") or {}
         try:
@@ -85,7 +85,7 @@ class Cluster:
             raise ApiError(f"the annotation {PEER_LIST} of ConfigMap {NAME} is malformed: {error!r}") from error
         if others != peers:
             changed = {**metadata, "annotations": {**annotations, PEER_LIST: json.dumps({"Peers": others})}}
-            await self.client.write("PUT", f"{FOLDER}/{NAME}", {**config_map, "metadata": changed})
+            await self.client.write("PUT", f"{CONFIG_MAPS_PATH}/{NAME}", {**config_map, "metadata": changed})
 
 
 def _role(node: Json) -> Role:

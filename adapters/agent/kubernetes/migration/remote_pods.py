@@ -61,7 +61,7 @@ class RemotePods(AgentPart):
         self._cluster = await self._identify()
         self._listed(self._first_list, 0)
         self._first_list.clear()
-        watcher = Watcher(self._client, PODS, "", listed=self._listed, changed=self._changed, trouble=self._failed)
+        watcher = Watcher(self._client, PODS, "", listed=self._listed, changed=self._changed, on_error=self._failed)
         async with asyncio.TaskGroup() as group:
             watching = group.create_task(watcher.run())
             # The gateway's agent may not have published anything yet.

@@ -98,7 +98,7 @@ def await_switch(settings: Settings, kernel: Kernel, preload: Callable[[], None]
     runs_gateway = saved.is_gateway and gateway_socket(settings.data).parent.exists()
     peer, seed = PeerName(saved.peer or settings.config.peer), SeedMode("seed", (WEAVE_NET,), 0, saved.ranges)
     config = replace(settings.config, peer=peer, seed=seed, runs_gateway=runs_gateway)
-    return replace(settings, config=config, name_is_given=settings.name_is_given or bool(saved.peer)), switch
+    return replace(settings, config=config, is_name_explicit=settings.is_name_explicit or bool(saved.peer)), switch
 
 
 def _stop_router(settings: Settings, kernel: Kernel, saved: NodeState) -> None:

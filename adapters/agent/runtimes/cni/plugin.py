@@ -158,7 +158,7 @@ class CniPlugin(AgentPart):
     async def _collect(self, call: Call) -> None:
         valid = dict.fromkeys(_valid(call))
         failure: CniError | None = None
-        for attachment in tuple(self._state.made_for(call.network)):
+        for attachment in tuple(self._state.created_in(call.network)):
             # The Kubernetes runtime lists only its pods, but Podman and others may use the same network.
             if attachment not in valid and (self._pods is None or self._state.is_pod(attachment[0])):
                 try:

@@ -62,7 +62,7 @@ class PublishedPorts:
                 }
                 if wanted or self._known:
                     # Rewrite even without changes, in case the host's ruleset was flushed.
-                    listeners = tuple(wanted[place] for place in sorted(wanted))
+                    listeners = tuple(wanted[key] for key in sorted(wanted))
                     await self._loop.run_on_kernel_thread(lambda: self._table.ensure(listeners))
                 self._known = wanted
             except OSError as error:
@@ -88,7 +88,7 @@ def _of(mapping: Json, addresses: Iterable[str]) -> Iterator[Listener]:
     if not all(isinstance(one, int) and 0 < one <= PORT_MAX + 1 - count for one in ends[:2]) or count > PORTS_MAX:
         raise CniError(BAD_CONFIGURATION, f"-p: invalid port range: {count} ports from {host_port} to {container_port}")
     try:
-        place = "" if not host or host in WILDCARDS else address_text(address_of(host))
+        listen_address = "" if not host or host in WILDCARDS else address_text(address_of(host))
     except ValueError as error:
         raise CniError(BAD_CONFIGURATION, f"-p: {error}") from error
     targets = [address for address in addresses if not host or (":" in address) == (":" in host)]
@@ -98,7 +98,7 @@ def _of(mapping: Json, addresses: Iterable[str]) -> Iterator[Listener]:
         for step in range(count if targets else 0):
             yield Listener(
                 protocol,
-                place,
+                listen_address,
                 host_port + step,
                 tuple((address, container_port + step) for address in sorted(targets)),
             )

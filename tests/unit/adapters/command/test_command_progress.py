@@ -33,7 +33,7 @@ def test_the_reason_is_the_nearest_one(ours: dict[str, Any], said: str) -> None:
 def test_each_reason_is_said_once_and_nothing_after_the_answer(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(progress, "PATIENCE_S", 0.001)
+    monkeypatch.setattr(progress, "REPORT_AFTER_S", 0.001)
     answers, asked_all = iter([WAIT] * 3), threading.Event()
 
     def query() -> Any:

@@ -38,7 +38,7 @@ def tell(monkeypatch: pytest.MonkeyPatch) -> Tell:
 
         monkeypatch.setattr(hints, "ask", ask)
         monkeypatch.setattr(agent_queries, "ask", ask)
-        return hints.remark_on(verb, typed.split())("")
+        return hints.hint_for(verb, typed.split())("")
 
     return told
 
@@ -80,12 +80,12 @@ def test_nothing_is_said_that_is_not_known(tell: Tell, verb: str) -> None:
 
 def test_who_is_asked_for_and_has_no_line_is_named() -> None:
     lines = "web 02:00:00:00:00:03 10.32.0.3/12\n0123456789ab 02:00:00:00:00:04\n"
-    assert hints.remark_on("ps", [])(lines) == ""
-    assert hints.remark_on("ps", ["web", "0123456789abcdef"])(lines) == ""
-    assert hints.remark_on("ps", ["--json", "web"])('[{"Container": "web", "MAC": ""}]') == ""
-    assert hints.remark_on("ps", ["web", "wbe", "x"])(lines) == "not attached on this host: wbe, x"
+    assert hints.hint_for("ps", [])(lines) == ""
+    assert hints.hint_for("ps", ["web", "0123456789abcdef"])(lines) == ""
+    assert hints.hint_for("ps", ["--json", "web"])('[{"Container": "web", "MAC": ""}]') == ""
+    assert hints.hint_for("ps", ["web", "wbe", "x"])(lines) == "not attached on this host: wbe, x"
 
 
 def test_a_name_without_an_address_is_told_so() -> None:
-    assert hints.remark_on("dns-lookup", ["web"])("10.32.0.3\n") == ""
-    assert hints.remark_on("dns-lookup", ["wbe"])("") == "wbe has no address; see 'weave status dns'"
+    assert hints.hint_for("dns-lookup", ["web"])("10.32.0.3\n") == ""
+    assert hints.hint_for("dns-lookup", ["wbe"])("") == "wbe has no address; see 'weave status dns'"

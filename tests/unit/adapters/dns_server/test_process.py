@@ -108,7 +108,7 @@ async def serve_die_and_serve_again(folder: Path) -> None:
     options = free_options()
     agent = Agent(folder, options)
     agent.server.serve(NAMES)
-    await until(lambda: not agent.server.status.trouble)
+    await until(lambda: not agent.server.status.problem)
     assert agent.server.status.addresses == (f"127.0.0.1:{options.port}",)
     assert await answers(options) == ["10.32.0.1"]
     first = agent.server.pid
@@ -117,7 +117,7 @@ async def serve_die_and_serve_again(folder: Path) -> None:
     os.kill(first, signal.SIGKILL)
     await until(lambda: agent.asked == 2)
     assert "WARN DNS server: its process died (status -9); restarting it" in agent.said
-    await until(lambda: not agent.server.status.trouble)
+    await until(lambda: not agent.server.status.problem)
     waiting = asyncio.ensure_future(answers(options))
     agent.tell()
     assert await waiting == ["10.32.0.1"], "queries wait until it knows all names"
@@ -136,7 +136,7 @@ async def hold_starts(folder: Path) -> None:
     agent = Agent(folder, free_options())
     agent.tells = False
     start = asyncio.ensure_future(agent.server.wait_until_serving())
-    await until(lambda: agent.asked == 1 and not agent.server.status.trouble)
+    await until(lambda: agent.asked == 1 and not agent.server.status.problem)
     assert not start.done(), "the worker has no records yet"
     agent.tell()
     await start
@@ -161,7 +161,7 @@ async def hand_over(folder: Path, second_options: Callable[[ServerOptions], Serv
     """Have one agent follow another while names are asked for all the time; return the pids of their workers."""
     options = free_options()
     first = Agent(folder, options)
-    await until(lambda: not first.server.status.trouble)
+    await until(lambda: not first.server.status.problem)
     assert await answers(options) == ["10.32.0.1"]
     before = first.server.pid
     await first.end()
@@ -169,7 +169,7 @@ async def hand_over(folder: Path, second_options: Callable[[ServerOptions], Serv
     later = ServeNames((host_answers("web.weave.local.", ["10.32.0.2"]),), is_whole=True)
     second = Agent(folder, second_options(options), later)
     second.tells = False
-    await until(lambda: not second.server.status.trouble)
+    await until(lambda: not second.server.status.problem)
     for _ in range(QUERIES):
         assert await answers(options) == ["10.32.0.1"], "who does not know all names yet answers nothing"
     second.tell()
@@ -202,7 +202,7 @@ def test_a_worker_with_other_options_takes_the_place_of_the_first(tmp_path: Path
 async def tell_a_stuck_one(folder: Path) -> None:
     options = free_options()
     agent = Agent(folder, options)
-    await until(lambda: not agent.server.status.trouble)
+    await until(lambda: not agent.server.status.problem)
     stuck = agent.server.pid
     assert stuck is not None
     os.kill(stuck, signal.SIGSTOP)
@@ -223,7 +223,7 @@ def test_names_that_a_worker_does_not_take_yet_wait_without_holding_up_the_agent
 async def check_while_it_serves(folder: Path) -> None:
     options = free_options()
     agent = Agent(folder, options)
-    await until(lambda: not agent.server.status.trouble)
+    await until(lambda: not agent.server.status.problem)
     await agent.server.ready()
     await agent.end()
     await asyncio.to_thread(check_address, options, folder, host_addresses)

@@ -105,7 +105,7 @@ class Door:
             ask_options=self.ask_options,
             multicast=False,
             free_later=self.to_be_freed.append,
-            found=self.agent.connect,
+            on_discovered=self.agent.connect,
             name=self.name,
             note=self.note,
         )

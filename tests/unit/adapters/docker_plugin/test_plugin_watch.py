@@ -23,7 +23,7 @@ class FakeDaemon:
     def __init__(self) -> None:
         self.all: dict[str, dict[str, Any]] = {}
         self.containers: dict[str, dict[str, Any]] = {}
-        self.trouble = ""
+        self.problem = ""
         self.moved: dict[str, Mapping[str, Any]] = {}
 
     async def networks(self) -> tuple[Mapping[str, Any], ...]:
@@ -38,8 +38,8 @@ class FakeDaemon:
         return self.containers[name]
 
     async def create_network(self, name: str, driver: str, subnet: str, options: Mapping[str, str]) -> None:
-        if self.trouble:
-            raise DockerError(500, self.trouble)
+        if self.problem:
+            raise DockerError(500, self.problem)
         self.all[name] = {"Driver": driver, "IPAM": {"Driver": driver, "Config": [{"Subnet": subnet}]}}
 
     async def stopped_on(self, name: str) -> tuple[str, ...]:
@@ -47,13 +47,13 @@ class FakeDaemon:
         return tuple(self.containers)
 
     async def reconnect(self, container: str, _network: str, settings: Mapping[str, Any]) -> None:
-        if self.trouble:
-            raise DockerError(500, self.trouble)
+        if self.problem:
+            raise DockerError(500, self.problem)
         self.moved[container] = settings
 
     async def remove_network(self, name: str) -> None:
-        if self.trouble:
-            raise DockerError(403, self.trouble)
+        if self.problem:
+            raise DockerError(403, self.problem)
         del self.all[name]
 
 
@@ -177,10 +177,10 @@ def test_a_default_network_that_was_removed_comes_back_with_its_stopped_containe
 def test_trouble_of_docker_is_told(tmp_path: Path) -> None:
     async def play() -> None:
         bench = Bench(tmp_path)
-        bench.daemon.trouble = "pool overlaps"
+        bench.daemon.problem = "pool overlaps"
         await bench.default.create()
         bench.daemon.all["weave"] = {"Driver": "weavemesh", "IPAM": {}}
-        bench.daemon.trouble = "has active endpoints"
+        bench.daemon.problem = "has active endpoints"
         await bench.default.remove()
         assert ["pool overlaps" in note or "active endpoints" in note for note in bench.notes] == [True, True]
 

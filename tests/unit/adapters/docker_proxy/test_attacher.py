@@ -373,7 +373,7 @@ def test_programs_wait_only_for_a_network_that_is_still_to_come() -> None:
 
 
 def test_an_address_that_nobody_has_is_not_waited_for_but_other_hosts_are(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stuck_allocations, "PATIENCE_S", 0.01)
+    monkeypatch.setattr(stuck_allocations, "POLL_INTERVAL_S", 0.01)
     waits = [(Obstacle.NONE, ""), (Obstacle.ASKED, "h7 was asked"), (Obstacle.FULL, "10.2.0.0/30 has no free address")]
 
     async def test(host: Host, attacher: Attacher) -> None:

@@ -22,12 +22,14 @@ async def serve(path: Path, answer: Callable[[web.Request], Awaitable[web.Stream
     return runner
 
 
-def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, away_s: float = UNIT_TIMEOUT_S) -> str:
+def ask(path: Path, while_asking: Callable[[], Awaitable[None]], *, restart_s: float = UNIT_TIMEOUT_S) -> str:
     """Return the agent's answer; something happens once it is asked for."""
 
     async def main() -> str:
         async with asyncio.timeout(UNIT_TIMEOUT_S):
-            asking = asyncio.ensure_future(Agent(str(path), AgentTimeouts(away_s, UNIT_TIMEOUT_S, None)).name_server())
+            asking = asyncio.ensure_future(
+                Agent(str(path), AgentTimeouts(restart_s, UNIT_TIMEOUT_S, None)).name_server()
+            )
             await while_asking()
             return await asking
 
@@ -70,9 +72,9 @@ def test_in_the_end_it_says_that_there_is_no_agent(tmp_path: Path) -> None:
         return
 
     with pytest.raises(NotRunning, match=r"has been unreachable for 0.2 s: .*'weave launch'"):
-        ask(tmp_path / "control.sock", nothing, away_s=0.2)
+        ask(tmp_path / "control.sock", nothing, restart_s=0.2)
     with pytest.raises(NotRunning, match="is not running; start it with 'weave launch'"):
-        ask(tmp_path / "control.sock", nothing, away_s=0)
+        ask(tmp_path / "control.sock", nothing, restart_s=0)
 
 
 def test_a_refusal_is_an_answer(tmp_path: Path) -> None:

@@ -122,13 +122,13 @@ def longest_wait_ms(places: int) -> int:
     book = Playbook(config(targets=targets))
     for dial in of(book.start(), Dial):
         book.happens(DialFailed(dial.target, "connection timed out"))
-    called_ms, longest_ms = {}, 0
+    dialled_ms, longest_ms = {}, 0
     until_ms = book.now_ms + 3_600_000
     while book.now_ms < until_ms:
         book.passes(500)
         for dial in of(book.fires(RETRY), Dial):
-            longest_ms = max(longest_ms, book.now_ms - called_ms.get(dial.target, book.now_ms))
-            called_ms[dial.target] = book.now_ms
+            longest_ms = max(longest_ms, book.now_ms - dialled_ms.get(dial.target, book.now_ms))
+            dialled_ms[dial.target] = book.now_ms
             book.happens(DialFailed(dial.target, "connection timed out"))
     return longest_ms
 

@@ -171,7 +171,7 @@ def test_why_encrypted_vxlan_does_not_go_by_ipv6(
 ) -> None:
     settings = {"has_password": True, "esp": True, "fastdp_ipv6": True, "esp_ipv6": True, **here}
     greeting = hello(HIGH, **{"transports": WITH_IPV6, "esp": True, **there})
-    connection = Session(LinkId(1), True, HostPort(host, 6783), None, 0, 0, 0, SESSION, is_sealed=True)
+    connection = Session(LinkId(1), True, HostPort(host, 6783), None, 0, 0, 0, SESSION, is_encrypted=True)
     policy = link_policy_of(config(**settings), greeting, connection)
     assert (policy.no_fastdp, policy.has_esp) == (why, not why)
 

@@ -24,7 +24,7 @@ from core.facts.keys import attachment_key, node_key, policy_key, underlay_key, 
 from core.facts.types import AttachmentRecord, NodeRecord, PolicyRecord, UnderlayRecord, WorkloadRecord, gone, put
 from core.kernel.objects import ContainerVeth, Op, Refused, RetryLater, Verb
 from core.kernel.policy_objects import (
-    ANYBODY,
+    ANY_CLASS,
     NO_SET,
     EgressFirewall,
     PolicyChange,
@@ -224,11 +224,11 @@ def test_tables_that_could_not_be_written_are_read_again():
     town.kernel.fail = lambda op: RetryLater(1, "no memory") if isinstance(op.object, PolicyChange) else None
     town.applies(WEB_FROM_API)
     assert not town.lets_in("c2", "10.32.0.77", 80)
-    assert town.book.replica.policy.trouble == "no memory"
+    assert town.book.replica.policy.problem == "no memory"
     town.kernel.fail = None
     town.settle()
     assert town.lets_in("c2", "10.32.0.77", 80)
-    assert not town.book.replica.policy.trouble
+    assert not town.book.replica.policy.problem
 
 
 def test_what_containers_send_outside_has_a_gate():
@@ -293,7 +293,7 @@ def test_a_new_agent_removes_rules_that_its_policies_do_not_have():
     town = Town()
     town.runs_as("c2", "app=web")
     town.applies(WEB_FROM_API)
-    odd = PolicyRule(town.port("c2").into, ANYBODY, TCP, 81, 16, True)
+    odd = PolicyRule(town.port("c2").into, ANY_CLASS, TCP, 81, 16, True)
     town.kernel.policy[odd.key] = odd
     assert town.lets_in("c2", "10.32.0.99", 81)
     restarted(town)
@@ -382,7 +382,7 @@ def test_a_change_is_written_whole_once_the_kernel_takes_it():
     town.applies(WEB_FROM_API)
     town.hears_of("far", "10.32.0.77", "app=api")
     assert not town.lets_in("c2", "10.32.0.77", 80)
-    assert [(trouble.what, trouble.why) for trouble in town.book.replica.reconciler.describe()] == [
+    assert [(problem.what, problem.why) for problem in town.book.replica.reconciler.describe()] == [
         ("change policy-tables", "no room")
     ]
     town.kernel.fail = None

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from core.kernel.policy_objects import ANYBODY, AddressClass, BlockClass, ClassId, verdict
+from core.kernel.policy_objects import ANY_CLASS, AddressClass, BlockClass, ClassId, verdict
 from core.policy.compiler import Tables
 from core.policy.equivalence_classes import Workload
 from core.policy.parse_network_policy import policy_of
@@ -34,7 +34,7 @@ def class_at(tables: Tables, source: str) -> ClassId:
         return known.class_id
     blocks = [(cidr_of(one.cidr).subnet, one) for one in tables.entries.values() if isinstance(one, BlockClass)]
     around = [(subnet.size, one.class_id) for subnet, one in blocks if address_of(source) in subnet]
-    return min(around, default=(0, ANYBODY))[1]
+    return min(around, default=(0, ANY_CLASS))[1]
 
 
 @pytest.mark.parametrize("source", ["10.32.0.2", "10.32.0.3", "192.0.2.1"])

@@ -182,7 +182,7 @@ def test_a_container_that_takes_the_name_of_a_service_causes_a_warning() -> None
     said = bench.says(NameAdd("", "db.weave.local", ("10.32.0.9",)))
     assert "instead of the service db" in said
     (service,) = bench.services()
-    assert "db resolves to an address registered with 'weave dns-add' on " in service.trouble
+    assert "db resolves to an address registered with 'weave dns-add' on " in service.problem
     said = bench.says(ServiceSet("db", "import", "", (), ("192.0.2.8:5432",)))
     assert said.startswith("db resolves to"), "it stays, and can be changed"
 
@@ -207,9 +207,9 @@ def test_an_endpoint_that_does_not_answer_is_shown_with_the_reason() -> None:
     bench.says(ServiceSet("db", "import", "5432", (), ("192.0.2.7:5432", "192.0.2.8:5432")))
     imported, exported = bench.services()
     refused = "connection refused"
-    assert [(address_text(one.address), one.trouble) for one in exported.endpoints] == [(web, refused)]
-    assert [one.trouble for one in imported.endpoints] == [f"192.0.2.7:5432: {refused}; 192.0.2.8:5432: {refused}"]
-    assert "no healthy endpoint for web:80" in exported.trouble
+    assert [(address_text(one.address), one.problem) for one in exported.endpoints] == [(web, refused)]
+    assert [one.problem for one in imported.endpoints] == [f"192.0.2.7:5432: {refused}; 192.0.2.8:5432: {refused}"]
+    assert "no healthy endpoint for web:80" in exported.problem
     assert exported.answering == 0
 
 
@@ -244,7 +244,7 @@ def test_a_service_does_not_take_a_port_at_which_a_program_of_the_host_listens()
     bench.says(export("web", "22"))
     assert bench.listeners() == ()
     (service,) = bench.book.replica.services.describe()
-    assert "another process on this host is listening on port 22/tcp" in service.trouble
+    assert "another process on this host is listening on port 22/tcp" in service.problem
     bench.taken = ()
     bench.look()
     assert len(bench.listeners()) == 1
@@ -444,7 +444,7 @@ def test_services_with_too_many_endpoints_for_a_host_say_so(monkeypatch: pytest.
         bench.well[f"{address}:80"] = (address,)
     bench.says(export("one", "80"))
     bench.says(export("two", "81"))
-    assert [service.trouble.partition(":")[0] for service in bench.services()] == [
+    assert [service.problem.partition(":")[0] for service in bench.services()] == [
         "",
         "this host has more endpoints than it can health-check (limit 1024)",
     ]

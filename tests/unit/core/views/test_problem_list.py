@@ -12,7 +12,7 @@ from core.health.diagnostic import LOOK, WRONG
 from core.health.problems import Problem
 from core.mesh.status import OURSELF, ConnectionStatus
 from core.types import Instant
-from core.views.problem_list import alarms, troubles
+from core.views.problem_list import alarms, list_problems
 from core.views.status import Status
 from tests.unit.core.playbook import HIGH, Playbook
 
@@ -43,7 +43,7 @@ def link(transport: str, why: str, *codes: Problem) -> ConnectionStatus:
     ],
 )
 def test_what_is_intended_or_mended_is_no_trouble(lines: list[ConnectionStatus]) -> None:
-    assert troubles(status_with(*lines)) == ()
+    assert list_problems(status_with(*lines)) == ()
 
 
 @pytest.mark.parametrize(
@@ -83,7 +83,7 @@ def test_a_trouble_is_named_once_and_is_an_alarm_if_wrong(
     lines: list[ConnectionStatus], verdict: str, words: str
 ) -> None:
     status = status_with(*lines)
-    (found,) = troubles(replace(status, alarms=alarms(status)))
+    (found,) = list_problems(replace(status, alarms=alarms(status)))
     assert found.verdict == verdict
     assert words in f"{found.result}; {found.advice}"
     assert alarms(status) == ((found.result,) if verdict == WRONG else ())
@@ -92,7 +92,7 @@ def test_a_trouble_is_named_once_and_is_an_alarm_if_wrong(
 @pytest.mark.parametrize("has_failed", [False, True])
 def test_the_name_server_is_an_alarm_only_if_its_process_fails(has_failed: bool) -> None:
     status = replace(status_with(), server=DnsServerStatus((), (), "why", has_failed))
-    assert [one.result for one in troubles(status)] == ["DNS server: why"]
+    assert [one.result for one in list_problems(status)] == ["DNS server: why"]
     assert bool(alarms(status)) == has_failed
 
 
@@ -117,7 +117,7 @@ MISLEADING = "connection refused, i/o timeout, password, no route to host"
     ],
 )
 def test_advice_follows_the_code_and_not_the_message(line: ConnectionStatus, expected: str, unexpected: str) -> None:
-    (problem,) = troubles(status_with(line))
+    (problem,) = list_problems(status_with(line))
     assert problem.code in (line.code, *line.path_codes)
     assert expected in problem.advice
     assert unexpected not in problem.advice
@@ -125,5 +125,5 @@ def test_advice_follows_the_code_and_not_the_message(line: ConnectionStatus, exp
 
 def test_a_weave_net_router_is_a_problem_except_during_a_migration() -> None:
     status = status_with(failed("the peer runs Weave Net", Problem.WEAVE_NET_PEER))
-    assert ["weave import" in one.advice for one in troubles(status)] == [True]
-    assert troubles(replace(status, config=replace(status.config, seed=SeedMode("seed", (WEAVE_NET,))))) == ()
+    assert ["weave import" in one.advice for one in list_problems(status)] == [True]
+    assert list_problems(replace(status, config=replace(status.config, seed=SeedMode("seed", (WEAVE_NET,))))) == ()

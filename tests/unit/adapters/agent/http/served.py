@@ -29,7 +29,7 @@ T = TypeVar("T")
 class Surroundings:
     """Stands for loop, kernel and journal: each request is done at once."""
 
-    history_trouble = ""
+    history_error = ""
     name_server_namespace = None
     program_fds = None
 

@@ -295,7 +295,7 @@ def test_services_have_a_block_a_part_of_the_report_and_metrics_where_there_are_
     place = EndpointStatus(address_of("10.32.0.7"), 80, ME, "")
     dead = EndpointStatus(address_of("10.32.0.8"), 80, ME, "connection refused")
     web = ServiceStatus("web", "export", "tcp", 80, (), ("web:80",), "tcp", (place, dead), "", 7)
-    lost = replace(web, name="lost", endpoints=(), trouble="nothing answers")
+    lost = replace(web, name="lost", endpoints=(), problem="nothing answers")
     status = replace(snapshot(), services=(lost, web))
     block = (
         "        Service: services\n       Services: 2\n      Endpoints: 1\n        Trouble: lost: nothing answers\n"

@@ -105,7 +105,7 @@ def with_lab(work: Callable[[Lab], Awaitable[None]], version: str = "1.36", **op
 @pytest.fixture(autouse=True)
 def _impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watcher, "RETRY_S", 0.01)
-    monkeypatch.setattr(node_agent, "WISH_CHECK_S", 0.01)
+    monkeypatch.setattr(node_agent, "RELIST_CHECK_S", 0.01)
     monkeypatch.setattr(node_agent, "RETRY_S", 0.01)
     monkeypatch.setattr(range_division, "CHECK_S", 0.01)
 

@@ -58,14 +58,14 @@ def followed(server: Server, is_enough: Callable[[list[PoliciesListed]], bool]) 
 
     async def run() -> tuple[list[list[str]], list[str]]:
         told: list[PoliciesListed] = []
-        troubles: dict[str, str] = {}
-        following = asyncio.create_task(PolicyWatch(server, told.append, troubles.__setitem__).run())
+        problems: dict[str, str] = {}
+        following = asyncio.create_task(PolicyWatch(server, told.append, problems.__setitem__).run())
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             while not is_enough(told):
                 await asyncio.sleep(0.001)
         following.cancel()
         await asyncio.wait([following])
-        return [names(event) for event in told], [why for why in troubles.values() if why]
+        return [names(event) for event in told], [why for why in problems.values() if why]
 
     return asyncio.run(run())
 

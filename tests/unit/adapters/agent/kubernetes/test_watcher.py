@@ -55,7 +55,7 @@ def test_a_watch_that_has_told_something_begins_again_soon(monkeypatch: pytest.M
     async def run() -> None:
         ignore = lambda *_: None  # noqa: E731  # short
         following = asyncio.create_task(
-            watcher.Watcher(FlakyServer(), "/nodes", "", listed=ignore, changed=ignore, trouble=ignore).run()
+            watcher.Watcher(FlakyServer(), "/nodes", "", listed=ignore, changed=ignore, on_error=ignore).run()
         )
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             while len(waits) < 4:
@@ -94,7 +94,7 @@ def test_a_watch_that_has_lasted_is_followed_by_the_next_at_once(
     async def run() -> None:
         server, ignore = BriefServer(), lambda *_: None
         following = asyncio.create_task(
-            watcher.Watcher(server, "/nodes", "", listed=ignore, changed=ignore, trouble=ignore).run()
+            watcher.Watcher(server, "/nodes", "", listed=ignore, changed=ignore, on_error=ignore).run()
         )
         async with asyncio.timeout(UNIT_TIMEOUT_S):
             while server.watches < 4:
@@ -113,7 +113,7 @@ def test_a_list_that_takes_long_is_not_begun_again() -> None:
     async def run() -> None:
         server, listed = SlowServer(), asyncio.Event()
         nodes = watcher.Watcher(
-            server, "/nodes", "", listed=lambda *_: listed.set(), changed=lambda *_: None, trouble=lambda _: None
+            server, "/nodes", "", listed=lambda *_: listed.set(), changed=lambda *_: None, on_error=lambda _: None
         )
         following = asyncio.create_task(nodes.run())
         for number in (1, 2):

@@ -56,14 +56,14 @@ def test_the_unit_gets_options_and_variables_but_no_password(env: dict[str, str]
     assert modes == {"launch": 0o600, "launch.key": 0o600}
     env["WEAVE_MTU"] = "1300"
     start = startup.resolve(["--port", "7000", "host1"], {}, env, is_awaited=False)
-    assert start.words == ["--port", "7000", "host1", "--nickname", "a b"]
+    assert start.args == ["--port", "7000", "host1", "--nickname", "a b"]
     assert (start.key, start.settings.config.resume, start.settings.config.mtu) == (KEY, True, 1400)
 
     (tmp_path / "etc/launch.key").unlink()
     with pytest.raises(PasswordError, match="launch again with the password"):
         startup.resolve([], {}, env, is_awaited=False)
     del env["NOTIFY_SOCKET"]
-    assert startup.resolve([], {}, env, is_awaited=False).words == [], "another unit of this name has launched it"
+    assert startup.resolve([], {}, env, is_awaited=False).args == [], "another unit of this name has launched it"
 
 
 def test_only_the_agent_that_a_launch_waits_for_takes_its_peers(env: dict[str, str]) -> None:
@@ -139,4 +139,4 @@ def test_an_option_that_was_also_detected_is_listed_once(
     env: dict[str, str], unit_args: list[str], launch_args: list[str]
 ) -> None:
     saved_config.write_unit_launch(launch_of(launch_args, env)._replace(found=["--proxy=true", "--plugin=true"]), None)
-    assert startup.resolve(unit_args, {}, env, is_awaited=False).words == ["--plugin=true", "--proxy=true"]
+    assert startup.resolve(unit_args, {}, env, is_awaited=False).args == ["--plugin=true", "--proxy=true"]

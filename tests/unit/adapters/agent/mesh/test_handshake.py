@@ -81,7 +81,7 @@ def test_two_with_the_same_password_or_none_share_secrets_of_their_own(key: byte
         one, other = dialler.end(), acceptor.end()
         assert isinstance(one, HandshakeSucceeded)
         assert one == other
-        assert one.is_sealed == (key is not None)
+        assert one.is_encrypted == (key is not None)
         assert not any(one.secret in said or one.control in said for said in flights)
         assert all(sum(map(len, flights[side::2])) <= SAID_MAX for side in (0, 1))
         agreements += [one.secret, one.control]
@@ -301,6 +301,6 @@ def test_hostile_bytes_end_in_a_reason_and_nothing_else(is_dialler: bool, has_pa
         assert not is_dialler, "whom we have called has no wishes"
         assert (data[:5], outcome.tag, said) == (b"frame", data[5:13], 0)
     elif isinstance(outcome, HandshakeSucceeded):
-        assert not outcome.is_sealed, "nobody proves by chance what it does not know"
+        assert not outcome.is_encrypted, "nobody proves by chance what it does not know"
     else:
         assert outcome.reason

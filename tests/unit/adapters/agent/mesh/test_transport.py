@@ -430,7 +430,7 @@ def test_a_peer_that_reads_too_slowly_is_cut_off_and_the_others_are_not(monkeypa
 
 def test_too_many_strangers_are_turned_away_until_one_has_said_something(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
-        monkeypatch.setattr(module, "STRANGERS_MAX", 2)
+        monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 2)
         async with listening() as (transport, saw):
             first, second = [await greeted(transport.port) for _ in range(2)]
             third = await asyncio.open_connection(LOOPBACK, transport.port)
@@ -449,7 +449,7 @@ def test_too_many_strangers_are_turned_away_until_one_has_said_something(monkeyp
 
 def test_strangers_that_leave_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
-        monkeypatch.setattr(module, "STRANGERS_MAX", 1)
+        monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 1)
         async with listening() as (transport, saw):
             for count in range(1, 4):
                 _, writer = await greeted(transport.port)

@@ -367,7 +367,7 @@ def test_one_whom_we_call_has_one_guess_per_call_and_not_many_of_them() -> None:
 
 def test_strangers_that_are_slow_make_room_for_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     async def test() -> None:
-        monkeypatch.setattr(module, "STRANGERS_MAX", 4)
+        monkeypatch.setattr(module, "UNAUTHENTICATED_MAX", 4)
         async with listening(None) as (one, _, _), listening(None) as (two, saw, _):
             silent = [await asyncio.open_connection(LOOPBACK, two.port) for _ in range(10)]
             one.dial(f"{LOOPBACK}:{two.port}")

@@ -72,7 +72,7 @@ class Agent:
     def routed_by_others(self, _attachment: AttachmentId) -> tuple[str, ...]:
         return self.routed
 
-    def made_for(self, _network: str) -> Iterator[AttachmentId]:
+    def created_in(self, _network: str) -> Iterator[AttachmentId]:
         return iter(self.interfaces)
 
     async def workload(self, _namespace: str, name: str, _uid: str) -> SetWorkload:

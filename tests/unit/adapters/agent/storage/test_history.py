@@ -86,7 +86,7 @@ def test_the_past_is_as_it_was_at_every_moment(host: Host, monkeypatch: pytest.M
         if number % 211 == 0:
             host.restart(number)
         seen.append((number, host.store.copy()))
-    assert host.history.trouble == ""
+    assert host.history.problem == ""
     with sqlite3.connect(host.path) as database:
         assert database.execute("SELECT count(*) FROM segments").fetchone()[0] > 2, "more than one was read"
     for number, store in entropy.sample(seen, 40):
@@ -175,7 +175,7 @@ def test_a_store_beyond_the_limit_is_said(tmp_path: Path) -> None:
     host.restart(2)
     host.store.write(OTHER, [Change("b", "kind.1", b"")])
     host.restart(3)
-    assert "--history-size" in host.history.trouble
+    assert "--history-size" in host.history.problem
 
 
 def damage(path: Path) -> None:
@@ -225,10 +225,10 @@ def test_a_disk_that_refuses_costs_a_gap_and_no_more(host: Host) -> None:
     host.history._database.execute(f"PRAGMA max_page_count = {pages}")
     host.say(20, "b", bytes(16_000))
     host.say(25, "c", bytes(16_000))
-    assert "full" in host.history.trouble
+    assert "full" in host.history.problem
     host.history._database.execute("PRAGMA max_page_count = 100000")
     host.say(30, "d")
-    assert host.history.trouble == ""
+    assert host.history.problem == ""
     assert host.at(29) == before
     assert "full" in past(host.path, 29).gap
     assert host.at(30) == host.store
@@ -268,7 +268,7 @@ def test_a_journal_writes_a_history_beside_it(tmp_path: Path) -> None:
 def test_a_history_that_cannot_be_written_is_told(tmp_path: Path) -> None:
     (tmp_path / "history.db").mkdir()
     journal, _ = Journal.open(tmp_path / "journal.db", ME, post=lambda report: report(), history_size_max=MIB)
-    assert journal.history_trouble.startswith("cannot write the history: ")
+    assert journal.history_error.startswith("cannot write the history: ")
     journal.close()
 
 
@@ -309,5 +309,5 @@ def test_a_history_of_strict_tables_is_read_and_continued(tmp_path: Path) -> Non
     database.close()
     host = Host(path)
     host.say(10, "a")
-    assert host.history.trouble == ""
+    assert host.history.problem == ""
     assert host.at(10) == host.store

@@ -27,7 +27,7 @@ def test_there_is_none_unless_a_file_says_so(tmp_path: Path) -> None:
     assert not container.end(tmp_path)
     service_managers.remember(tmp_path, {})
     assert container.find(tmp_path) is None
-    found = container.Found("/run/docker.sock", "weave", "/var/lib/weave/key")
+    found = container.AgentContainer("/run/docker.sock", "weave", "/var/lib/weave/key")
     service_managers.remember(tmp_path, {container.MARKER_VARIABLE: json.dumps(found._asdict())})
     assert container.find(tmp_path) == found
 
@@ -40,7 +40,7 @@ def test_a_file_that_says_nothing_sensible_is_an_error_with_a_remedy(tmp_path: P
 
 
 def test_docker_that_does_not_answer_is_said_and_nothing_is_forgotten(tmp_path: Path) -> None:
-    found = container.Found(str(tmp_path / "docker.sock"), "weave", str(tmp_path / "key"))
+    found = container.AgentContainer(str(tmp_path / "docker.sock"), "weave", str(tmp_path / "key"))
     (tmp_path / container.MARKER).write_text(json.dumps(found._asdict()))
     with pytest.raises(Failure, match="cannot connect to Docker"):
         container.end(tmp_path)
@@ -70,7 +70,7 @@ class Daemon:
 @pytest.fixture
 def launched(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The runtime directory of an agent in a container."""
-    found = container.Found("/run/docker.sock", "weave", str(tmp_path / "key"))
+    found = container.AgentContainer("/run/docker.sock", "weave", str(tmp_path / "key"))
     (tmp_path / container.MARKER).write_text(json.dumps(found._asdict()))
     monkeypatch.setattr(container, "POLL_S", 0.0)
     return tmp_path
@@ -114,7 +114,7 @@ def test_an_agent_that_somebody_else_removes_meanwhile_is_no_error(
 def test_a_container_is_given_what_it_needs_and_no_password(tmp_path: Path) -> None:
     env = {**ENV, "WEAVE_RUNTIME_DIR": str(tmp_path / "run"), "WEAVE_DATA_DIR": str(tmp_path / "data")}
     settings = parse(["--proxy=false", "--plugin=false"], env)
-    found = container.Found("/run/docker.sock", "weave", str(tmp_path / "data" / "key"))
+    found = container.AgentContainer("/run/docker.sock", "weave", str(tmp_path / "data" / "key"))
     body = container.description(settings, ["--proxy=false"], env, found, "/var/lib/docker", has_key=True)
     assert "horse" not in json.dumps(body)
     assert "WEAVE_MTU=1400" in body["Env"]

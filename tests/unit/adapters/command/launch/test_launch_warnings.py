@@ -32,7 +32,7 @@ def test_each_peer_that_cannot_be_found_is_named_with_the_reason(monkeypatch: py
 def test_a_silent_resolver_keeps_nobody(monkeypatch: pytest.MonkeyPatch) -> None:
     over = threading.Event()
     monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: over.wait(60))
-    monkeypatch.setattr(target, "PATIENCE_S", 0.0)
+    monkeypatch.setattr(target, "LOOKUP_TIMEOUT_S", 0.0)
     try:
         assert target.start_lookups(("host1",))() == {"host1": "the DNS lookup timed out"}
     finally:

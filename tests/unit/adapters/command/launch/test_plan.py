@@ -42,7 +42,7 @@ def test_resume_alone_restores_everything(launch: Launcher) -> None:
     for _ in range(2):
         plan = launch("--resume")
         assert (plan.key, plan.settings.config.mtu) == (first.key, 1300)
-        assert plan.words == ["--nickname", "me", "--container", "--resume"]
+        assert plan.args == ["--nickname", "me", "--container", "--resume"]
         assert plan.launch.words[-2:] == ["host1", "host2"]
 
 
@@ -96,7 +96,7 @@ def test_a_host_that_an_earlier_version_has_stopped_is_not_opened(
     monkeypatch.setattr(plans, "_has_overlay_firewall", lambda: True)
     with pytest.raises(Failure, match="its password was not saved"):
         launch("--resume")
-    assert launch("--resume", password="secret").words == ["--name", "::1", "--resume"]
+    assert launch("--resume", password="secret").args == ["--name", "::1", "--resume"]
 
 
 def test_a_configuration_that_cannot_be_saved_is_a_warning(
@@ -113,4 +113,4 @@ def test_a_configuration_that_cannot_be_saved_is_a_warning(
 def test_resume_does_not_repeat_an_option_that_was_also_detected(launch: Launcher, option: str) -> None:
     launch(option)
     for _ in range(2):
-        assert launch("--resume").words == [option, "--resume"]
+        assert launch("--resume").args == [option, "--resume"]

@@ -15,7 +15,7 @@ from tests.unit.adapters.agent.http.served import Get, Surroundings, with_server
 
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stuck_allocations, "PATIENCE_S", 0.001)
+    monkeypatch.setattr(stuck_allocations, "POLL_INTERVAL_S", 0.001)
 
 
 @pytest.mark.parametrize("error", [AgentError(503, "busy"), None])

@@ -10,7 +10,7 @@ from core.facts.keys import attachment_key, link_key, name_key, service_key
 from core.facts.types import AttachmentRecord, LinkRecord, NameRecord, ServiceRecord, gone, put
 from core.types import address_of
 from core.views.topology_map import event_log as told
-from core.views.topology_map.event_log import news
+from core.views.topology_map.event_log import describe_changes
 from tests.unit.core.views.topology_map.facts import ANN, BOB, CAT, Hosts
 
 
@@ -20,20 +20,20 @@ def hosts() -> Hosts:
 
 
 def test_equal_pictures_give_no_news(hosts: Hosts) -> None:
-    assert news(hosts.picture(), hosts.picture()) == ()
+    assert describe_changes(hosts.picture(), hosts.picture()) == ()
 
 
 def test_a_container_comes_and_goes(hosts: Hosts) -> None:
     before = hosts.picture()
     hosts.attach(BOB, "web", "10.32.0.200")
     after = hosts.picture()
-    assert [line.text for line in news(before, after)] == [
+    assert [line.text for line in describe_changes(before, after)] == [
         "web on bob is attached with 10.32.0.200/24",
         "web.weave.local. resolves to 10.32.0.200",
     ]
     hosts.say(BOB, gone(attachment_key("web", "ethwe"), AttachmentRecord))
     hosts.say(BOB, gone(name_key("web.weave.local.", "web", address_of("10.32.0.200")), NameRecord))
-    line, name = news(after, hosts.picture())
+    line, name = describe_changes(after, hosts.picture())
     assert (line.section, line.key, line.text) == ("containers", f"{BOB}\tweb\tethwe", "web on bob is detached")
     assert name.text == "web.weave.local. no longer resolves to 10.32.0.200"
 
@@ -42,7 +42,9 @@ def test_a_container_without_a_name_is_not_called_by_its_hash(hosts: Hosts) -> N
     before = hosts.picture()
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "attach", 7)
     hosts.say(ANN, put(attachment_key("6af0" * 16, "ethwe"), record))
-    assert [line.text for line in news(before, hosts.picture())] == ["a container on ann is attached with 10.32.0.7/24"]
+    assert [line.text for line in describe_changes(before, hosts.picture())] == [
+        "a container on ann is attached with 10.32.0.7/24"
+    ]
 
 
 def test_the_address_of_a_host_itself_is_no_container(hosts: Hosts) -> None:
@@ -50,8 +52,8 @@ def test_the_address_of_a_host_itself_is_no_container(hosts: Hosts) -> None:
     record = AttachmentRecord("02:00:00:00:00:07", ("10.32.0.7/24",), "", True, "expose", 7)
     hosts.say(ANN, put(attachment_key("weave:expose", "weave"), record))
     after = hosts.picture()
-    assert [line.text for line in news(before, after)] == ["ann is exposed with 10.32.0.7/24"]
-    assert [line.text for line in news(after, before)] == ["ann is no longer exposed"]
+    assert [line.text for line in describe_changes(before, after)] == ["ann is exposed with 10.32.0.7/24"]
+    assert [line.text for line in describe_changes(after, before)] == ["ann is no longer exposed"]
 
 
 def test_a_service_comes_leads_elsewhere_and_goes(hosts: Hosts) -> None:
@@ -61,7 +63,7 @@ def test_a_service_comes_leads_elsewhere_and_goes(hosts: Hosts) -> None:
         pictures.append(hosts.picture())
     hosts.say(BOB, gone(service_key("web"), ServiceRecord))
     pictures.append(hosts.picture())
-    lines = [line.text for before, after in itertools.pairwise(pictures) for line in news(before, after)]
+    lines = [line.text for before, after in itertools.pairwise(pictures) for line in describe_changes(before, after)]
     assert lines == [
         "service web: port 80/tcp forwards to db:80",
         "service web: port 80/tcp forwards to app:80",
@@ -76,9 +78,9 @@ def test_a_failed_link_gives_news_of_the_link_and_of_the_host_behind_it(hosts: H
     for one, two in ((BOB, CAT), (CAT, BOB)):
         hosts.say(one, gone(link_key(two), LinkRecord))
     cut = hosts.picture()
-    assert [line.text for line in news(before, cut)] == ["cat is unreachable", "bob – cat: disconnected"]
+    assert [line.text for line in describe_changes(before, cut)] == ["cat is unreachable", "bob – cat: disconnected"]
     hosts.link(ANN, CAT, "sleeve")
-    assert [line.text for line in news(cut, hosts.picture())] == [
+    assert [line.text for line in describe_changes(cut, hosts.picture())] == [
         "cat is reachable again",
         "ann – cat: using sleeve",
     ]
@@ -87,11 +89,11 @@ def test_a_failed_link_gives_news_of_the_link_and_of_the_host_behind_it(hosts: H
 def test_a_change_of_transport_is_news(hosts: Hosts) -> None:
     before = hosts.picture()
     hosts.link(ANN, BOB, "sleeve")
-    assert [line.text for line in news(before, hosts.picture())] == ["ann – bob: using sleeve"]
+    assert [line.text for line in describe_changes(before, hosts.picture())] == ["ann – bob: using sleeve"]
 
 
 def test_only_the_first_lines_of_many_are_shown(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(told, "NEWS_MAX", 3)
-    lines = news({}, hosts.picture())
+    monkeypatch.setattr(told, "LINES_MAX", 3)
+    lines = describe_changes({}, hosts.picture())
     assert len(lines) == 4
     assert lines[-1].text == "and more at the same time"

@@ -43,8 +43,8 @@ def past_of(host: Host) -> Past:
     )
 
 
-def why(host: Host, what: str, told: tuple[HistoryFact, ...] = (), trouble: str = "") -> Explanation:
-    return explain(what, past_of(host), told, trouble)
+def why(host: Host, what: str, told: tuple[HistoryFact, ...] = (), problem: str = "") -> Explanation:
+    return explain(what, past_of(host), told, problem)
 
 
 def lines(found: Explanation) -> list[str]:
