@@ -20,14 +20,14 @@ from adapters.shared.container_ids import SHORT_ID_SIZE
 from core.defaults import EXPOSED_HOLDER
 
 Hint = Callable[[str], str]
-"""Takes the output of the command and returns the remark; empty for none."""
+"""Takes the output of the command and returns the hint; empty for none."""
 TIMEOUT_S = 2.0
-"""For requests that only the remark needs."""
+"""For requests that only the hint needs."""
 PROBLEMS_MAX = 5
 
 
 def hint_for(verb: str, args: list[str]) -> Hint:
-    """Read the state before the command changes it; return the function that makes the remark."""
+    """Read the state before the command changes it; return the function that produces the hint."""
     return _HINTS[verb](args)
 
 

@@ -195,5 +195,5 @@ class TcpClients:
 
 def _queue(client: TcpClient, message: bytes) -> None:
     if message:
-        assert len(message) <= TCP_SIZE_MAX, "answers are cut where they are made"
+        assert len(message) <= TCP_SIZE_MAX, "responses are truncated when they are built"
         client.unsent += len(message).to_bytes(2) + message

@@ -50,8 +50,7 @@ class NetworkDriver:
         name: Callable[[str, str], Awaitable[None]],
         note: WriteLog,
     ) -> None:
-        """`multicast` is the default for networks without that option. `on_discovered` gets the address of a discovered
-        host.
+        """`multicast` is the default for networks without that option. `on_discovered` gets a new host's address.
 
         `free_later` gets the ID of an endpoint whose interface could not be removed. `name` gets the network and
         endpoint IDs of a container that is about to start. `note` logs a message, given its level and text.

@@ -111,7 +111,7 @@ class SavedConfig:
 
     @property
     def expects_password(self) -> bool:
-        """Whether a start without a password would be a downgrade that nobody has announced."""
+        """Whether a start without a password would be an unannounced downgrade."""
         return self.encryption in (Encryption.EXPECTED, Encryption.REQUIRED)
 
     def required_key(self, data: Path) -> bytes:

@@ -13,7 +13,7 @@ from core.types import Address, PeerName
 Record = NameRecord | PortRecord | TextRecord
 KINDS: tuple[type[Record], ...] = (NameRecord, PortRecord, TextRecord)
 EXPORTED, IMPORTED = EXPORT_HOLDER, "weave:import"
-"""The `container` in facts about names of services: exports lead to containers, imports to hosts."""
+"""The `container` in the DNS records of services: exports resolve to containers, and imports to hosts."""
 TEXT_SIZE_MAX = 255
 """Bytes of one text (RFC 1035 §3.3.14)."""
 NUMBER_MAX = 65_535

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 OK, LOOK, WRONG = "ok", "look", "wrong"
-"""Verdicts: all is well; somebody should know it; something does not work, or will not."""
+"""The verdicts: healthy, a warning, and a current or imminent failure."""
 PEER_NAME = "peer name"
 """The check that finds another host with this host's name. The command completes its advice."""
 

@@ -80,14 +80,14 @@ class Bootstrap:
         self.decided_key = decided_key(universe)
         """Key of the written decision for our range."""
         self.names: tuple[str, ...] = ()
-        """Among whom the range was first divided; empty while there is no ring."""
+        """The peers among which the range was first divided; empty while there is no ring."""
         seed = context.config.seed
         self.is_kept_by_api_server = context.config.is_node and seed.mode == "consensus" and not seed.count
         """Nobody votes."""
         self._kept: tuple[str, ...] = ()
         """The decision that the API server keeps."""
         self.needed_since_ms: int | None = None
-        """When a ring was first requested, on the monotonic clock; None if nobody needs one."""
+        """When a ring was first requested, on the monotonic clock; None if none is needed."""
         self._expected = 0
         self._recorded_version: tuple[int, ...] | None = None
         self._awaits_copies = False

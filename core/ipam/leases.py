@@ -96,7 +96,7 @@ class Leases:
         return tuple((address, self._by_address[address]) for address in self._sorted)
 
     def take(self, ident: str, cidr: Cidr, why: Reason, at_ms: int | None = None) -> None:
-        """Lease an address that nobody has to an ident, for a reason. Costs the same as `drop`.
+        """Lease a free address to an ident, and record the reason. Costs the same as `drop`.
 
         An existing lease keeps its record. `at_ms` is the time of the lease on our wall clock; the default is now.
         """

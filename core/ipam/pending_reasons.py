@@ -20,7 +20,7 @@ class Obstacle(Enum):
     CATCHING_UP = "catching-up"
     """This host has not received all facts of the other hosts yet."""
     NO_RING = "no-ring"
-    """The hosts have not agreed yet among whom the address range is divided."""
+    """The hosts have not yet agreed on the initial division of the address range."""
     DISAGREED = "disagreed"
     """The hosts cannot agree on the division until some are relaunched; an alarm names them."""
     PROBING = "probing"

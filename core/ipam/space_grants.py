@@ -46,7 +46,7 @@ class SpaceGrants:
         if self._membership.is_on_other_ring(requester) or request.ring not in ("", self._ring.ring_id):
             return "you share another range, or in another way"
         if requester in self._context.facts.fences:
-            # The asker is being removed, and its remover would not know of a grant made now.
+            # The requester is being removed, and its remover would not know of a grant made now.
             return "you are being removed"
         if any(self._context.me in record.targets for record in takeovers(self._context).values()):
             return "its addresses are being taken over"

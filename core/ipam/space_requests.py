@@ -71,7 +71,7 @@ class _Request:
     donor: PeerName | None = None
     """The owner that was asked and has not answered; None while resting."""
     due_ms: int = 0
-    """When to go on, on the monotonic clock."""
+    """When to continue, on the monotonic clock."""
     rounds: int = 0
     """Rounds that ended after a full rest; rounds that a change cuts short do not count."""
     is_pausing: bool = False
@@ -171,7 +171,7 @@ class SpaceRequests:
         return self._membership.is_on_other_ring(owner)
 
     def void_grant(self, address: Address) -> tuple[PeerName | None, PeerName | None]:
-        """Return who granted an address that nobody owns here, and who is removing that grantor; None if unknown."""
+        """Return the grantor of an address without a known owner, and the peer removing it; None if unknown."""
         here = self._ring.view().claims_at(address)
         void = [(rank_of(claim), writer) for writer, claim in here if claim.owner == NOBODY]
         grantor = max(void)[1] if void else None

@@ -92,7 +92,7 @@ class Takeover:
         self._waiting: dict[RequestId, tuple[tuple[str, ...], bool]] = {}
         """Names, and whether it is forced, of each removal that waits for its turn."""
         self._automatic_targets: dict[PeerName, None] = {}
-        """The ephemeral targets that nobody has named."""
+        """The ephemeral targets that the operator did not name."""
         self._due: Mapping[PeerName, Position] = {}
         """The ephemeral peers whose timeout is over, with how far their facts were known all that time."""
         self._is_resumed = False

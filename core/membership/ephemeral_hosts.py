@@ -36,7 +36,7 @@ CHECK_MS = 10_000
 REJOIN_MS = 10_000
 """How long a host that was cut off waits when it is back, to learn whether it was removed."""
 TURN_MS, TURNS_MAX = 30_000, 4
-"""How long each host waits for the one before it. The last ones wait equally long; the lowest name goes on."""
+"""How long each host waits for the one before it. The last ones wait equally long; the lowest name proceeds."""
 
 
 class EphemeralHosts(Component):
@@ -128,7 +128,7 @@ class EphemeralHosts(Component):
         members = self._members()
         if len(members) > 1 and not self._mesh.sessions.links:
             return False
-        # A host that was reset has no home fact. It removes nobody.
+        # A host that was reset has no home fact. It removes no peers.
         present = (peer for peer in members if facts.get(peer, home_key(), HomeRecord) is not None)
         permanent = [peer for peer in present if not is_ephemeral(facts, peer)]
         if permanent:

@@ -224,7 +224,7 @@ class ClusterNodes(Component):
             self._retry_at_ms, self._retry_ms = 0, RETRY_MS
 
     def _deleted(self, event: NodesListed) -> list[PeerName]:
-        """Return the peers whose nodes were deleted, and whose addresses nobody has taken over yet."""
+        """Return the peers whose nodes were deleted, and whose addresses have not been taken over yet."""
         if self._own(event) is None:
             return []
         records = self._records(event)
@@ -247,7 +247,7 @@ class ClusterNodes(Component):
         return {peer: one for peer, key, one in every if key == node_key() and one.cluster == event.cluster}
 
     def _due(self) -> tuple[PeerName, ...]:
-        """Return the peers to remove now; none while it is another host's turn, or somebody must be waited for."""
+        """Return the peers to remove now; none while it is another host's turn, or a peer must be waited for."""
         context, event = self._context, self._list
         since_ms = context.at.mono_ms - GONE_MS
         expired = tuple(peer for peer, lost_ms in self._lost_ms.items() if lost_ms <= since_ms)

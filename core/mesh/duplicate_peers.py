@@ -105,7 +105,7 @@ class DuplicatePeers:
             while len(self._disputes) >= DISPUTES_MAX:
                 del self._disputes[next(iter(self._disputes))]
             dispute = self._disputes[hello.peer] = _Dispute(kept[0], kept[1], now, refused_host, now)
-        assert dispute is not None, "a host that is away keeps its name only in a dispute"
+        assert dispute is not None, "a disconnected host keeps its name only in a dispute"
         dispute.refused_host, dispute.refused_ms = refused_host, now
         return f"another host with the name {hello.peer} is connected from {dispute.remote.host}: {REMEDY}"
 

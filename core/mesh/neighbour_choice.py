@@ -4,7 +4,7 @@ All hosts are placed on several hash rings ("circles") by their peer names. A ho
 its successor on each circle. So both ends choose the same links, and adding or removing a host changes only the links
 around it. Such a graph is an expander: it stays connected when any third of the hosts fails.
 
-Not every host can connect to every other, so a link that nobody has chosen may be the only one between two sites. The
+Not every host can connect to every other, so a link that no host has chosen may be the only one between two sites. The
 length of a link is the smallest distance between its ends on any circle. A link may be dropped only if shorter links
 connect its ends. Those are in turn dropped only for still shorter ones, so hosts that decide simultaneously, or on
 stale facts, never partition the network.

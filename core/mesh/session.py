@@ -51,13 +51,13 @@ class Session:
     heard_ms: int
     """When the last message arrived, on the monotonic clock."""
     since_ms: int
-    """When the connection was made, on the monotonic clock."""
+    """When the connection was established, on the monotonic clock."""
     session: str
     """The name of the secret that both ends share; empty if there is none."""
     is_encrypted: bool
     """The connection is encrypted."""
     by_old_password: bool = False
-    """It was made with the old one of this host's two passwords."""
+    """It was authenticated with the older of this host's two passwords."""
     addresses: str = ""
     """The value that this host has sent in `Hello.addresses`."""
     state: SessionState = SessionState.GREETING

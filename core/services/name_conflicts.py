@@ -1,7 +1,7 @@
 """Detects DNS names that a service shares with something else, such as a container.
 
 Such a name does not resolve to the service (`core/dns/zone.py`). An import is useless without its name, so it is
-rejected. An export is still reachable by its port, so whoever creates the conflict only gets a warning.
+rejected. An export is still reachable by its port, so creating the conflict only causes a warning.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Compile the data path's programs. Usage: build.sh OUTPUT (default: the object in this folder, as shipped)
+# Compile the data path's programs. Usage: build.sh OUTPUT (default: the object in this directory, as shipped)
 set -eu
 cd "$(dirname "$0")"
 output=${1:-weave.bpf.o}

@@ -92,7 +92,7 @@ def open_ready_fd(internal: Mapping[str, str], env: Mapping[str, str]) -> int | 
     try:
         fd = os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
     except OSError:
-        # There is no pipe, or nobody is reading it any more.
+        # There is no pipe, or it has no reader any more.
         return None
     pipe.unlink(missing_ok=True)
     return fd

@@ -99,10 +99,10 @@ class EncryptedChannel:
     changed, omitted, repeated or reflected, decrypting it fails.
 
     The first encrypted byte of a frame is a marker: it says whether this is the last frame under the present key. After
-    such a frame, both ends switch this direction to the next key and delete the old secret. No frame is lost and nobody
-    waits; the other direction is not affected. The secrets of a connection cannot be derived from anything that is
-    stored elsewhere. So even an attacker who takes over the host cannot decrypt frames under a deleted key. Python
-    cannot guarantee that the bytes of an old key are overwritten, only that nothing refers to them any more.
+    such a frame, both ends switch this direction to the next key and delete the old secret. No frame is lost and
+    neither end waits; the other direction is not affected. The secrets of a connection cannot be derived from anything
+    that is stored elsewhere. So even an attacker who takes over the host cannot decrypt frames under a deleted key.
+    Python cannot guarantee that the bytes of an old key are overwritten, only that nothing refers to them any more.
 
     Source: RFC 8439; the change of keys is like KeyUpdate in TLS 1.3 (RFC 8446, section 4.6.3).
     """

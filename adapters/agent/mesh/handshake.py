@@ -14,16 +14,16 @@ A preamble has 40 bytes: `weave`, the lowest and the highest version, flags, and
 that it knows the password.
 
 With a password, the handshake is SPAKE2 (RFC 9382; the dialler is A). The shares reveal nothing about the password.
-Each end can test one guess per connection: the one from which it made its share. Whoever sends its proof first lets the
-other end test its guess unnoticed. The dialler sends first. Unauthenticated clients can connect to us at any time, but
-they learn nothing until their own proof is right, so each wrong guess is a failure that we see and count. Which hosts
-we dial, and how often, is our own decision.
+Each end can test one guess per connection: the one from which it made its share. The end that sends its proof first
+lets the other end test its guess unnoticed. The dialler sends first. Unauthenticated clients can connect to us at any
+time, but they learn nothing until their own proof is right, so each wrong guess is a failure that we see and count.
+Which hosts we dial, and how often, is our own decision.
 
 Proofs and secrets depend on both preambles and both shares. So if an attacker changes any byte in transit, for example
 a flag or a version to get weaker protection, the proofs fail. The secret scalars of the shares are deleted after the
 handshake. So an attacker who learns the password later cannot decrypt earlier traffic.
 
-If neither end has a password, there is no protection: everybody who reads the traffic can compute the secret, which
+If neither end has a password, there is no protection: anyone who reads the traffic can compute the secret, which
 then only identifies the session. If only one end has a password, both close the connection, with the messages of Weave
 Net.
 
@@ -245,7 +245,7 @@ class Handshake:
             first, second = (self._preamble, MAGIC + data) if self._is_dialler else (MAGIC + data, self._preamble)
             self._transcript = first + second
             if has_password:
-                # The acceptor sends nothing before it has received a share, so that strangers learn less.
+                # The acceptor sends nothing before it has received a share, so that unauthenticated clients learn less.
                 self.wants, self._next = SHARE_SIZE, self._on_share
                 return b""
             self.outcome = self._agreement(b"", is_encrypted=False)

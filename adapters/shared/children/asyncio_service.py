@@ -35,8 +35,7 @@ class HelperService:
         sockets: Callable[[], Mapping[str, socket.socket]],
         on_new_agent: Callable[[], None] = lambda: None,
     ) -> None:
-        """`agent` is the connection to the agent that started this process; `on_new_agent` is called for each later
-        one.
+        """`agent` is the connection to the agent that started this process; `on_new_agent` is called for later ones.
 
         `sockets` returns the sockets on which clients connect, by name. Raises: OSError.
         """

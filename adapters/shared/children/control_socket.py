@@ -136,7 +136,7 @@ class ControlSocket:
             self._alone_since_s = None
             return False
         if self.state == STARTING:
-            # It serves no clients yet, so nobody needs it.
+            # It serves no clients yet, so it is not needed.
             return True
         if self._alone_since_s is None:
             self._alone_since_s = now_s

@@ -22,7 +22,7 @@ def name_servers(configured: Sequence[str], ours: str) -> list[str]:
 
 
 def pointed(text: str, servers: Sequence[str], search: Sequence[str]) -> str:
-    """Return a file with other name servers and search domains. Its options stay."""
+    """Return a file with other DNS servers and search domains, and the same options."""
     ours = [f"nameserver {server}" for server in servers] + ([f"search {' '.join(search)}"] if search else [])
     lines = original(text).splitlines()
     theirs = [REPLACED + line if line.startswith(("nameserver", "search", "domain")) else line for line in lines]

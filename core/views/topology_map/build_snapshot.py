@@ -48,7 +48,7 @@ Items = Iterable[tuple[str, Item]]
 
 
 def draw(status: Status, facts: FactIndex) -> dict[str, Section]:
-    """Return the picture. `facts` holds the facts that the status was made from. O(all facts)."""
+    """Return the snapshot. `facts` holds the facts from which the status was built. O(all facts)."""
     sections: dict[str, Items] = {
         "host": [("me", _host(status))],
         "peers": _peers(status),
@@ -116,7 +116,7 @@ def _peers(status: Status) -> Iterator[tuple[str, Item]]:
 
 
 def _links(status: Status, facts: FactIndex) -> Iterator[tuple[str, Item]]:
-    """Yield each link with what its two ends say; of our own links, also what only we know."""
+    """Yield each link as its two ends report it, with local details for this host's own links."""
     established = {
         (peer.peer, link.peer): None for peer in status.mesh.peers for link in peer.links if link.established
     }
@@ -226,7 +226,7 @@ def _names(status: Status) -> Iterator[tuple[str, Item]]:
 
 
 def _policies(status: Status) -> Iterator[tuple[str, Item]]:
-    """Yield who may reach whom: lists of containers, `peer\\tcontainer`; null for anybody, or for too many."""
+    """Yield the allowed sources and destinations as lists of `peer\\tcontainer`; null for all or too many."""
     for policy in status.policy.policies if status.policy else ():
         ends = {
             "selects": policy.selects,

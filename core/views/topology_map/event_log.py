@@ -10,14 +10,14 @@ from core.kernel.plan import EXPOSED
 from core.views.topology_map.snapshot import Item, Picture, Section
 
 LINES_MAX = 100
-"""Lines of one comparison. When a network starts, thousands of things happen at once, and nobody reads them all."""
+"""The limit of entries for one comparison. A starting network causes thousands of changes at once."""
 SHOWN_MAX = 80
 """Characters of a name in a line."""
 
 
 @dataclass(frozen=True, slots=True)
 class LogEntry:
-    """One line of news."""
+    """One entry of the event log."""
 
     section: str
     """The section that the line is about."""
@@ -27,7 +27,7 @@ class LogEntry:
 
 
 def describe_changes(before: Picture, after: Picture) -> tuple[LogEntry, ...]:
-    """Return what has changed, at most `LINES_MAX` lines and one that says that there are more. O(items)."""
+    """Return the changes: at most `LINES_MAX` entries, and one more if some were omitted. O(items)."""
     lines = islice(_all(before, after), LINES_MAX + 1)
     entries = tuple(lines)
     if len(entries) > LINES_MAX:

@@ -171,7 +171,7 @@ def _removals(evidence: Evidence, fact: ParsedFact[RingClaim]) -> Iterator[Step]
 
 
 def _initial_division(evidence: Evidence, ring: Ring, universe: Universe, address: Address) -> Iterator[Step]:
-    """Yield who owned the address when the range was first divided, and who says so."""
+    """Yield the address's owner in the initial division of the range, and the host that recorded it."""
     first = ring.on(FactIndex(Origin(evidence.me, 1))).view()
     owner = first.owner_at(address)
     names = tuple(first.shares())

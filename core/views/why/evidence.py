@@ -56,7 +56,7 @@ class ParsedFact(Generic[B]):
     is_live: bool
     """Nothing has replaced it."""
     heard_ms: int
-    """When this host learnt it; 0 when the history does not say."""
+    """When this host received it; 0 if the history has no entry."""
 
     @property
     def peer(self) -> PeerName:
@@ -150,7 +150,7 @@ class Evidence:
 
     @cached_property
     def _facts(self) -> dict[str, list[tuple[Origin, Fact]]]:
-        """All facts that stand, by kind. They are parsed later, because most kinds are never asked for."""
+        """All current facts, by kind. They are parsed lazily, because most kinds are never queried."""
         store = self.past.context.store
         by_kind: dict[str, list[tuple[Origin, Fact]]] = {}
         for origin in store.origins():

@@ -12,9 +12,9 @@ class HistoryFact:
     """A fact that this host has received, whether it is current or superseded."""
 
     number: int
-    """Position in the order in which this host learnt its facts."""
+    """Position in the order in which this host received its facts."""
     at_ms: int
-    """When this host learnt it, on its wall clock."""
+    """When this host received it, on its wall clock."""
     is_older: bool
     """It predates the history, so its time of receipt is unknown."""
     origin: Origin

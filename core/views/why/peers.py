@@ -11,7 +11,7 @@ from core.views.why.evidence import Evidence, Step, cited
 from crdt.fact import Origin
 
 LINKS_MAX = 50
-"""Connections that are shown; those of a full mesh of hundreds would help nobody."""
+"""The limit of connections that are shown; a full mesh may have hundreds."""
 
 
 def peer_steps(evidence: Evidence, peer: PeerName) -> tuple[str, tuple[Step, ...]]:

@@ -17,7 +17,7 @@ const TEXT_MAX = 180;
 // Groups of chips for a width: `{title, x, y, chips}`; a chip has its place, text and thing. Groups share a row if they fit.
 export function shelfOf(model, width, measure) {
   const groups = [];
-  // Chips at the beginning of a row stand below each other.
+  // Chips at the beginning of a row are aligned vertically.
   const widest = Math.max(...ROWS.map(([, title]) => measure(title, CHIP_FONT)));
   let [x, row] = [EDGE.left, 0];
   for (const [section, title, textOf] of ROWS) {

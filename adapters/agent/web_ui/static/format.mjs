@@ -1,6 +1,6 @@
 // Display names and formatting. Nothing here uses the DOM.
 
-// By transport: what it is called, and how it is drawn. Told apart by dashes as well as by colour.
+// The label and line style of each transport. Dashes distinguish them as well as colour.
 // Colours are variables of style.css, after Okabe and Ito: distinct to people who are colour-blind.
 export const TRANSPORTS = {
   fastdp: { title: "fastdp", about: "kernel (VXLAN)", colour: "--fastdp", dashes: [] },

@@ -235,7 +235,7 @@ function search() {
   const text = byId("search").value;
   graph.found = model.find(text);
   state.matches = [...graph.found];
-  // A list says itself how many rows it has.
+  // A list shows its own row count.
   byId("found").textContent = text.trim() && !lists.isVisible ? `${state.matches.length} found` : "";
   lists.find(text);
   graph.draw();

@@ -100,7 +100,7 @@ function paintReach({ context, model, shelf, layout, faces, colours, selected })
   if (!chip) return;
   const [x, y] = [chip.x + chip.width / 2, chip.y + chip.height];
   const reach = reachOf(model, selected);
-  if (reach.length > FEW) return; // the bright containers tell it better
+  if (reach.length > FEW) return; // the highlighted containers show it more clearly
   context.globalAlpha = 0.8;
   context.strokeStyle = colours.accent;
   context.fillStyle = colours.accent;
