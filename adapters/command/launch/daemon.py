@@ -47,7 +47,9 @@ class Progress:
             return
         text = "the agent is starting ..."
         if not self._is_first:
-            text = f"the agent is still starting after {now_s - self._began_s:.0f} s; its log ends with: {self._log()}"
+            text = f"the agent is still starting after {now_s - self._began_s:.0f} s"
+            if last_line := self._log():
+                text += f"; its log ends with: {last_line}"
         self._is_first = False
         self._next_report_s = now_s + PROGRESS_EVERY_S
         print(f"weave: {text}", file=sys.stderr, flush=True)
