@@ -170,7 +170,7 @@ class NodeAgent(AgentPart):
         why = next(iter(self._errors.values()), "")
         if not why:
             return ". Also, ".join(filter(None, (self._division.problem, self._policies.alarm())))
-        return f"the API server at {self._client.url} is away: {why}. Pods and their network go on without it"
+        return f"the API server at {self._client.url} is unreachable: {why}. Pod networking keeps working without it"
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -307,7 +307,7 @@ class NodeAgent(AgentPart):
             except ApiError as error:
                 self._note(
                     LogLevel.WARNING,
-                    f"cannot say in the status of node {self._node} that its network is there: {error}",
+                    f"cannot mark the network as available in the status of node {self._node}: {error}",
                 )
                 self._is_unmarked.set()
                 await pause(RETRY_S)

@@ -86,7 +86,7 @@ class NodePlugins(AgentPart):
             f"add portmap to {self._networks / NETWORK}" if portmap else f"install the plugin portmap in {directories}"
         )
         self._port_problem = "" if "portmap" in named else advice
-        lack = self._lack(named, directories)
+        lack = self._missing(named, directories)
         self._problem = "; ".join((f"new pods get no network: {lack}", *failures)) if lack else ""
 
     def _install(self) -> Iterator[str]:
@@ -109,18 +109,19 @@ class NodePlugins(AgentPart):
         directories = plugin_directories(self._env)[:1] if self._is_pod else plugin_directories(self._env, "/")
         return next(filter(os.path.isfile, (directory / name for directory in directories)), None)
 
-    def _lack(self, named: list[str], directories: str) -> str:
+    def _missing(self, named: list[str], directories: str) -> str:
         """Return what the runtime cannot find, and the remedy; empty if nothing is missing."""
         runtime = self._runtime
         if self._find(PLUGIN) is None:
-            advice = "name that folder in the manifest's volume 'plugins'" if self._is_pod else "run 'weave setup-cni'"
+            advice = "use that path for the manifest's 'plugins' volume" if self._is_pod else "run 'weave setup-cni'"
             return f"the container runtime looks for plugins in {directories}, and {PLUGIN} is not there; {advice}"
         if runtime is None or not named:
             return ""
         missing = [name for name in named if runtime.find(name) is None]
         if missing:
-            return f"{NETWORK} names the plugin {missing[0]}, which is not in {directories}; install it, or take it out"
+            advice = "install it, or remove it from that file"
+            return f"{NETWORK} names the plugin {missing[0]}, which is not in {directories}; {advice}"
         if not os.path.exists(node_path(f"{runtime.networks}/{NETWORK}")):
-            advice = "name that folder in the manifest's volume 'networks'"
+            advice = "use that path for the manifest's 'networks' volume"
             return f"{runtime.name} looks for networks in {runtime.networks}, and {NETWORK} is not there; {advice}"
         return ""

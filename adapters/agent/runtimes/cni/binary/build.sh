@@ -1,6 +1,6 @@
 #!/bin/sh
-# Build the CNI binary for every machine into DIRECTORY (here, unless given). Only developers need it: the results are
-# kept in the repository. Debian packages: gcc, linux-libc-dev, gcc-aarch64-linux-gnu, linux-libc-dev-arm64-cross.
+# Build the CNI binary for each architecture into DIRECTORY (default: this one). The results are committed, so only
+# developers run this. Debian packages: gcc, linux-libc-dev, gcc-aarch64-linux-gnu, linux-libc-dev-arm64-cross.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 to=${1:-$here}

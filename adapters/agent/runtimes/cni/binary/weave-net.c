@@ -1,46 +1,45 @@
-/* The plugin `weave-net` of CNI and of netavark: forwards each invocation to the agent, and prints the agent's
- * response.
+/* The CNI and netavark plugin `weave-net`: forwards each invocation to the agent, and prints the agent's response.
  *
- * Runtimes start it for every call, with the configuration on standard input. CNI adds variables `CNI_…`. Netavark, the
- * network program of Podman, adds words: a subcommand, and the path of a network namespace. The CNI binary sends all of
- * it to the agent's control socket as one HTTP request (see adapters/agent/runtimes/cni/request.py) and prints the body of the answer.
- * The exit status is 0 if the HTTP status is 200. The agent decides everything, so an upgraded agent needs no new
- * binary.
+ * A runtime runs it for every operation, with the configuration on standard input. CNI also sets `CNI_…` variables.
+ * Netavark, Podman's network backend, passes arguments instead: a subcommand and the path of a network namespace. The
+ * plugin sends all of this to the agent's control socket as one HTTP request (see ../request.py), and prints the body
+ * of the response. It exits with 0 if the HTTP status is 200. The agent makes all decisions, so upgrading the agent
+ * does not require a new binary.
  *
- * The socket is in `weaveRuntimeDir` of the configuration, else in WEAVE_RUNTIME_DIR, else in /var/run/weave.
+ * The socket is in the configuration's `weaveRuntimeDir`, or else in WEAVE_RUNTIME_DIR, or else in /var/run/weave.
  *
- * It answers VERSION and `info` itself, because runtimes ask before an agent runs. If nobody listens at the socket, it
- * tries again for PATIENCE_S seconds: that is longer than the upgrade of an agent. Then it prints an error, for CNI with
- * the number 11 (try again), or 50 (not available) to STATUS. An answer that does not come is error 11, too: an agent
- * has ended while it worked at the call.
+ * The plugin handles VERSION and `info` itself, because runtimes use them before an agent is running. If it cannot
+ * connect to the socket, it retries for CONNECT_TIMEOUT_S seconds, which is longer than an agent upgrade takes. It then
+ * reports an error, for CNI with code 11 (try again later), or 50 (not available) for STATUS. A missing response is
+ * also error 11: the agent exited while it was handling the request.
  *
- * STATUS succeeds without the agent once that has left the file `cni.ready` beside its socket. An error would make a
- * node of Kubernetes NotReady and evict its pods, whose packets flow without an agent.
+ * STATUS succeeds without the agent once the agent has created `cni.ready` next to its socket. An error would make a
+ * Kubernetes node NotReady and evict its pods, although their traffic does not depend on the agent.
  *
- * It needs nothing of the machine: no libc, no loader. Source: CNI specification 1.1.0; plugin-API.md of netavark.
+ * The binary is static and uses no libc. Source: CNI specification 1.1.0; netavark's plugin-API.md.
  */
 #include <asm/unistd.h>
 #include <stddef.h>
 
-#define INPUT_MAX (240 * 1024) /* bytes: the agent takes 256 KiB */
-#define ANSWER_MAX (64 * 1024)
+#define INPUT_MAX (240 * 1024) /* bytes: the agent accepts 256 KiB */
+#define RESPONSE_MAX (64 * 1024)
 #define VARIABLES_MAX (12 * 1024)
-#define PATIENCE_S 10
-#define PAUSE_NS 50000000 /* between two attempts to connect */
+#define CONNECT_TIMEOUT_S 10
+#define PAUSE_NS 50000000 /* between connection attempts */
 #define TRY_AGAIN "11"
 #define NOT_AVAILABLE "50"
 #define BAD_VARIABLE "4"
 #define BAD_INPUT "5"
 #define SUPPORTED "[\"0.1.0\",\"0.2.0\",\"0.3.0\",\"0.3.1\",\"0.4.0\",\"1.0.0\",\"1.1.0\"]"
 #define NETAVARK_INFO "{\"version\":\"1.0.0\",\"api_version\":\"1.0.0\"}\n"
-#define ROOTLESS "_CONTAINERS_USERNS_CONFIGURED=done" /* what Podman without root says to itself */
+#define ROOTLESS "_CONTAINERS_USERNS_CONFIGURED=done" /* set by rootless Podman */
 #define AF_UNIX 1
 #define SOCK_STREAM 1
-#define HERE (-100) /* AT_FDCWD */
+#define AT_FDCWD (-100)
 #define CLOEXEC 02000000
 
 #if defined(__x86_64__)
-static long call(long n, long a, long b, long c, long d) {
+static long syscall4(long n, long a, long b, long c, long d) {
     register long r10 __asm__("r10") = d;
     long result;
     __asm__ volatile("syscall" : "=a"(result) : "a"(n), "D"(a), "S"(b), "d"(c), "r"(r10) : "rcx", "r11", "memory");
@@ -48,7 +47,7 @@ static long call(long n, long a, long b, long c, long d) {
 }
 __asm__(".globl _start\n_start:\n xor %ebp,%ebp\n mov %rsp,%rdi\n and $-16,%rsp\n call begin\n");
 #elif defined(__aarch64__)
-static long call(long n, long a, long b, long c, long d) {
+static long syscall4(long n, long a, long b, long c, long d) {
     register long x8 __asm__("x8") = n, x0 __asm__("x0") = a, x1 __asm__("x1") = b, x2 __asm__("x2") = c,
                   x3 __asm__("x3") = d;
     __asm__ volatile("svc 0" : "+r"(x0) : "r"(x8), "r"(x1), "r"(x2), "r"(x3) : "memory");
@@ -56,7 +55,7 @@ static long call(long n, long a, long b, long c, long d) {
 }
 __asm__(".globl _start\n_start:\n mov x29,#0\n mov x30,#0\n mov x0,sp\n bl begin\n");
 #else
-#error "add the system call convention of this machine"
+#error "add the system call convention of this architecture"
 #endif
 
 /* A freestanding compiler may still call these two. */
@@ -70,16 +69,16 @@ void *memcpy(void *to, const void *from, size_t size) {
     return to;
 }
 
-/* Text that grows up to a limit. */
+/* A buffer with a fixed capacity. */
 struct text {
     char *data;
     size_t size, max;
 };
-static char variables_data[VARIABLES_MAX], input_data[INPUT_MAX], answer_data[ANSWER_MAX];
+static char variables_data[VARIABLES_MAX], input_data[INPUT_MAX], response_data[RESPONSE_MAX];
 static struct text variables = {variables_data, 0, VARIABLES_MAX}, input = {input_data, 0, INPUT_MAX},
-                   answer = {answer_data, 0, ANSWER_MAX};
+                   response = {response_data, 0, RESPONSE_MAX};
 
-static int is_netavark; /* else CNI */
+static int is_netavark; /* otherwise CNI */
 
 static size_t length(const char *text) {
     size_t size = 0;
@@ -87,16 +86,16 @@ static size_t length(const char *text) {
     return size;
 }
 
-static int begins(const char *text, const char *with) {
+static int starts_with(const char *text, const char *with) {
     while (*with && *text == *with) text++, with++;
     return !*with;
 }
 
-static int is_same(const char *one, const char *other) {
-    return begins(one, other) && length(one) == length(other);
+static int equals(const char *one, const char *other) {
+    return starts_with(one, other) && length(one) == length(other);
 }
 
-/* Say whether there was room. */
+/* Append to a buffer; return whether the data fitted. */
 static int add(struct text *to, const char *data, size_t size) {
     if (size > to->max - to->size) return 0;
     memcpy(to->data + to->size, data, size);
@@ -104,13 +103,13 @@ static int add(struct text *to, const char *data, size_t size) {
     return 1;
 }
 
-static void leave(int status) {
-    for (;;) call(__NR_exit_group, status, 0, 0, 0);
+static void exit_with(int status) {
+    for (;;) syscall4(__NR_exit_group, status, 0, 0, 0);
 }
 
 static int write_all(int fd, const char *data, size_t size) {
     while (size) {
-        long done = call(__NR_write, fd, (long)data, (long)size, 0);
+        long done = syscall4(__NR_write, fd, (long)data, (long)size, 0);
         if (done == -4 /* EINTR */) continue;
         if (done <= 0) return 0;
         data += done, size -= (size_t)done;
@@ -120,12 +119,13 @@ static int write_all(int fd, const char *data, size_t size) {
 
 static void print(const char *text) { write_all(1, text, length(text)); }
 
-/* Read until the end. Say whether all of it had room and came without an error. */
+/* Read until EOF; return whether everything was read and fitted into the buffer. */
 static int read_all(int fd, struct text *to) {
     for (;;) {
         char more;
         int is_full = to->size == to->max;
-        long done = call(__NR_read, fd, (long)(is_full ? &more : to->data + to->size), is_full ? 1 : (long)(to->max - to->size), 0);
+        char *target = is_full ? &more : to->data + to->size;
+        long done = syscall4(__NR_read, fd, (long)target, is_full ? 1 : (long)(to->max - to->size), 0);
         if (done == -4 /* EINTR */) continue;
         if (done == 0) return 1;
         if (done < 0 || is_full) return 0;
@@ -133,8 +133,8 @@ static int read_all(int fd, struct text *to) {
     }
 }
 
-/* Return a text of the configuration, by its key in quotation marks; empty if there is none, or if it has escapes. CNI
- * has the key in the outermost object, netavark among the options of the network. */
+/* Return the string value of a quoted key in the configuration; empty if it is missing or contains escapes. For CNI the
+ * key is in the outermost object, and for netavark in the network's options. */
 static struct text value_of(const char *key) {
     struct text value = {"", 0, 0};
     int depth = 0;
@@ -143,7 +143,7 @@ static struct text value_of(const char *key) {
         if (c == '{' || c == '[') depth++;
         if (c == '}' || c == ']') depth--;
         if (c != '"') continue;
-        int is_key = (depth == 1 || is_netavark) && input.size - at > length(key) && begins(input.data + at, key);
+        int is_key = (depth == 1 || is_netavark) && input.size - at > length(key) && starts_with(input.data + at, key);
         for (at++; at < input.size && input.data[at] != '"'; at++)
             if (input.data[at] == '\\') at++;
         if (!is_key) continue;
@@ -159,7 +159,7 @@ static struct text value_of(const char *key) {
     return value;
 }
 
-/* An answer has the version of its question. */
+/* A response uses the CNI version of its request. */
 static void print_version(void) {
     struct text version = value_of("\"cniVersion\"");
     if (version.size)
@@ -168,17 +168,17 @@ static void print_version(void) {
         print("1.0.0");
 }
 
-static void fail(const char *code, const char *why) {
+static void fail(const char *code, const char *message) {
     if (is_netavark) {
-        print("{\"error\":\"weave: "), print(why), print("\"}\n");
-        leave(1);
+        print("{\"error\":\"weave: "), print(message), print("\"}\n");
+        exit_with(1);
     }
     print("{\"cniVersion\":\""), print_version(), print("\",\"code\":"), print(code);
-    print(",\"msg\":\"weave: "), print(why), print("\"}\n");
-    leave(1);
+    print(",\"msg\":\"weave: "), print(message), print("\"}\n");
+    exit_with(1);
 }
 
-/* Connect to the agent; return -1 if nobody listens for as long as patience lasts. */
+/* Connect to the agent; return -1 if that fails for CONNECT_TIMEOUT_S. */
 static int connect_to(struct text directory) {
     struct {
         unsigned short family;
@@ -191,26 +191,26 @@ static int connect_to(struct text directory) {
     memset(&address, 0, sizeof address);
     address.family = AF_UNIX;
     if (directory.size + sizeof name > sizeof address.path)
-        fail(BAD_VARIABLE, "weaveRuntimeDir or WEAVE_RUNTIME_DIR is too long for the path of a socket");
+        fail(BAD_VARIABLE, "weaveRuntimeDir or WEAVE_RUNTIME_DIR is too long for a Unix socket path");
     memcpy(address.path, directory.data, directory.size);
     memcpy(address.path + directory.size, name, sizeof name);
-    for (long left = PATIENCE_S * (1000000000L / PAUSE_NS); left >= 0; left--) {
-        long fd = call(__NR_socket, AF_UNIX, SOCK_STREAM | CLOEXEC, 0, 0);
+    for (long left = CONNECT_TIMEOUT_S * (1000000000L / PAUSE_NS); left >= 0; left--) {
+        long fd = syscall4(__NR_socket, AF_UNIX, SOCK_STREAM | CLOEXEC, 0, 0);
         if (fd < 0) return -1;
-        if (!call(__NR_connect, fd, (long)&address, sizeof address, 0)) return (int)fd;
-        call(__NR_close, fd, 0, 0, 0);
-        if (left) call(__NR_nanosleep, (long)&pause, 0, 0, 0);
+        if (!syscall4(__NR_connect, fd, (long)&address, sizeof address, 0)) return (int)fd;
+        syscall4(__NR_close, fd, 0, 0, 0);
+        if (left) syscall4(__NR_nanosleep, (long)&pause, 0, 0, 0);
     }
     return -1;
 }
 
-/* Say whether this host has had its network since it booted. */
+/* Return whether this host's network has been ready at any time since boot. */
 static int was_ready(struct text directory) {
     static const char name[] = "/cni.ready";
     char data[128];
     struct text path = {data, 0, sizeof data};
     return add(&path, directory.data, directory.size) && add(&path, name, sizeof name) &&
-           !call(__NR_faccessat, HERE, (long)data, 0 /* F_OK */, 0);
+           !syscall4(__NR_faccessat, AT_FDCWD, (long)data, 0 /* F_OK */, 0);
 }
 
 static int send_request(int fd) {
@@ -226,85 +226,90 @@ static int send_request(int fd) {
            write_all(fd, input.data, input.size);
 }
 
-/* Say whether the answer has the length that its head names, if that names one: an agent that dies breaks off. */
-static int is_whole(size_t body) {
+/* Return whether the body matches its Content-Length, if any. An agent that dies leaves a truncated response. */
+static int is_complete(size_t body) {
     static const char name[] = "\ncontent-length:";
     for (size_t at = 0; at + sizeof name <= body; at++) {
         size_t same = 0, size = 0;
         for (; name[same]; same++) {
-            char c = answer.data[at + same];
+            char c = response.data[at + same];
             if ((c >= 'A' && c <= 'Z' ? c + ('a' - 'A') : c) != name[same]) break;
         }
         if (name[same]) continue;
-        for (at += same; answer.data[at] == ' '; at++) {}
-        for (; answer.data[at] >= '0' && answer.data[at] <= '9'; at++) size = size * 10 + (size_t)(answer.data[at] - '0');
-        return size == answer.size - body;
+        for (at += same; response.data[at] == ' '; at++) {}
+        for (; response.data[at] >= '0' && response.data[at] <= '9'; at++)
+            size = size * 10 + (size_t)(response.data[at] - '0');
+        return size == response.size - body;
     }
     return 1;
 }
 
-/* An agent that ends early must not end this program by SIGPIPE: it has an error to print. */
+/* If the agent exits early, SIGPIPE must not kill this program before it has printed an error. */
 static void block_broken_pipe(void) {
     unsigned long mask = 1UL << (13 - 1);
-    call(__NR_rt_sigprocmask, 0 /* SIG_BLOCK */, (long)&mask, 0, sizeof mask);
+    syscall4(__NR_rt_sigprocmask, 0 /* SIG_BLOCK */, (long)&mask, 0, sizeof mask);
 }
 
-/* Add a line to what the agent is told beside the configuration. */
-static void tell(const char *name, const char *value) {
+/* Add a line to the variables that are sent to the agent with the configuration. */
+static void add_variable(const char *name, const char *value) {
     if (!add(&variables, name, length(name)) || !add(&variables, value, length(value)) || !add(&variables, "\n", 1))
-        fail(BAD_VARIABLE, "the variables CNI_... are too long");
+        fail(BAD_VARIABLE, "the CNI_* environment variables are too long");
 }
 
 void begin(long *stack) {
-    char **words = (char **)(stack + 1), **environment = words + stack[0] + 1;
+    char **args = (char **)(stack + 1), **environment = args + stack[0] + 1;
     char *directory = "/var/run/weave";
     const char *command = "";
     int is_rootless = 0;
     is_netavark = stack[0] > 1;
     for (; *environment; environment++) {
         char *item = *environment;
-        if (begins(item, "WEAVE_RUNTIME_DIR=") && item[18]) directory = item + 18;
-        if (is_same(item, ROOTLESS)) is_rootless = 1;
-        if (is_netavark || !begins(item, "CNI_")) continue;
-        if (begins(item, "CNI_COMMAND=")) command = item + 12;
-        tell(item, "");
+        if (starts_with(item, "WEAVE_RUNTIME_DIR=") && item[18]) directory = item + 18;
+        if (equals(item, ROOTLESS)) is_rootless = 1;
+        if (is_netavark || !starts_with(item, "CNI_")) continue;
+        if (starts_with(item, "CNI_COMMAND=")) command = item + 12;
+        add_variable(item, "");
     }
     if (is_netavark) {
-        command = words[1];
-        if (is_same(command, "info")) {
+        command = args[1];
+        if (equals(command, "info")) {
             print(NETAVARK_INFO);
-            leave(0);
+            exit_with(0);
         }
-        if (!is_same(command, "create") && !is_same(command, "setup") && !is_same(command, "teardown"))
-            fail("", "the subcommands are create, setup, teardown and info; Podman calls this program");
-        if (is_rootless) fail("", "Podman without root cannot use this network: run it as root, or see 'weave help attach'");
-        tell("COMMAND=", command);
-        tell("NETNS=", stack[0] > 2 ? words[2] : "");
+        if (!equals(command, "create") && !equals(command, "setup") && !equals(command, "teardown"))
+            fail("", "unknown subcommand; expected create, setup, teardown or info. This plugin is run by Podman");
+        if (is_rootless)
+            fail("", "rootless Podman cannot use this network; run Podman as root, or see 'weave help attach'");
+        add_variable("COMMAND=", command);
+        add_variable("NETNS=", stack[0] > 2 ? args[2] : "");
     }
-    if (!*command) fail(BAD_VARIABLE, "CNI_COMMAND is missing; container runtimes call this program");
-    if (!read_all(0, &input)) fail(BAD_INPUT, "standard input cannot be read, or has more than 240 KiB");
-    if (!is_netavark && is_same(command, "VERSION")) {
+    if (!*command) fail(BAD_VARIABLE, "CNI_COMMAND is missing; this plugin is run by container runtimes");
+    if (!read_all(0, &input))
+        fail(BAD_INPUT, "cannot read the configuration from standard input, or it exceeds 240 KiB");
+    if (!is_netavark && equals(command, "VERSION")) {
         print("{\"cniVersion\":\""), print_version(), print("\",\"supportedVersions\":" SUPPORTED "}\n");
-        leave(0);
+        exit_with(0);
     }
     block_broken_pipe();
-    int is_status = !is_netavark && is_same(command, "STATUS");
-    struct text place = value_of("\"weaveRuntimeDir\"");
-    if (!place.size) place.data = directory, place.size = length(directory);
-    if (is_status && begins(value_of("\"cniVersion\"").data, "1.1.") && was_ready(place)) leave(0);
-    int fd = connect_to(place);
-    if (fd < 0 && is_netavark) fail("", "the agent does not run on this host; start it by 'weave launch'");
-    if (fd < 0) fail(is_status ? NOT_AVAILABLE : TRY_AGAIN, "the agent does not run on this host; see 'weave status'");
-    /* Who refuses a request may answer before all of it was sent. */
+    int is_status = !is_netavark && equals(command, "STATUS");
+    struct text runtime_directory = value_of("\"weaveRuntimeDir\"");
+    if (!runtime_directory.size) runtime_directory.data = directory, runtime_directory.size = length(directory);
+    if (is_status && starts_with(value_of("\"cniVersion\"").data, "1.1.") && was_ready(runtime_directory)) exit_with(0);
+    int fd = connect_to(runtime_directory);
+    if (fd < 0 && is_netavark) fail("", "the agent is not running on this host; start it with 'weave launch'");
+    if (fd < 0)
+        fail(is_status ? NOT_AVAILABLE : TRY_AGAIN, "the agent is not running on this host; see 'weave status'");
+    /* The agent may reject a request before all of it has been sent, so a write error is ignored. */
     send_request(fd);
     size_t body = 0;
-    if (read_all(fd, &answer))
-        for (size_t at = 4; at <= answer.size && !body; at++)
-            if (begins(answer.data + at - 4, "\r\n\r\n")) body = at;
-    if (body && !is_whole(body)) body = 0;
-    int is_good = body && begins(answer.data + 8, " 200 ");
-    if (!is_good && !(body && begins(answer.data + 8, " 422 ")))
-        fail(is_status ? NOT_AVAILABLE : TRY_AGAIN, "the agent did not answer this call; see its log");
-    if (answer.size > body && (!write_all(1, answer.data + body, answer.size - body) || !write_all(1, "\n", 1))) leave(1);
-    leave(!is_good);
+    if (read_all(fd, &response))
+        for (size_t at = 4; at <= response.size && !body; at++)
+            if (starts_with(response.data + at - 4, "\r\n\r\n")) body = at;
+    if (body && !is_complete(body)) body = 0;
+    int is_success = body && starts_with(response.data + 8, " 200 ");
+    if (!is_success && !(body && starts_with(response.data + 8, " 422 ")))
+        fail(is_status ? NOT_AVAILABLE : TRY_AGAIN, "the agent did not respond to this request; see its log");
+    if (response.size > body && (!write_all(1, response.data + body, response.size - body) || !write_all(1, "\n", 1)))
+        exit_with(1);
+    exit_with(!is_success);
 }

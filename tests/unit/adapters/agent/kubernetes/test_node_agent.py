@@ -219,7 +219,7 @@ def test_without_the_server_a_pod_of_the_journal_can_restart_and_others_wait() -
             with pytest.raises(UnknownPod, match=r"pod default/new .* is not known here: the API server is of no help"):
                 await lab.agent.workload("default", "new", uid)
         await lab.until(lambda: lab.agent.alarm())
-        assert "Pods and their network go on without it" in lab.agent.alarm()
+        assert "Pod networking keeps working without it" in lab.agent.alarm()
 
     with_lab(work)
 

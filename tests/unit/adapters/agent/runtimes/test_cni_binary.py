@@ -22,7 +22,7 @@ BINARY_DIRECTORY = Path(plugin.__file__).parent / "binary"
 MACHINES = {"x86_64": 62, "aarch64": 183}
 PT_INTERP, PT_DYNAMIC = 3, 2
 CONFIG = '{"prevResult": {"cniVersion": "0.2.0"}, "name": "cniVersion", "cniVersion" : "0.4.0"}'
-NO_ANSWER = {"cniVersion": "0.4.0", "code": 11, "msg": "weave: the agent did not answer this call; see its log"}
+NO_ANSWER = {"cniVersion": "0.4.0", "code": 11, "msg": "weave: the agent did not respond to this request; see its log"}
 
 
 def call(command: str, directory: Path, config: str = CONFIG) -> tuple[int, Any]:
@@ -101,11 +101,11 @@ def test_it_passes_a_call_of_podman_on(tmp_path: Path) -> None:
 def test_podman_gets_its_own_errors_as_it_reads_them(tmp_path: Path) -> None:
     assert run("", "info") == (0, {"version": "1.0.0", "api_version": "1.0.0"})
     status, printed = run("", "--help")
-    assert (status, "Podman calls this program" in printed["error"]) == (1, True)
+    assert (status, "This plugin is run by Podman" in printed["error"]) == (1, True)
     status, printed = run("{}", "create", _CONTAINERS_USERNS_CONFIGURED="done", WEAVE_RUNTIME_DIR=str(tmp_path))
-    assert (status, "Podman without root" in printed["error"]) == (1, True)
+    assert (status, "rootless Podman" in printed["error"]) == (1, True)
     silent = answered(tmp_path, "{}", b"", lambda: run("{}", "create", WEAVE_RUNTIME_DIR=str(tmp_path)))[0]
-    assert silent == (1, {"error": "weave: the agent did not answer this call; see its log"})
+    assert silent == (1, {"error": "weave: the agent did not respond to this request; see its log"})
 
 
 def answered(directory: Path, config: str, answer: bytes, ask: Callable[[], Any]) -> tuple[Any, bytes]:
