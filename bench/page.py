@@ -30,7 +30,7 @@ from adapters.agent.storage.history import History
 from adapters.agent.storage.journal import HISTORY_FILE
 from adapters.agent.web_ui.event_stream import EventStream
 from adapters.agent.web_ui.live_source import LiveSource
-from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared.clock import now
 from adapters.shared.options.settings import parse

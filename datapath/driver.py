@@ -61,18 +61,18 @@ from datapath.bpf import network_policy
 from datapath.bpf.network_policy import PolicyObject
 from datapath.bpf.programs import Neighbour, Programs, TreeValue
 from datapath.devices import (
+    bridge_and_vxlan,
     bridge_link,
     container_interfaces,
     dns_port,
     exposed_addresses,
-    host_devices,
     interfaces,
     libnetwork_veth,
     tap,
 )
+from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.devices.bridge_loops import LoopDetector
 from datapath.devices.gratuitous_arp import announce
-from datapath.devices.host_devices import ObjectConflict
 from datapath.devices.interfaces import Interface
 from datapath.firewall import (
     agent_ports,
@@ -186,7 +186,7 @@ class KernelDriver:
         else:
             links = [_with_retries(functools.partial(interfaces.find, name)) for name in part.interfaces]
         bridge = _with_retries(lambda: interfaces.find(self._bridge))
-        bridge_index = bridge.index if bridge is not None and host_devices.is_bridge(bridge) else None
+        bridge_index = bridge.index if bridge is not None and bridge_and_vxlan.is_bridge(bridge) else None
         for link in links:
             if link is not None and link.kind == "veth" and link.alias:
                 objects.extend(_with_retries(functools.partial(self._observe_endpoint, link, bridge_index)))
@@ -208,7 +208,7 @@ class KernelDriver:
     def _observe_devices(self) -> list[KernelObject]:
         objects: list[KernelObject] = []
         bridge = interfaces.find(self._bridge)
-        observed = host_devices.observe_bridge(bridge)
+        observed = bridge_and_vxlan.observe_bridge(bridge)
         if bridge is not None and observed is not None:
             objects.append(
                 replace(
@@ -218,7 +218,7 @@ class KernelDriver:
             )
             objects.extend(exposed_addresses.observe(bridge))
         programs = self._programs
-        port = host_devices.observe_port(interfaces.find(self._port_name), programs)
+        port = bridge_and_vxlan.observe_port(interfaces.find(self._port_name), programs)
         dns = dns_port.observe(interfaces.find(DNS_SERVER_DEVICE), self.name_server_namespace, programs)
         objects.extend(filter(None, (port, dns)))
         sleeve_tap = tap.observe(interfaces.find(tap.NAME), programs)
@@ -292,18 +292,18 @@ class KernelDriver:
             if link.kind == "veth" and (
                 container_interfaces.parse_alias(link.alias) is not None or libnetwork_veth.is_ours(link)
             ):
-                host_devices.delete(link.index)
+                bridge_and_vxlan.delete(link.index)
         bridge_link.remove_all()
         devices = (
             (DNS_SERVER_DEVICE, dns_port.is_port),
             (tap.NAME, tap.is_tap),
-            (self._port_name, host_devices.is_overlay),
-            (self._bridge, host_devices.is_bridge),
+            (self._port_name, bridge_and_vxlan.is_overlay),
+            (self._bridge, bridge_and_vxlan.is_bridge),
         )
         for name, is_ours in devices:
             with contextlib.suppress(ObjectConflict):
                 # Keep a foreign device with the same name.
-                host_devices.remove(name, is_ours)
+                bridge_and_vxlan.remove(name, is_ours)
         self._esp.remove_all()
         overlay_firewall.remove()
         dns_redirect.remove()
@@ -388,13 +388,13 @@ class KernelDriver:
             _row(Bridge, self._ensure_bridge, self._remove_bridge),
             _row(
                 VxlanPort,
-                lambda item: host_devices.ensure_port(item, self._programs),
-                lambda item: host_devices.remove(item.name, host_devices.is_overlay),
+                lambda item: bridge_and_vxlan.ensure_port(item, self._programs),
+                lambda item: bridge_and_vxlan.remove(item.name, bridge_and_vxlan.is_overlay),
             ),
             _row(
                 DnsPort,
                 lambda item: dns_port.ensure(item, self.name_server_namespace, self._programs),
-                lambda item: host_devices.remove(item.name, dns_port.is_port),
+                lambda item: bridge_and_vxlan.remove(item.name, dns_port.is_port),
             ),
             _row(Tap, self._ensure_tap, self._remove_tap),
             _row(Tunnel, self._set_tunnel, self._remove_tunnel),
@@ -460,12 +460,12 @@ class KernelDriver:
         )
 
     def _ensure_bridge(self, item: Bridge) -> None:
-        host_devices.ensure_bridge(item, self._programs)
+        bridge_and_vxlan.ensure_bridge(item, self._programs)
         bridge_accept.ensure(item.name)
 
     def _remove_bridge(self, item: Bridge) -> bool:
         bridge_accept.remove(item.name)
-        return host_devices.remove(item.name, host_devices.is_bridge)
+        return bridge_and_vxlan.remove(item.name, bridge_and_vxlan.is_bridge)
 
     def _ensure_tap(self, item: Tap) -> None:
         tap.ensure(item, self._programs)
@@ -476,7 +476,7 @@ class KernelDriver:
         if self._sleeve is not None:
             self._sleeve.close_worker()
         self._programs.set_tap(None)
-        return host_devices.remove(item.name, tap.is_tap)
+        return bridge_and_vxlan.remove(item.name, tap.is_tap)
 
     def _set_tunnel(self, item: Tunnel) -> None:
         if self._sleeve is None:

@@ -76,16 +76,16 @@ from adapters.agent.watchers.traffic_watch import TrafficWatch
 from adapters.agent.watchers.underlay_watch import PeriodicJob, UnderlayWatch
 from adapters.agent.web_ui.event_stream import EventStream
 from adapters.agent.web_ui.live_source import LiveSource
-from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared import saved_config
 from adapters.shared.agent_process import LOG
-from adapters.shared.identity import JOURNAL_FILE, delete_peer_name, keep_name
 from adapters.shared.log import Log
 from adapters.shared.options.kubernetes import KubernetesOptions
 from adapters.shared.options.recording import RecordingOptions
 from adapters.shared.options.settings import FEATURES, Settings
 from adapters.shared.options.values import mtu_min
+from adapters.shared.peer_name import JOURNAL_FILE, delete_peer_name, keep_name
 from adapters.shared.weave_net.handover import await_turn
 from adapters.shared.weave_net.paths import gateway_socket
 from core.config import Config

@@ -17,7 +17,7 @@ from typing import IO, TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from adapters.shared.docker.client import JSON, DockerError, checked
-from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.docker.unattached_containers import UNCHANGED, UnattachedContainer, off_network
 from adapters.shared.http_client import exchange
 from core.defaults import DOCKER_ADDRESS

@@ -29,8 +29,8 @@ from adapters.shared.command_line import (
     tell,
     warn,
 )
-from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.last_launch import data_directory, last_settings, settings_of
+from adapters.shared.peer_name import JOURNAL_FILE
 from core.defaults import DOCKER_NETWORK, PROXY_SOCKET
 
 PROXY_IN_USE = """\

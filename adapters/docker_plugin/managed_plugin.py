@@ -41,7 +41,7 @@ STOP_S = 8.0
 def agent_args(env: Mapping[str, str]) -> list[str]:
     """Return the options of the agent."""
     # Imported lazily because it is slow, and Docker waits only 30 seconds for the driver.
-    from adapters.shared.identity import derived_peer_name
+    from adapters.shared.peer_name import derived_peer_name
 
     # The driver watches Docker itself, so the agent runs neither the proxy nor the plugin. Metrics are served on all
     # addresses, on the port that the status API uses on loopback by default.

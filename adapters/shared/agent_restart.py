@@ -13,7 +13,7 @@ from urllib.parse import quote
 
 from adapters.shared import systemd_unit
 from adapters.shared.agent_process import MARKER, running_pid
-from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import exchange
 
 POLL_S = 0.1

@@ -20,7 +20,7 @@ from core.kernel.policy_objects import (
     PolicyTables,
 )
 from datapath.bpf.policy_maps import PolicyMaps, PortPolicy
-from datapath.devices.host_devices import ObjectConflict, find_created
+from datapath.devices.bridge_and_vxlan import ObjectConflict, find_created
 from datapath.devices.interfaces import find
 from datapath.firewall import egress_policy
 from datapath.kernel_errors import OPERATING_ERRORS

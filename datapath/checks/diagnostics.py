@@ -21,7 +21,7 @@ from datapath.checks.foreign_rules import foreign_findings
 from datapath.checks.kernel_features import has_esp_ipv6, has_ipv6, missing_features, why_no_esp
 from datapath.checks.kube_proxy import kube_proxy_findings
 from datapath.checks.policy_routing import routing_findings
-from datapath.devices import host_devices
+from datapath.devices import bridge_and_vxlan
 from datapath.devices.interfaces import find, interfaces
 from datapath.devices.routes import overlapping_route, underlay_mtu
 from datapath.firewall import conntrack, nat, nftables, overlay_firewall, services
@@ -157,15 +157,15 @@ def _nftables_advice(error: OSError, modules: str, command: str) -> str:
 
 def _devices(case: Case) -> Iterator[Finding]:
     bridge, overlay = find(case.bridge), find(f"vxlan-{case.port}")
-    if bridge is not None and not host_devices.is_bridge(bridge):
+    if bridge is not None and not bridge_and_vxlan.is_bridge(bridge):
         text = f"{case.bridge} is {bridge.kind or 'a physical device'}, not a bridge"
         yield Finding(WRONG, "devices", text, "remove or rename it, or launch with --weave-bridge")
-    if overlay is not None and not host_devices.is_overlay(overlay):
+    if overlay is not None and not bridge_and_vxlan.is_overlay(overlay):
         text = f"vxlan-{case.port} exists but is not weavenet's VXLAN device"
         yield Finding(WRONG, "devices", text, "remove it, or launch with another --port")
     for link in interfaces():
         is_other_vxlan = link.kind == "vxlan" and link.name != f"vxlan-{case.port}"
-        if is_other_vxlan and host_devices.vxlan_port(link) == case.port:
+        if is_other_vxlan and bridge_and_vxlan.vxlan_port(link) == case.port:
             text = f"{link.name} uses UDP port {case.port}, which weavenet's VXLAN device needs"
             yield Finding(WRONG, "devices", text, "change its port, or launch with another --port")
     leftovers = [name for name in WEAVE_NET_DEVICES if find(name) is not None]
@@ -179,7 +179,9 @@ def _devices(case: Case) -> Iterator[Finding]:
     if bridge is None and not leftovers:
         yield Finding(OK, "devices", f"bridge {case.bridge} does not exist yet, and there are no conflicting devices")
     elif (
-        bridge is not None and host_devices.is_bridge(bridge) and (overlay is None or host_devices.is_overlay(overlay))
+        bridge is not None
+        and bridge_and_vxlan.is_bridge(bridge)
+        and (overlay is None or bridge_and_vxlan.is_overlay(overlay))
     ):
         state = "is up" if bridge.is_up else "is down"
         yield Finding(OK if bridge.is_up else LOOK, "devices", f"bridge {case.bridge} {state}")
@@ -187,7 +189,11 @@ def _devices(case: Case) -> Iterator[Finding]:
 
 def _mtu(case: Case) -> Finding:
     bridge, link_mtu = find(case.bridge), underlay_mtu(case.peers, ignore_device=case.bridge)
-    mtu = bridge.mtu if bridge is not None and host_devices.is_bridge(bridge) else case.mtu or link_mtu - case.overhead
+    mtu = (
+        bridge.mtu
+        if bridge is not None and bridge_and_vxlan.is_bridge(bridge)
+        else case.mtu or link_mtu - case.overhead
+    )
     text = f"{mtu} for containers, {link_mtu} on the underlay"
     is_ipv6 = any(":" in host_port_of(peer).host for peer in case.peers)
     vxlan_overhead = VXLAN_OVERHEAD_IPV6 if is_ipv6 else VXLAN_OVERHEAD

@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable
 
 from datapath.bpf import syscall
-from datapath.devices import host_devices, interfaces, tap
+from datapath.devices import bridge_and_vxlan, interfaces, tap
 from datapath.firewall import overlay_firewall
 from datapath.ipsec import xfrm
 from datapath.ipsec.xfrm import KEY_SIZE, SALT_SIZE, SecurityAssociation, Selector
@@ -98,7 +98,7 @@ def _missing_devices() -> list[str]:
     devices: tuple[tuple[Callable[[], None], str, str], ...] = (
         (lambda: changes.add_link(name, "bridge"), "bridges", "CONFIG_BRIDGE"),
         (lambda: changes.add_veth(name, f"{name}x", mtu=TRIAL_MTU), "veth pairs", "CONFIG_VETH"),
-        (lambda: host_devices.create_overlay(name, TRIAL_PORT), "VXLAN devices in external mode", "CONFIG_VXLAN"),
+        (lambda: bridge_and_vxlan.create_overlay(name, TRIAL_PORT), "VXLAN devices in external mode", "CONFIG_VXLAN"),
     )
     for create, what, option in devices:
         problem = _try_device(name, create, with_clsact=option == "CONFIG_VETH")
@@ -126,5 +126,5 @@ def _try_device(name: str, create: Callable[[], None], *, with_clsact: bool) -> 
         # The device is gone already, as above, or the kernel has no clsact.
         return "" if error.errno == errno.ENODEV else "clsact"
     finally:
-        host_devices.delete(link.index)
+        bridge_and_vxlan.delete(link.index)
     return ""

@@ -18,7 +18,7 @@ from pyroute2.netlink.rtnl.tcmsg.common import LINKLAYER_ETHERNET
 from pyroute2.protocols import ETH_P_ALL
 
 from datapath.bpf import tc_filters
-from datapath.devices.host_devices import find_created
+from datapath.devices.bridge_and_vxlan import find_created
 from datapath.devices.interfaces import Interface, find
 from datapath.netlink import changes, iproute
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import os
 
+from datapath.devices.bridge_and_vxlan import delete, find_created
 from datapath.devices.container_interfaces import wait_for_forwarding
-from datapath.devices.host_devices import delete, find_created
 from datapath.devices.interfaces import find, interfaces
 from datapath.kernel_errors import OPERATING_ERRORS, number_of
 from datapath.netlink import changes

@@ -23,8 +23,8 @@ from dataclasses import dataclass, field
 from pyroute2.netlink.rtnl import RTMGRP_LINK
 
 from datapath.devices import bridge_link
+from datapath.devices.bridge_and_vxlan import is_overlay
 from datapath.devices.container_interfaces import FORWARDING
-from datapath.devices.host_devices import is_overlay
 from datapath.devices.interfaces import Interface, find, find_by_index, interfaces
 from datapath.netlink import changes, client
 

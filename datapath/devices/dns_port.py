@@ -25,7 +25,7 @@ from core.kernel.objects import DnsPort
 from datapath.bpf import syscall, tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import ipv6
-from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
+from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.interfaces import Interface, addresses, find, find_by_index, index_of
 from datapath.netlink import changes
 from datapath.netns import CLONE_NEWNET, run_in

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 
 from core.kernel.nat_objects import BridgeAddress
 from datapath.devices import ipv6
+from datapath.devices.bridge_and_vxlan import find_bridge
 from datapath.devices.container_interfaces import set_ipv4_sysctl
 from datapath.devices.gratuitous_arp import announce
-from datapath.devices.host_devices import find_bridge
 from datapath.devices.interfaces import SCOPE_UNIVERSE, Interface, IpAddress, addresses, find
 from datapath.netlink import changes
 

@@ -13,9 +13,9 @@ from core.kernel.objects import LibnetworkVeth
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
 from datapath.devices import ipv6
+from datapath.devices.bridge_and_vxlan import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.container_interfaces import GSO_SIZE_MAX, wait_for_forwarding
 from datapath.devices.gratuitous_arp import announce
-from datapath.devices.host_devices import ObjectConflict, delete, find_bridge, find_created
 from datapath.devices.interfaces import Interface, find
 from datapath.netlink import changes
 

@@ -15,7 +15,7 @@ from pyroute2.netlink.rtnl.ifaddrmsg import IFA_F_TEMPORARY
 
 from core.defaults import BRIDGE, ETHERNET_MTU
 from core.types import host_port_of
-from datapath.devices.host_devices import is_overlay
+from datapath.devices.bridge_and_vxlan import is_overlay
 from datapath.devices.interfaces import (
     TABLE_MAIN,
     Interface,

@@ -16,7 +16,7 @@ from core.defaults import SLEEVE_DEVICE
 from core.kernel.objects import Tap
 from datapath.bpf import tc_filters
 from datapath.bpf.programs import Programs
-from datapath.devices.host_devices import ObjectConflict, find_created
+from datapath.devices.bridge_and_vxlan import ObjectConflict, find_created
 from datapath.devices.interfaces import Interface, find
 from datapath.netlink import changes
 from datapath.sleeve.tap import restrict_to_root

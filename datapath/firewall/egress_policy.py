@@ -34,7 +34,7 @@ from pyroute2.netlink.rtnl.fibmsg import FR_ACT_BLACKHOLE
 
 from core.kernel.policy_objects import ANY_PROTOCOL, EgressFirewall, EgressRule, EgressRules, PolicyDrop, SetId
 from datapath.devices import interfaces
-from datapath.devices.host_devices import ObjectConflict
+from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.firewall import nftables
 from datapath.firewall.nat import VOUCHED
 from datapath.firewall.nftables_cache import NftablesCache

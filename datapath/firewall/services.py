@@ -28,7 +28,7 @@ from dataclasses import dataclass, replace
 
 from core.kernel.nat_objects import Listener, Services
 from datapath.devices import interfaces
-from datapath.devices.host_devices import ObjectConflict
+from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.firewall import dnat_load_balancing, iptables_accept, loopback, nftables, published_ports
 from datapath.firewall.dnat_load_balancing import FAMILY, PORT, VERSIONS, Elements
 from datapath.firewall.iptables_accept import MARK, TRANSLATED

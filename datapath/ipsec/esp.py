@@ -26,7 +26,7 @@ from typing import TypeVar
 from core.kernel.objects import EspAssociation, EspPolicy
 from core.protocol import key_derivation
 from datapath.devices import interfaces
-from datapath.devices.host_devices import ObjectConflict
+from datapath.devices.bridge_and_vxlan import ObjectConflict
 from datapath.firewall import overlay_firewall
 from datapath.ipsec import xfrm
 from datapath.ipsec.xfrm import IN, OUT, SALT_SIZE, Policy, SecurityAssociation, Selector

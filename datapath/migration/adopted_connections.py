@@ -20,7 +20,7 @@ from pyroute2.netlink.nfnetlink.nfctsocket import IPS_SEEN_REPLY, nfct_msg
 from datapath.bpf import syscall, tc_filters
 from datapath.bpf.policy_maps import HOME_SIZE
 from datapath.bpf.translated_connections import NAME, SECONDS_SHIFT
-from datapath.devices.host_devices import find_created
+from datapath.devices.bridge_and_vxlan import find_created
 from datapath.firewall import conntrack
 from datapath.netlink import client, iproute
 from datapath.netlink.client import attributes

@@ -6,7 +6,7 @@ network itself has too small an MTU to carry the gateway's tunnels. Only connect
 
 from __future__ import annotations
 
-from datapath.devices.host_devices import delete, find_created
+from datapath.devices.bridge_and_vxlan import delete, find_created
 from datapath.devices.interfaces import find
 from datapath.devices.routes import underlay_mtu
 from datapath.firewall import iptables_accept, nftables

@@ -25,9 +25,9 @@ from core.kernel.ifnames_and_macs import host_ifname
 from core.membership.migration import OldInterface
 from datapath.bpf import syscall, tc_filters
 from datapath.devices import ipv6
+from datapath.devices.bridge_and_vxlan import delete, find_bridge
 from datapath.devices.container_interfaces import GSO_SIZE_MAX, alias_of, set_ipv4_sysctl
 from datapath.devices.exposed_addresses import label_of
-from datapath.devices.host_devices import delete, find_bridge
 from datapath.devices.interfaces import (
     SCOPE_UNIVERSE,
     TABLE_MAIN,

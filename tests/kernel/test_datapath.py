@@ -32,7 +32,7 @@ from core.kernel.objects import (
 )
 from core.kernel.plan import creation_order
 from datapath.checks import kernel_features
-from datapath.devices import host_devices
+from datapath.devices import bridge_and_vxlan
 from datapath.driver import KernelDriver
 from tests.kernel.datapath_world import MTU, PORT, Host, Namespace, cable, devices, endpoint, line_of_three, pair, sh
 
@@ -329,13 +329,13 @@ def test_vxlan_of_who_is_no_neighbour_ends_here() -> None:
 
 def test_what_vanishes_while_it_is_looked_at_does_no_harm(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     host.create(*devices(9))
-    look = host_devices.observe_port
+    look = bridge_and_vxlan.observe_port
 
     def look_too_late(*arguments: Any) -> VxlanPort | None:
         host.sh("ip", "link", "del", "weave")
         return look(*arguments)
 
-    monkeypatch.setattr(host_devices, "observe_port", look_too_late)
+    monkeypatch.setattr(bridge_and_vxlan, "observe_port", look_too_late)
     assert [item for item in host.observe() if isinstance(item, VxlanPort)] == [replace(devices(9)[1], bridge="")]
 
 

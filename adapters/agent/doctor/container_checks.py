@@ -11,7 +11,7 @@ from adapters.shared.agent_client import RouteNotFound, ask
 from adapters.shared.docker.client import DockerError, Missing, checked
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
 from adapters.shared.docker.published_ports import REMEDY, unreachable_ports
-from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.docker.unattached_containers import INSPECTED_MAX, UNCHANGED, off_network
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions

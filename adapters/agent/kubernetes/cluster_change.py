@@ -26,9 +26,9 @@ from adapters.agent.kubernetes.api_client import ApiClient, ApiError
 from adapters.agent.kubernetes.api_credentials import ApiAccess, load_api_access
 from adapters.agent.kubernetes.node_agent import read_cluster_identity
 from adapters.agent.part import AgentPart, StartError
-from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.options.kubernetes import CLUSTER_FILE, KubernetesOptions
 from adapters.shared.options.settings import Settings
+from adapters.shared.peer_name import JOURNAL_FILE
 from core.facts.keys import node_key
 from core.facts.types import NodeRecord, parse
 from core.log_level import LogLevel, WriteLog

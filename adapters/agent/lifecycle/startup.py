@@ -22,7 +22,6 @@ from adapters.agent.lifecycle.service_managers import is_restarted_container
 from adapters.shared import etc_default_weave, saved_config, systemd_unit
 from adapters.shared.agent_process import READY_FD, READY_FILE, REPLACES, running_pid
 from adapters.shared.command_line import Failure, ensure_root
-from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.join_token import resembles_token
 from adapters.shared.last_launch import data_directory, settings_of, with_detected
 from adapters.shared.options.settings import Settings, split_peers, value_options
@@ -37,6 +36,7 @@ from adapters.shared.password import (
     protect_process,
     stretched,
 )
+from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from core.mesh.passwords import with_passwords
 

@@ -20,7 +20,7 @@ from adapters.agent.runtimes.cni import install as cni
 from adapters.agent.runtimes.netavark import install as podman
 from adapters.shared.docker.client import DockerError, checked
 from adapters.shared.docker.proxy import ProxyError, tls_contexts
-from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import exchange
 from adapters.shared.options.docker_proxy import ProxyOptions
 from core.events import Event, KernelChanged

@@ -17,7 +17,7 @@ from aiohttp import web
 from adapters.agent.http.cross_site import HEADERS
 from adapters.agent.part import AgentPart, Audience, Route, routes_for
 from adapters.agent.web_ui.event_stream import CLIENTS_MAX, Client, EventStream, within
-from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.shared.clock import now
 
 HEARTBEAT_S = 15.0

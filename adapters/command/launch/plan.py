@@ -20,7 +20,6 @@ from adapters.shared import etc_default_weave, password, saved_config, systemd_u
 from adapters.shared.agent_process import last_options
 from adapters.shared.command_line import Failure, ensure_root, warn
 from adapters.shared.etc_default_weave import Defaults
-from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.last_launch import (
     data_directory,
     describe,
@@ -32,6 +31,7 @@ from adapters.shared.last_launch import (
     with_detected,
 )
 from adapters.shared.options.settings import Settings, runtime_directory, split_peers, value_options
+from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import Encryption, Launch, SavedConfig
 from adapters.shared.systemd_unit import Unit
 

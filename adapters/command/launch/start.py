@@ -12,13 +12,13 @@ from adapters.command.launch.plan import Plan, check_defaults, plan_launch, save
 from adapters.shared import agent_process, etc_default_weave, saved_config, systemd_unit
 from adapters.shared.command_line import Failure, is_terminal, protect_files, show, tell, warn
 from adapters.shared.docker.client import DockerError
-from adapters.shared.identity import rename_warning
 from adapters.shared.last_launch import last_settings, settings_of
 from adapters.shared.options.docker_access import warnings_of
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.settings import Settings
 from adapters.shared.password import fingerprints, warnings_about, without_passwords
 from adapters.shared.peer_address import start_lookups
+from adapters.shared.peer_name import rename_warning
 
 NO_PLUGIN = """\
 'docker run --net=weave' will not work: the network plugin needs Docker's Unix socket, and cannot use {}.

@@ -19,9 +19,9 @@ from adapters.command.migration.router import Router
 from adapters.command.migration.state import Phase, State
 from adapters.shared.command_line import Failure
 from adapters.shared.docker.client import DockerError
-from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.last_launch import settings_of
 from adapters.shared.options.values import MTU_MAX
+from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.weave_net.api import RouterError
 from adapters.shared.weave_net.preflight import check_first_host, first_host, gateway_name
 from adapters.shared.weave_net.report import OldReport

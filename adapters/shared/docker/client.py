@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import quote
 
-from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.docker.socket_activation import SocketHolders
 from adapters.shared.http_client import BAD, NOT_FOUND, Answer, RequestError, exchange_async, lines
 
 if TYPE_CHECKING:

@@ -16,7 +16,6 @@ from itertools import islice
 from pathlib import Path
 from typing import TypeVar
 
-from adapters.shared.identity import derived_peer_name, stored_peer_name
 from adapters.shared.log import LEVELS, selected_level
 from adapters.shared.options import docker_proxy as docker_options
 from adapters.shared.options.dns import FALLBACK_TIMEOUT_MS, RESOLV_CONF, ServerOptions
@@ -46,6 +45,7 @@ from adapters.shared.options.values import (
     trusted_subnets,
 )
 from adapters.shared.password import OLD_OPTION, OLD_VARIABLE, OPTION, VARIABLE
+from adapters.shared.peer_name import derived_peer_name, stored_peer_name
 from core.config import EPHEMERAL_MS, WEAVE_NET, Config
 from core.defaults import (
     BRIDGE,

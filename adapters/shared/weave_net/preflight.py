@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 
 from adapters.shared.command_line import Failure
-from adapters.shared.identity import JOURNAL_FILE
+from adapters.shared.peer_name import JOURNAL_FILE
 from adapters.shared.saved_config import CONFIG, KEY, TOKEN
 from adapters.shared.weave_net.report import OldReport
 

@@ -21,7 +21,7 @@ from aiohttp import web
 from adapters.agent.http.cross_site import guarded
 from adapters.agent.http.history_text import QueryError
 from adapters.agent.web_ui.event_stream import EventStream
-from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from adapters.shared.clock import now
 from core.config import Config

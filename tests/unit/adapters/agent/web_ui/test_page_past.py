@@ -10,7 +10,7 @@ import pytest
 
 from adapters.agent.http.history_text import QueryError
 from adapters.agent.storage.history import History
-from adapters.agent.web_ui.past import COLUMNS, TopologyHistory
+from adapters.agent.web_ui.past_snapshots import COLUMNS, TopologyHistory
 from core.config import Config
 from core.effects import Persist
 from core.facts.keys import attachment_key, peer_key

@@ -13,7 +13,7 @@ from adapters.agent.http.cross_site import HEADERS, guarded
 from adapters.agent.http.history_text import QueryError
 from adapters.agent.web_ui import routes as paths
 from adapters.agent.web_ui.event_stream import EventStream
-from adapters.agent.web_ui.past import TopologyHistory
+from adapters.agent.web_ui.past_snapshots import TopologyHistory
 from adapters.agent.web_ui.routes import WebUiRoutes
 from core.config import Config
 from core.types import PeerName

@@ -14,9 +14,9 @@ from adapters.command.launch.token import JOINED, SECURE
 from adapters.shared import saved_config
 from adapters.shared.agent_process import write_options
 from adapters.shared.command_line import Failure
-from adapters.shared.identity import JOURNAL_FILE
 from adapters.shared.join_token import encode
 from adapters.shared.password import stretched
+from adapters.shared.peer_name import JOURNAL_FILE
 
 Launcher = Callable[..., Plan]
 

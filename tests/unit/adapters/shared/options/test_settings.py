@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from adapters.shared.identity import derived_peer_name
 from adapters.shared.options.docker_plugin import PluginOptions
 from adapters.shared.options.recording import RecordingOptions
 from adapters.shared.options.settings import parse
 from adapters.shared.options.values import SettingsError, listen_address, peer_name, seed_mode
+from adapters.shared.peer_name import derived_peer_name
 from core.config import TARGETS_MAX, SeedMode
 from core.ipam.address_range import universe_of
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from adapters.shared.docker.socket_holders import SocketHolders
+from adapters.shared.docker.socket_activation import SocketHolders
 
 SYSTEMD, DOCKERD = "/usr/lib/systemd/systemd", "/usr/bin/dockerd"
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from adapters.agent.storage.journal_file import JournalFile
-from adapters.shared.identity import (
+from adapters.shared.options.settings import parse
+from adapters.shared.peer_name import (
     JOURNAL_FILE,
     MACHINE_FILE,
     NAME_FILE,
@@ -14,7 +15,6 @@ from adapters.shared.identity import (
     rename_warning,
     stored_peer_name,
 )
-from adapters.shared.options.settings import parse
 from core.effects import Persist
 from core.types import PeerName, Ticket
 from crdt.fact import Change, Origin
