@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from core.health.diagnostic import LOOK, OK, WRONG, Finding
-from datapath.firewall import iptables_accept, nat, nftables
+from datapath.firewall import iptables_accept, nat, nftables, overlay_firewall
 
-OWN_TABLES = (nat.TABLE, "weave-guard")
+OWN_TABLES = (nat.TABLE, overlay_firewall.TABLE)
 FIREWALLD = ("inet", "firewalld")
 ZONE_TIMEOUT_S = 3
 

@@ -18,7 +18,7 @@ from adapters.shared.docker.client import Docker, DockerError, Missing
 from adapters.shared.docker.etc_hosts import BEGIN, HostsError, change_file, hosts_text, merged, without_dns
 from adapters.shared.docker.proxy import SHIM, ProxyError, tls_contexts
 from adapters.shared.options.settings import Settings
-from core.defaults import NAME_SERVER
+from core.defaults import DOCKER_NETWORK, NAME_SERVER
 
 TIMEOUT_S = 5.0
 """The timeout for Docker API requests. A hung daemon must not keep weavenet from stopping."""
@@ -74,7 +74,7 @@ def _restore(description: Description, *, is_for_good: bool) -> None:
 
 def _remaining_dependency(description: Description, domain: str) -> str:
     """Return how a container's configuration still depends on weavenet and what to do; empty if it does not."""
-    if "weave" in (description["NetworkSettings"].get("Networks") or ()):
+    if DOCKER_NETWORK in (description["NetworkSettings"].get("Networks") or ()):
         return "is on the Docker network weave and cannot start without weavenet: recreate it on another network"
     servers = description["HostConfig"].get("Dns") or []
     if len(servers) == 1 and (servers == [NAME_SERVER] or domain in (description["HostConfig"].get("DnsSearch") or ())):
