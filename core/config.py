@@ -125,7 +125,7 @@ class Config:
     full_mesh_max: int = 32
     """The number of hosts up to which the topology is a full mesh (`core.mesh.sparse_graph`)."""
     circles: int = 6
-    """In a larger network, a host has two links for each of this many hash rings (`core.mesh.neighbour_choice`)."""
+    """In a larger network, a host has two links for each of this many hash circles (`core.mesh.neighbour_choice`)."""
     former_peers: tuple[Origin, ...] = ()
     """The agents of this node's previous Kubernetes cluster. Their inbound connections are refused."""
     ephemeral_ms: int = 0
