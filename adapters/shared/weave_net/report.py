@@ -91,21 +91,15 @@ class OldReport:
 
     def cut_off_from(self, start: str, *, without: str) -> tuple[OldPeer, ...]:
         """Return the connected peers that `start` would not reach once the peer `without` has stopped."""
-        neighbours: dict[str, list[str]] = {}
-        for one in self.connections:
-            neighbours.setdefault(one.source, []).append(one.target)
-        reached, queue = {start, without}, [start]
-        while queue:
-            new = [peer for peer in neighbours.get(queue.pop(), ()) if peer not in reached]
-            reached.update(new)
-            queue += new
+        links = ((one.source, one.target) for one in self.connections if one.source != without)
+        reached = _reachable(start, links) | {without}
         return tuple(peer for peer in self.peers if peer.is_connected and peer.name not in reached)
 
 
 def parse_report(report: Any) -> OldReport:  # JSON of any kind
     """Parse a report. Raises: one of `MALFORMED`."""
     router, ipam, dns = report["Router"], report.get("IPAM") or {}, report.get("DNS") or {}
-    topology, universe = router.get("Peers") or (), _cidr(str(ipam.get("Range") or ""))
+    topology, universe = _topology(router), _cidr(str(ipam.get("Range") or ""))
     return OldReport(
         name=str(router["Name"]),
         nickname=str(router["NickName"]),
@@ -133,6 +127,27 @@ def parse_entries(entries: Any) -> tuple[DnsEntry, ...]:  # JSON of any kind
         for entry in entries or ()
         for name, address, holder, origin in [[str(entry[field]) for field in fields]]
     )
+
+
+def _topology(router: Mapping[str, Any]) -> list[Mapping[str, Any]]:
+    """Return the peers that the router can reach. It lists a stopped one until its next garbage collection."""
+    peers = router.get("Peers") or ()
+    links = ((str(peer["Name"]), str(one["Name"])) for peer in peers for one in peer.get("Connections") or ())
+    reached = _reachable(str(router["Name"]), links)
+    return [peer for peer in peers if peer["Name"] in reached]
+
+
+def _reachable(start: str, links: Iterable[tuple[str, str]]) -> set[str]:
+    """Return the peers that can be reached from `start` over directed links, including itself."""
+    neighbours: dict[str, set[str]] = {}
+    for source, target in links:
+        neighbours.setdefault(source, set()).add(target)
+    reached, queue = {start}, [start]
+    while queue:
+        new = neighbours.get(queue.pop(), set()) - reached
+        reached |= new
+        queue += new
+    return reached
 
 
 def _peers(topology: Iterable[Mapping[str, Any]], ring: Iterable[Mapping[str, Any]], cidr: str) -> tuple[OldPeer, ...]:

@@ -79,6 +79,25 @@ def test_a_host_that_relays_for_others_is_recognised() -> None:
     assert sorted(gateway.addresses_of_others(report)) == ["192.0.2.1:6783", "192.0.2.3:6783"]
 
 
+def test_a_router_that_has_just_stopped_is_not_connected() -> None:
+    """Weave Net lists it, with its last connections, for about two seconds."""
+    document = recorded()
+    for peer in document["Router"]["Peers"]:
+        peer["Connections"] = [one for one in peer["Connections"] if one["NickName"] != "host3"]
+    report = parse_report(document)
+    host2, host1, host3 = report.peers
+    assert not report.cut_off_from(host1.name, without=host2.name)
+    assert (host1.is_connected, host3.is_connected, host3.label) == (True, False, "host3")
+
+
+def test_a_router_whose_udp_is_blocked_is_connected() -> None:
+    """It can still allocate addresses, so `--finish` must not take it for dead."""
+    document = recorded()
+    for peer in document["Router"]["Peers"]:
+        peer["Connections"] = [{**one, "Established": False} for one in peer["Connections"]]
+    assert all(peer.is_connected for peer in parse_report(document).peers)
+
+
 def test_only_the_rules_of_weave_net_are_removed() -> None:
     users = [
         "-A FORWARD -s 198.51.100.0/24 -o weave -j ACCEPT",
