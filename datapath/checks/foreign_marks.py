@@ -72,9 +72,9 @@ def _ruleset() -> tuple[list[str], list[str]]:
 def _nftables_overwrites(lines: list[str], *, skipped: set[str]) -> Iterator[str]:
     location = {"table": "", "chain": ""}
     for line in lines:
-        word, _, rest = line.partition(" ")
-        if word in location:
-            location[word] = rest.partition(" {")[0]
+        keyword, _, rest = line.partition(" ")
+        if keyword in location:
+            location[keyword] = rest.partition(" {")[0]
         elif NFTABLES_OVERWRITE.search(line) and location["table"] not in skipped:
             yield f"nftables chain {location['table']} {location['chain']}: {line}"
 

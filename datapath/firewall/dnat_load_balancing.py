@@ -75,9 +75,11 @@ class DnatMaps:
                 parts = key.split(" . ")
                 *address, protocol, port = parts[:-1] if self.slots else parts
                 backend, _, backend_port = value.partition(" . ")
-                place = (PROTOCOL_NAMES[int(protocol)], "".join(address), int(port))
-                backends.setdefault(place, {})[backend, int(backend_port)] = None
-        return tuple(Listener(*place, tuple(sorted(targets))) for place, targets in sorted(backends.items()))
+                listener_key = (PROTOCOL_NAMES[int(protocol)], "".join(address), int(port))
+                backends.setdefault(listener_key, {})[backend, int(backend_port)] = None
+        return tuple(
+            Listener(*listener_key, tuple(sorted(targets))) for listener_key, targets in sorted(backends.items())
+        )
 
     def parse(self, items: Iterable[dict[str, Any]]) -> Elements:
         """Return the elements of all maps and sets in nft's JSON listing of a table."""

@@ -67,8 +67,8 @@ FAMILIES = (socket.AF_INET, socket.AF_INET6)
 
 def observe(bridge: str, rules: NftablesCache) -> EgressFirewall | None:
     """Return the table's state; None if it does not exist. Raises: OSError."""
-    found = rules.recall(lambda: _read(bridge), TABLE)
-    return found if found is None or has_routing_rule() else replace(found, is_whole=False)
+    table = rules.recall(lambda: _read(bridge), TABLE)
+    return table if table is None or has_routing_rule() else replace(table, is_whole=False)
 
 
 def ensure(wanted: EgressFirewall, bridge: str) -> None:
@@ -124,12 +124,12 @@ def drops() -> Iterator[PolicyDrop]:
 def ensure_routing_rule(bridge: str) -> None:
     """Install the rule that drops packets that are still marked `PENDING`. Raises: OSError."""
     for family in _families():
-        found = _devices_of_rules(family)
-        if found != [bridge]:
+        devices = _devices_of_rules(family)
+        if devices != [bridge]:
             # Rules from versions up to 0.4.0 have no device. The new rule is appended, and each deletion removes the
             # first.
             changes.append_rule(family, iifname=bridge, **ROUTING_RULE)
-            for _ in found:
+            for _ in devices:
                 changes.remove_rule(family, **ROUTING_RULE)
 
 
@@ -147,7 +147,7 @@ def remove_routing_rule() -> None:
 
 def has_routing_rule() -> bool:
     """Return whether the blackhole rule is installed for all address families. Raises: OSError."""
-    return all(found and all(found) for found in map(_devices_of_rules, _families()))
+    return all(devices and all(devices) for devices in map(_devices_of_rules, _families()))
 
 
 def is_our_routing_rule(rule: interfaces.RoutingRule | None) -> bool:
@@ -226,7 +226,7 @@ def _rules(wanted: EgressFirewall, bridge: str) -> dict[str, list[tuple[str, str
 
 
 def _outside_rule(rule: EgressRule) -> tuple[str, str]:
-    word, target = ("allow", "goto allowed") if rule.is_allowed else ("deny", "goto refused")
+    action, target = ("allow", "goto allowed") if rule.is_allowed else ("deny", "goto refused")
     version = _version(rule.cidr)
     text = f"meta nfproto ipv{version}"
     if not rule.cidr.endswith("/0"):
@@ -235,7 +235,7 @@ def _outside_rule(rule: EgressRule) -> tuple[str, str]:
         text += f" meta l4proto {rule.protocol}"
         if (rule.first_port, rule.last_port) != (0, 65_535):
             text += f" th dport {rule.first_port}-{rule.last_port}"
-    comment = f"{word} {rule.cidr} {rule.protocol} {rule.first_port} {rule.last_port}"
+    comment = f"{action} {rule.cidr} {rule.protocol} {rule.first_port} {rule.last_port}"
     return comment, f"{text} {target}"
 
 
@@ -260,9 +260,9 @@ def _read(bridge: str) -> EgressFirewall | None:
     networks = tuple(text.removeprefix("network ") for text in judged if text.startswith("network "))
     sets = sorted(int(name.removeprefix("set")) for name in comments if re.fullmatch(r"set\d+", name))
     rules = tuple(EgressRules(SetId(number), tuple(_parse(comments[f"set{number}"]))) for number in sets)
-    found = EgressFirewall(networks, tuple(sorted(sources)), rules)
-    wanted = {chain: [comment for comment, _ in each] for chain, each in _rules(found, bridge).items()}
-    return replace(found, is_whole=chains == CHAINS and comments == wanted)
+    firewall = EgressFirewall(networks, tuple(sorted(sources)), rules)
+    wanted = {chain: [comment for comment, _ in each] for chain, each in _rules(firewall, bridge).items()}
+    return replace(firewall, is_whole=chains == CHAINS and comments == wanted)
 
 
 def _sources(table: dict[str, Any]) -> Iterator[tuple[str, SetId]]:
@@ -274,9 +274,9 @@ def _sources(table: dict[str, Any]) -> Iterator[tuple[str, SetId]]:
 
 
 def _parse(comments: list[str]) -> Iterator[EgressRule]:
-    for found in filter(None, map(RULE.fullmatch, comments)):
-        word, cidr, *numbers = found.groups()
-        yield EgressRule(word == "allow", cidr, *map(int, numbers))
+    for match in filter(None, map(RULE.fullmatch, comments)):
+        action, cidr, *numbers = match.groups()
+        yield EgressRule(action == "allow", cidr, *map(int, numbers))
 
 
 def _version(text: str) -> int:

@@ -69,14 +69,14 @@ class Rule:
     comment: str
 
     @property
-    def words(self) -> tuple[str, ...]:
+    def args(self) -> tuple[str, ...]:
         """The rule as arguments for `iptables -A FORWARD`."""
         return (*self.condition, "-m", "comment", "--comment", self.comment, "-j", "ACCEPT")
 
     @property
     def text(self) -> str:
         """The same arguments, quoted for a shell."""
-        return shlex.join(self.words)
+        return shlex.join(self.args)
 
 
 HAS_MARK = ("-m", "mark", "--mark", f"{MARK:#x}/{MARK:#x}")
@@ -136,7 +136,7 @@ def ensure(versions: Iterable[int], *rules: Rule, obsolete: tuple[Rule, ...] = (
                 _delete(program, listing, rule)
                 position = _position(rule, _run(program, "-S", CHAIN).splitlines())
                 if position is not None:
-                    _run(program, *(("-I", CHAIN, str(position)) if position else ("-A", CHAIN)), *rule.words)
+                    _run(program, *(("-I", CHAIN, str(position)) if position else ("-A", CHAIN)), *rule.args)
         _delete(program, listing, *obsolete)
 
 
@@ -255,7 +255,7 @@ def _delete(program: str, listing: list[str], *rules: Rule) -> int:
     """Delete all copies of rules from a chain; return their number. Raises: OSError."""
     copies = [rule for rule in rules for _ in range(_count(rule, listing))]
     for rule in copies:
-        _run(program, "-D", CHAIN, *rule.words)
+        _run(program, "-D", CHAIN, *rule.args)
     return len(copies)
 
 

@@ -34,7 +34,7 @@ IPTABLES_TARGETS = {
     "LOG": (),
     "NFLOG": (),
 }
-IPTABLES_CONNECTION_WORDS = ("connmark", "connlimit", "connbytes", "connlabel", "helper", "CONNMARK")
+IPTABLES_CONNTRACK_OPTIONS = ("connmark", "connlimit", "connbytes", "connlabel", "helper", "CONNMARK")
 NFT_VERDICTS = {"accept": (ACCEPT,), "drop": (DROP,), "reject": (DROP,), "return": (RETURN,)}
 NFT_WITHOUT_EFFECT = ("counter", "log", "limit", "continue")
 UDP = ("udp", "17", 17)
@@ -139,20 +139,20 @@ def _from_iptables(lines: Iterable[str], port: int) -> Table:
     """Parse the output of `iptables -S`, which declares all chains before the first rule."""
     chains: dict[str, list[Rule]] = {}
     drops_by_default: dict[str, bool] = {}
-    for verb, chain, *words in (shlex.split(line) for line in lines if line.startswith("-")):
+    for verb, chain, *args in (shlex.split(line) for line in lines if line.startswith("-")):
         rules = chains.setdefault(chain, [])
         if verb == "-P" and chain.lower() in HOOKS:
-            drops_by_default[chain] = words != ["ACCEPT"]
+            drops_by_default[chain] = args != ["ACCEPT"]
         elif verb == "-A":
-            rules += _iptables_rule(words, port, chains)
+            rules += _iptables_rule(args, port, chains)
     return Table(chains, drops_by_default)
 
 
-def _iptables_rule(words: list[str], port: int, chains: Mapping[str, object]) -> Iterator[Rule]:
+def _iptables_rule(args: list[str], port: int, chains: Mapping[str, object]) -> Iterator[Rule]:
     """Yield the rule, unless it cannot match our packets."""
     matches = dict.fromkeys(STATES, True)
     actions: Actions = ()
-    for before, option, value in zip(("", *words), words, words[1:], strict=False):
+    for before, option, value in zip(("", *args), args, args[1:], strict=False):
         is_negated, values = before == "!", value.lower().split(",")
         if option == "-p" and value != "all" and (value in UDP) == is_negated:
             return
@@ -165,7 +165,7 @@ def _iptables_rule(words: list[str], port: int, chains: Mapping[str, object]) ->
         elif option in ("-j", "-g"):
             actions = (JUMP + value,) if value in chains else IPTABLES_TARGETS.get(value, (OTHER,))
             actions += (RETURN,) if option == "-g" else ()
-    if any(word in IPTABLES_CONNECTION_WORDS or (word.startswith("--ct") and word != "--ctstate") for word in words):
+    if any(arg in IPTABLES_CONNTRACK_OPTIONS or (arg.startswith("--ct") and arg != "--ctstate") for arg in args):
         yield NOT_UNDERSTOOD
     else:
         yield Rule(*(actions if matches[state] else () for state in STATES))

@@ -74,7 +74,7 @@ def bridge_mtu(bridge: str) -> int:
 def find_interfaces(bridge: str) -> list[OldInterface]:
     """Return the veth pairs that connect other network namespaces to the bridge. Raises: OSError."""
     ports = {port.index: port for port in interfaces(master=find_bridge(bridge).index) if port.name != ROUTER_PORT}
-    found = list[OldInterface]()
+    old_interfaces = list[OldInterface]()
     for netns in _namespaces():
         if not ports:
             break
@@ -82,8 +82,8 @@ def find_interfaces(bridge: str) -> list[OldInterface]:
             for inner, cidrs in run_in(netns, _veth_ends):
                 if inner.peer in ports and ports[inner.peer].peer == inner.index:
                     is_filtered = tc_filters.has_filters(ports.pop(inner.peer).index)
-                    found.append(OldInterface(inner.peer, netns, inner.name, inner.mac, cidrs, is_filtered))
-    return found
+                    old_interfaces.append(OldInterface(inner.peer, netns, inner.name, inner.mac, cidrs, is_filtered))
+    return old_interfaces
 
 
 def exists(interface: OldInterface) -> bool:

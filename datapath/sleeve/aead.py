@@ -98,7 +98,7 @@ class Aead:
 def make(cipher: int, key: bytes) -> Aead:
     """Return a cipher with a key of `KEY_SIZES` bytes."""
     assert len(key) == KEY_SIZES[cipher], "the key size must match the cipher"
-    return _MAKERS[cipher](key)
+    return _CONSTRUCTORS[cipher](key)
 
 
 @cache
@@ -188,4 +188,4 @@ def _plain(key: bytes) -> Aead:
     )
 
 
-_MAKERS: dict[int, Callable[[bytes], Aead]] = {PLAIN: _plain, AEGIS: _aegis, CHACHA: _chacha}
+_CONSTRUCTORS: dict[int, Callable[[bytes], Aead]] = {PLAIN: _plain, AEGIS: _aegis, CHACHA: _chacha}

@@ -233,17 +233,17 @@ class Neighbour:
 
     def take_fast_probe(self, source: bytes, payload: memoryview, now_ms: int) -> bool:
         """Handle a probe that came through VXLAN from an address (4 or 16 bytes); return whether it is valid."""
-        found = packet_format.decode(payload, self._probe_keys[1])
-        if found is None or found.counter < self._fast_in or not self.wanted.tries_fastdp:
+        probe = packet_format.decode(payload, self._probe_keys[1])
+        if probe is None or probe.counter < self._fast_in or not self.wanted.tries_fastdp:
             return False
-        self._fast_in = found.counter + 1
+        self._fast_in = probe.counter + 1
         self._fast_source = source
-        self._is_small_heard = bool(found.flags & packet_format.HEARS_SMALL)
+        self._is_small_heard = bool(probe.flags & packet_format.HEARS_SMALL)
         if source != _ip(self.wanted.address).packed:
             return True
-        if found.flags & packet_format.IS_FULL:
+        if probe.flags & packet_format.IS_FULL:
             # The neighbour decides how large such a probe must be, whatever our MTU is.
-            self._take_probe(self._fast, found.flags, found.pause_ms, now_ms)
+            self._take_probe(self._fast, probe.flags, probe.pause_ms, now_ms)
             return True
         if not self._hears_small(now_ms):
             # The path may work again, so probe it at once.
@@ -384,12 +384,12 @@ class Neighbour:
         is_turn = self._probes % SMALL_EVERY == 0
         self._probes += 1
         # While nothing gets through, a small probe is enough to detect recovery.
-        is_hopeless = fast.is_idle and not hears_small and self._sleeve.announces_pace
+        is_unusable = fast.is_idle and not hears_small and self._sleeve.announces_pace
         if fast.is_resting and self._probes % FULL_SIZE_EVERY:
             self._send_fast(flags | packet_format.IS_FULL, packet_format.SMALL_SIZE, worker)
-        elif is_turn or not is_hopeless:
+        elif is_turn or not is_unusable:
             self._send_fast(flags | packet_format.IS_FULL, self.wanted.mtu, worker)
-        if is_hopeless or (is_turn and not fast.is_up):
+        if is_unusable or (is_turn and not fast.is_up):
             self._send_fast(flags, packet_format.SMALL_SIZE, worker)
         fast.sent(now_ms)
 
@@ -397,9 +397,9 @@ class Neighbour:
         address = _ip(self.wanted.address).packed
         # An IPv6 address is a part of the frame.
         size = max(size - len(address) * (len(address) == packet_format.IPV6_SIZE), packet_format.SMALL_SIZE)
-        made = FastProbe(flags, self.out_tag, self._fast_out, size, self._fast.pause_ms)
+        probe = FastProbe(flags, self.out_tag, self._fast_out, size, self._fast.pause_ms)
         self._fast_out += 1
-        worker.write_frame(packet_format.frame_to(address, packet_format.encode(made, self._probe_keys[0])))
+        worker.write_frame(packet_format.frame_to(address, packet_format.encode(probe, self._probe_keys[0])))
 
     def _update_mtu(self, now_ms: int, worker: WorkerActions) -> None:
         if now_ms >= self._next_mtu_ms:
@@ -432,26 +432,26 @@ class Neighbour:
     def _paths(self, now_ms: int) -> list[Path]:
         """Return the state of each transport. One that does not work is left out while the neighbour is new, because it
         may only need time."""
-        session, found = self.wanted.session, []
+        session, reports = self.wanted.session, []
         is_young = now_ms - self._created_ms < SILENT_MS
         if self._sleeve.is_up:
-            found.append(Path(session, SLEEVE, True, self.mtu, text_of(self.endpoint.remote), ""))
+            reports.append(Path(session, SLEEVE, True, self.mtu, text_of(self.endpoint.remote), ""))
         elif not is_young or SLEEVE in self._reported:
-            found.append(Path.down(session, SLEEVE, Problem.SLEEVE_BLOCKED, self._why_no_sleeve()))
+            reports.append(Path.down(session, SLEEVE, Problem.SLEEVE_BLOCKED, self._why_no_sleeve()))
         if self._stream.is_up:
             # TCP carries packets of any size, so report the MTU that containers use.
             address = text_of((self.wanted.address, self.wanted.stream_port or self.wanted.port))
-            found.append(Path(session, STREAM, True, self.wanted.mtu, address, ""))
+            reports.append(Path(session, STREAM, True, self.wanted.mtu, address, ""))
         elif self._why_no_stream:
-            found.append(Path.down(session, STREAM, Problem.STREAM_FAILED, self._why_no_stream))
+            reports.append(Path.down(session, STREAM, Problem.STREAM_FAILED, self._why_no_stream))
         if not self.wanted.tries_fastdp:
-            return found
+            return reports
         if self._fast.is_up:
             address = text_of((str(_ip(self._fast_source)), self.wanted.port + FAST_PORT_STEP))
-            found.append(Path(session, FASTDP, True, self.wanted.mtu, address, ""))
+            reports.append(Path(session, FASTDP, True, self.wanted.mtu, address, ""))
         elif not is_young or FASTDP in self._reported:
-            found.append(Path.down(session, FASTDP, *self._why_no_fastdp(now_ms)))
-        return found
+            reports.append(Path.down(session, FASTDP, *self._why_no_fastdp(now_ms)))
+        return reports
 
     def _why_no_sleeve(self) -> str:
         host, port = self.endpoint.remote

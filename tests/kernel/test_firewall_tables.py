@@ -104,7 +104,7 @@ def test_an_exposed_host_blocks_the_configured_default_bridge_of_docker(host: Na
 def test_the_rule_that_accepts_by_the_mark_alone_is_replaced_after_an_upgrade(host: Namespace) -> None:
     run(host, "iptables-nft -P FORWARD DROP")
     host.run(lambda: nat.ensure(EDGE))
-    assert host.sh("iptables-nft", "-A", "FORWARD", *iptables_accept.MARK_ALONE.words).returncode == 0
+    assert host.sh("iptables-nft", "-A", "FORWARD", *iptables_accept.MARK_ALONE.args).returncode == 0
     assert host.run(nat.observe) != EDGE
     host.run(lambda: nat.ensure(EDGE))
     assert host.run(nat.observe) == EDGE

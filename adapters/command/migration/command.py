@@ -19,11 +19,11 @@ from core.defaults import PROXY_PORT, PROXY_SOCKET
 STEPS = ("--first", "--finish", "--clean", "--revert", "--names")
 
 
-def run(words: list[str]) -> int:
+def run(args: list[str]) -> int:
     """Run the command; return the exit status. Raises: Failure, Misuse."""
-    is_dry = "--dry-run" in words
-    words = [word for word in words if word != "--dry-run"]
-    step, operands = (words[0], words[1:]) if words and words[0] in STEPS else ("", words)
+    is_dry = "--dry-run" in args
+    args = [arg for arg in args if arg != "--dry-run"]
+    step, operands = (args[0], args[1:]) if args and args[0] in STEPS else ("", args)
     bypass_proxy(os.environ)
     try:
         return _run_step(step, operands, is_dry=is_dry)
@@ -41,13 +41,13 @@ def bypass_proxy(env: MutableMapping[str, str]) -> None:
 
 
 def _run_step(step: str, operands: list[str], *, is_dry: bool) -> int:
-    is_plain = not any(word.startswith("-") for word in operands)
+    is_plain = not any(arg.startswith("-") for arg in operands)
     if step == "--names" and len(operands) == 1 and not is_dry:
         return from_files.add_names(read_report(Path(operands[0])))
     if not step and len(operands) == 2 and is_plain:
         return from_files.take_over(report_text(Path(operands[0])), read_ps(Path(operands[1])), is_dry=is_dry)
-    dead = [word for word in operands if word != "--dead"]
-    has_dead = operands[:1] == ["--dead"] and bool(dead) and not any(word.startswith("-") for word in dead)
+    dead = [arg for arg in operands if arg != "--dead"]
+    has_dead = operands[:1] == ["--dead"] and bool(dead) and not any(arg.startswith("-") for arg in dead)
     if step == "--names" or (operands and not (has_dead and step in ("--finish", "--revert"))):
         raise UsageError
     ensure_root()

@@ -47,7 +47,7 @@ def check(left: Sequence[OldPeer], dead: Sequence[str]) -> None:
     """Refuse unless all hosts that remain are unreachable and declared dead. Raises: Failure."""
     if running := [peer for peer in left if peer.is_connected]:
         raise Failure(f"these hosts still run Weave Net: {_labels(running)}; run 'weave import' on each of them")
-    known = {word for peer in left for word in (peer.name, peer.nickname)}
+    known = {label for peer in left for label in (peer.name, peer.nickname)}
     if unknown := [name for name in dead if name not in known]:
         raise Failure(f"no unreachable host of Weave Net is called {', '.join(unknown)}; see 'weave status'")
     if any(peer.name not in dead and peer.nickname not in dead for peer in left):

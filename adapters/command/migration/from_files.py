@@ -39,11 +39,11 @@ def take_over(report_text: str, containers: tuple[OldContainer, ...], *, is_dry:
         _retire(router, report_text, report)
     if report.is_encrypted:
         log("the password is in no report: launch with WEAVE_PASSWORD, or --password, on all hosts")
-    mtus = {min(interface.mtu, MTU_MAX) for found in adopted for interface in found}
-    words = options_of(report, mtus.pop() if len(mtus) == 1 and min(mtus) >= MTU_MIN else None)
+    mtus = {min(interface.mtu, MTU_MAX) for container_interfaces in adopted for interface in container_interfaces}
+    args = options_of(report, mtus.pop() if len(mtus) == 1 and min(mtus) >= MTU_MIN else None)
     if router is not None:
-        words[: len(words) - len(report.targets)] += router.options.of_proxy(router.host_path)
-    show(f"weave launch {shlex.join(words)}\n")
+        args[: len(args) - len(report.targets)] += router.options.of_proxy(router.host_path)
+    show(f"weave launch {shlex.join(args)}\n")
     return 0 if all(adopted) else 1
 
 
@@ -69,12 +69,12 @@ def _adopt(report: OldReport, item: OldContainer, *, is_dry: bool) -> list[inter
     try:
         container_of(item.name)
         endpoints = interfaces.endpoints_of(docker("GET", f"/containers/{item.name}/json"))
-        found = list(interfaces.of_container(item.name, item.name, interfaces.ports(BRIDGE), endpoints))
-        if not found:
+        own_interfaces = list(interfaces.of_container(item.name, item.name, interfaces.ports(BRIDGE), endpoints))
+        if not own_interfaces:
             raise Failure(f"it has no interface that is connected to the bridge {BRIDGE}")
-        if missing := set(item.cidrs).difference(*(interface.cidrs for interface in found)):
-            raise Failure(f"its interface {found[0].ifname} has lost the address {' '.join(sorted(missing))}")
-        for interface in () if is_dry else found:
+        if missing := set(item.cidrs).difference(*(interface.cidrs for interface in own_interfaces)):
+            raise Failure(f"its interface {own_interfaces[0].ifname} has lost the address {' '.join(sorted(missing))}")
+        for interface in () if is_dry else own_interfaces:
             # Without a ring to inherit, the agent adopts only the MAC addresses that it would have chosen.
             keeps_mac = report.has_ring or not report.universe or bool(interface.endpoint)
             own_mac = mac_of(PeerName(report.name), interface.container, interface.ifname)
@@ -83,9 +83,9 @@ def _adopt(report: OldReport, item: OldContainer, *, is_dry: bool) -> list[inter
         hint = f"after the launch, run 'weave attach {' '.join(item.cidrs)} {item.name}'"
         log(f"{item.name} {' '.join(item.cidrs)}: not taken over, {failure}; {hint}")
         return []
-    cidrs = " ".join(cidr for interface in found for cidr in interface.cidrs)
+    cidrs = " ".join(cidr for interface in own_interfaces for cidr in interface.cidrs)
     log(f"{item.name} {cidrs}: {'would be taken over' if is_dry else 'taken over'}")
-    return found
+    return own_interfaces
 
 
 def _retire(router: Router | None, report_text: str, report: OldReport) -> None:

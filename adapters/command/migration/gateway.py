@@ -82,12 +82,12 @@ def remove() -> None:
 
 def _arguments(report: OldReport) -> list[str]:
     port = report.port + (PORT_OFFSET if report.port + PORT_OFFSET < PORT_MAX else -PORT_OFFSET)
-    words = [f"--name={gateway_name(report)}", f"--nickname={GATEWAY_NICKNAME}", f"--port={port}", "--conn-limit=0"]
-    words += ["--no-fastdp", "--docker-api=", f"--http-addr={MOUNT}/{gateway_socket(data_directory()).name}"]
+    args = [f"--name={gateway_name(report)}", f"--nickname={GATEWAY_NICKNAME}", f"--port={port}", "--conn-limit=0"]
+    args += ["--no-fastdp", "--docker-api=", f"--http-addr={MOUNT}/{gateway_socket(data_directory()).name}"]
     if report.universe:
-        words += [f"--ipalloc-range={report.universe}", "--ipalloc-init=observer"]
+        args += [f"--ipalloc-range={report.universe}", "--ipalloc-init=observer"]
     if report.domain:
-        words += [f"--dns-domain={report.domain}", "--dns-listen-address=127.0.0.1:53", "--resolv-conf=/dev/null"]
-    words += [] if report.domain else ["--no-dns"]
-    words += [] if report.has_discovery else ["--no-discovery"]
-    return [*words, *addresses_of_others(report)]
+        args += [f"--dns-domain={report.domain}", "--dns-listen-address=127.0.0.1:53", "--resolv-conf=/dev/null"]
+    args += [] if report.domain else ["--no-dns"]
+    args += [] if report.has_discovery else ["--no-discovery"]
+    return [*args, *addresses_of_others(report)]

@@ -25,9 +25,9 @@ Description = Mapping[str, Any]
 """A JSON object of Docker or of `ip`."""
 
 
-def ip(*words: str, netns: str = "") -> str:
+def ip(*args: str, netns: str = "") -> str:
     """Run `ip`, in a network namespace if one is given. Raises: Failure."""
-    return run(*(("nsenter", f"--net={netns}", "--") if netns else ()), "ip", *words)
+    return run(*(("nsenter", f"--net={netns}", "--") if netns else ()), "ip", *args)
 
 
 def links(netns: str = "") -> dict[str, Description]:

@@ -54,14 +54,14 @@ def ports(bridge: str) -> dict[int, Description]:
 
 def find_all(bridge: str) -> tuple[list[Interface], list[str]]:
     """Return the interfaces of Docker's containers, and the names of the bridge's other ports. Raises: DockerError."""
-    outer, found = ports(bridge), list[Interface]()
+    outer, weave_interfaces = ports(bridge), list[Interface]()
     for item in docker("GET", "/containers/json"):
         # It may have ended meanwhile, or use the host's network.
         with contextlib.suppress(Failure):
             for interface in of_container(item["Id"], item["Names"][0].removeprefix("/"), outer, endpoints_of(item)):
-                found.append(interface)
+                weave_interfaces.append(interface)
                 outer = {index: port for index, port in outer.items() if port["ifname"] != interface.outer}
-    return found, [port["ifname"] for port in outer.values()]
+    return weave_interfaces, [port["ifname"] for port in outer.values()]
 
 
 def endpoints_of(container: Description) -> dict[str, str]:

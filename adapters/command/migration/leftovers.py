@@ -53,8 +53,8 @@ def rule_steps(settings: Settings) -> Iterator[Step]:
     """Yield the removal of each of Weave Net's iptables rules. Raises: Failure."""
     bridge, docker_bridge, port = settings.config.bridge, settings.name_server.docker_bridge, settings.config.port
     for program, saved in firewall.saved_rules().items():
-        for words in firewall.removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
-            yield f"rules: {program} {shlex.join(words)}", partial(run, program, "-w", *words)
+        for args in firewall.removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
+            yield f"rules: {program} {shlex.join(args)}", partial(run, program, "-w", *args)
 
 
 def _container_steps(router: Router | None) -> Iterator[Step]:

@@ -96,18 +96,18 @@ def _launch_options(router: Router, report: OldReport, *, is_first: bool) -> lis
     docker_bridge = devices.get(router.options.value("docker-bridge"), {})
     default_dns = [f"{cidr.partition('/')[0]}:53" for cidr in cidrs_of(docker_bridge)]
     # Open connections across the gateway hang if one side has a smaller MTU than they have negotiated.
-    words = [*identity_options(report), "--mtu", str(min(int(bridge["mtu"]), MTU_MAX))]
-    words += router.options.translated(router.host_path, default_dns)
+    args = [*identity_options(report), "--mtu", str(min(int(bridge["mtu"]), MTU_MAX))]
+    args += router.options.translated(router.host_path, default_dns)
     # An agent waits for its peers before it allocates, so Weave Net's are added only once it runs.
-    return words if is_first else [*words, first_host(report)]
+    return args if is_first else [*args, first_host(report)]
 
 
 def _describe(router: Router, plan: State, *, is_first: bool) -> None:
     """Print what a migration would do."""
-    found, others = interfaces.find_all(settings_of(plan.launch).config.bridge)
+    weave_interfaces, others = interfaces.find_all(settings_of(plan.launch).config.bridge)
     if is_first:
         log(f"Would start the migration gateway, the container {gateway.NAME}")
-    for interface in found:
+    for interface in weave_interfaces:
         log(f"Would adopt {interface.label}: {' '.join(interface.cidrs)}")
     _warn_of(others)
     for path in [*([autostart.OLD_UNIT] if autostart.has_old_unit() else ()), *autostart.old_scripts()]:
@@ -149,8 +149,8 @@ def _prepare_and_switch(router: Router, saved: State, *, is_first: bool) -> None
     saved.save()
     if is_first:
         gateway.start(router, saved.old)
-    found, others = interfaces.find_all(settings_of(saved.launch).config.bridge)
-    for interface in found:
+    weave_interfaces, others = interfaces.find_all(settings_of(saved.launch).config.bridge)
+    for interface in weave_interfaces:
         interfaces.mark(interface)
         log(f"Adopting {interface.label}: {' '.join(interface.cidrs)}")
     _warn_of(others)

@@ -48,7 +48,7 @@ def report_text(path: Path) -> str:
 
 def read_ps(path: Path) -> tuple[OldContainer, ...]:
     """Read what `weave ps` has printed. Raises: Failure."""
-    found = []
+    listed = []
     for number, line in enumerate(_text(path).splitlines(), 1):
         if not line.strip():
             continue
@@ -61,25 +61,25 @@ def read_ps(path: Path) -> tuple[OldContainer, ...]:
             match = None
         if match is None:
             raise Failure(f"{path}, line {number}: not what 'weave ps' of Weave Net prints: {line[:80]!r}")
-        found.append(OldContainer(match[1], cidrs))
-    return tuple(found)
+        listed.append(OldContainer(match[1], cidrs))
+    return tuple(listed)
 
 
 def options_of(report: OldReport, mtu: int | None) -> list[str]:
     """Return the words of a `weave launch` that goes on where Weave Net has stopped; `mtu` of its containers."""
-    words = [*identity_options(report), "--port", str(report.port), "--ipalloc-range", report.universe]
+    args = [*identity_options(report), "--port", str(report.port), "--ipalloc-range", report.universe]
     if report.universe and report.subnet not in ("", report.universe):
-        words += ["--ipalloc-default-subnet", report.subnet]
-    words += ["--dns-domain", report.domain] if report.domain else ["--no-dns"]
+        args += ["--ipalloc-default-subnet", report.subnet]
+    args += ["--dns-domain", report.domain] if report.domain else ["--no-dns"]
     if report.ttl_s > 1:
-        words += ["--dns-ttl", str(report.ttl_s)]
+        args += ["--dns-ttl", str(report.ttl_s)]
     if report.trusted:
-        words += ["--trusted-subnets", ",".join(report.trusted)]
+        args += ["--trusted-subnets", ",".join(report.trusted)]
     if not report.has_discovery:
-        words.append("--no-discovery")
+        args.append("--no-discovery")
     if mtu is not None:
-        words += ["--mtu", str(mtu)]
-    return [*words, *report.targets]
+        args += ["--mtu", str(mtu)]
+    return [*args, *report.targets]
 
 
 def _why(error: Exception) -> str:

@@ -112,7 +112,7 @@ def _claim_through_stand_in(router: Router, saved: State, others: dict[str, str]
     remove_container(STAND_IN)
     _remove_weavenet(router, saved)
     gateway.remove()
-    arguments = [word for word in router.options.arguments() if not word.startswith(("--resume", "-H="))]
+    arguments = [arg for arg in router.options.arguments() if not arg.startswith(("--resume", "-H="))]
     peers = dict.fromkeys((*saved.old.targets, *gateway.addresses_of_others(saved.old)))
     host_config = {**router.description["HostConfig"], "RestartPolicy": {"Name": "no"}}
     router.sibling(STAND_IN, [*arguments, "--proxy=false", "--plugin=false", *peers], host_config)

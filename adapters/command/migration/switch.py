@@ -81,8 +81,8 @@ def uninterrupted() -> Iterator[None]:
 class _Launch:
     """`weave launch`, whose agent is loaded on entering the block. It starts only if `proceed` is called."""
 
-    def __init__(self, words: list[str], password: str) -> None:
-        self._words = words
+    def __init__(self, args: list[str], password: str) -> None:
+        self._args = args
         self._env = {name: value for name, value in os.environ.items() if name != "WEAVE_JOIN"} | {VARIABLE: password}
         self._path = runtime_directory() / handover.SOCKET
         self._stack = contextlib.ExitStack()
@@ -94,7 +94,7 @@ class _Launch:
             with socket.create_server(str(self._path), family=socket.AF_UNIX) as listener:
                 stack.callback(self._path.unlink, missing_ok=True)
                 self._process = subprocess.Popen(
-                    (*WEAVE, "launch", *self._words),
+                    (*WEAVE, "launch", *self._args),
                     env=self._env,
                     stdin=subprocess.DEVNULL,
                     stdout=subprocess.DEVNULL,
@@ -131,9 +131,9 @@ class _Launch:
 def _prepare(router: Router, saved: State) -> list[interfaces.Interface]:
     """Do what takes time while the router still runs; return the containers' interfaces."""
     bridge = settings_of(saved.launch).config.bridge
-    found, _ = interfaces.find_all(bridge)
+    weave_interfaces, _ = interfaces.find_all(bridge)
     marked = {port["ifname"] for port in interfaces.ports(bridge).values() if port.get("ifalias")}
-    for interface in found:
+    for interface in weave_interfaces:
         if interface.outer not in marked:
             interfaces.mark(interface)
     networks = {cidr: str(ipaddress.ip_interface(cidr).network) for cidr in cidrs_of(links()[bridge])}
@@ -141,7 +141,7 @@ def _prepare(router: Router, saved: State) -> list[interfaces.Interface]:
     interfaces.mark_exposed(bridge)
     if gateway.is_here() and saved.old.domain:
         gateway.hold_records(router.api.report())
-    return found
+    return weave_interfaces
 
 
 def _note_what_to_carry_over(router: Router, saved: State, known: list[interfaces.Interface]) -> None:

@@ -43,8 +43,8 @@ def remove_rules(*, bridge: str, docker_bridge: str, port: int) -> None:
     """Remove Weave Net's rules, in one transaction per table. Raises: Failure."""
     for program, saved in saved_rules().items():
         tables: dict[str, str] = {}
-        for _, table, *words in removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
-            tables[table] = tables.get(table, "") + " ".join(f'"{one}"' if " " in one else one for one in words) + "\n"
+        for _, table, *args in removals(saved, bridge=bridge, docker_bridge=docker_bridge, port=port):
+            tables[table] = tables.get(table, "") + " ".join(f'"{one}"' if " " in one else one for one in args) + "\n"
         if tables:
             script = "".join(f"*{table}\n{lines}COMMIT\n" for table, lines in tables.items())
             run(f"{program}-restore", "--wait", "--noflush", stdin=script)
@@ -76,12 +76,12 @@ def removals(saved: str, *, bridge: str, docker_bridge: str, port: int) -> Itera
     last_resort = with_npc if "\n:WEAVE-NPC " in saved else ()
     table, chains = "", list[list[str]]()
     for line in saved.splitlines():
-        words = line.split()
+        args = line.split()
         if line.startswith("*"):
             table = line[1:]
-        elif line.startswith(":") and words[0][1:] in CHAINS:
-            chains.append([table, words[0][1:]])
-        elif (ours.fullmatch(line) or line in last_resort) and words[1] not in CHAINS:
+        elif line.startswith(":") and args[0][1:] in CHAINS:
+            chains.append([table, args[0][1:]])
+        elif (ours.fullmatch(line) or line in last_resort) and args[1] not in CHAINS:
             yield ["-t", table, "-D", *shlex.split(line)[1:]]
     yield from (["-t", table, verb, chain] for verb in ("-F", "-X") for table, chain in chains)
 

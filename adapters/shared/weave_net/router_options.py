@@ -47,13 +47,13 @@ class RouterOptions:
     def __init__(self, arguments: Sequence[str]) -> None:
         self.pairs: list[tuple[str, str]] = []
         self.peers: list[str] = []
-        words = iter(arguments)
-        for word in words:
-            name, equals, value = word.lstrip("-").partition("=")
-            if not word.startswith("-"):
-                self.peers.append(word)
+        remaining = iter(arguments)
+        for arg in remaining:
+            name, equals, value = arg.lstrip("-").partition("=")
+            if not arg.startswith("-"):
+                self.peers.append(arg)
             elif name:
-                self.pairs.append((name, value if equals else "true" if name in FLAGS else next(words, "")))
+                self.pairs.append((name, value if equals else "true" if name in FLAGS else next(remaining, "")))
 
     def value(self, name: str, default: str = "") -> str:
         """Return the value of an option; the last one counts."""
@@ -75,7 +75,7 @@ class RouterOptions:
 
     def of_proxy(self, host_path: Callable[[str], str]) -> list[str]:
         """Return those of the translated options that concern the Docker proxy and plugin; no report has them."""
-        return [word for word in self.translated(host_path, ()) if word.lstrip("-").partition("=")[0] in PROXY]
+        return [arg for arg in self.translated(host_path, ()) if arg.lstrip("-").partition("=")[0] in PROXY]
 
     def translated(self, host_path: Callable[[str], str], default_dns: Sequence[str]) -> Iterator[str]:
         """Yield the options of `weave launch` with the same effect.
@@ -83,8 +83,8 @@ class RouterOptions:
         `default_dns` are the addresses on which weavenet's DNS server listens anyway. Naming one would keep the agent
         from starting before Docker has created its bridge.
         """
-        for name, given in self.pairs:
-            value = host_path(given) if name in PATHS else given
+        for name, values in self.pairs:
+            value = host_path(values) if name in PATHS else values
             is_default = (name, value) == ("resolv-conf", RESOLV_CONF) or (
                 name == "dns-listen-address" and value in default_dns
             )

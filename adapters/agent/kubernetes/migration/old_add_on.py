@@ -53,10 +53,10 @@ class Router:
 
 def find_router() -> Router | None:
     """Return the router in the node's network namespace, which is not the migration gateway; None if there is none."""
-    for process, words in _processes():
+    for process, args in _processes():
         # A script has its interpreter as the first word.
-        if PROGRAM in words[:2]:
-            options = RouterOptions(words[words.index(PROGRAM) + 1 :])
+        if PROGRAM in args[:2]:
+            options = RouterOptions(args[args.index(PROGRAM) + 1 :])
             if options.value("http-addr"):
                 return Router(int(process.name), options)
     return None
@@ -64,9 +64,9 @@ def find_router() -> Router | None:
 
 def is_plugin_running(plugins: Path) -> bool:
     """Return whether Weave Net's CNI plugin is serving a request. Ours has replaced it under the same name."""
-    for process, words in _processes():
+    for process, args in _processes():
         with contextlib.suppress(OSError):
-            is_plugin = any(word.endswith(f"/{install.PLUGIN}") for word in words[:2])
+            is_plugin = any(arg.endswith(f"/{install.PLUGIN}") for arg in args[:2])
             if is_plugin and not (process / "exe").samefile(plugins / install.PLUGIN):
                 return True
     return False
@@ -108,8 +108,8 @@ def _processes() -> Iterator[tuple[Path, list[str]]]:
     for process in PROCESSES.glob("[0-9]*"):
         try:
             is_here = (process / "ns/net").samefile(PROCESSES / "self/ns/net")
-            words = os.fsdecode((process / "cmdline").read_bytes()).split("\0")[:-1]
+            args = os.fsdecode((process / "cmdline").read_bytes()).split("\0")[:-1]
         except OSError:
             continue
         if is_here:
-            yield process, words
+            yield process, args
