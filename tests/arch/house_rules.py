@@ -1,4 +1,4 @@
-"""The import law and the bans of the design, as functions from source text to problems.
+"""The import rules and the purity rules, as functions from source text to problems.
 
 A set is recognised where it is written (a literal, `set()`, a comprehension, an operation on those) and where a name or
 an attribute of `self` was bound or annotated as one in the same scope or class; whatever else turns out to be a set at
@@ -27,7 +27,7 @@ MAY_IMPORT: dict[str, frozenset[str]] = {
     # Nothing imports bench, so it may measure all there is.
     "bench": frozenset({"bench", "crdt", "core", "datapath", "adapters", "sim"}),
 }
-"""Beyond the standard library. Source: design §3."""
+"""What each package may import besides the standard library."""
 CLUSTER_ENGINE = "sim/explore/dask_cluster.py"
 """Campaigns may run on a Dask cluster, which is an optional extra: imported only when one is asked for."""
 COMPOSITION_ROOT = "adapters/agent/main.py"

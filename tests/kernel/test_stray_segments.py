@@ -12,11 +12,11 @@ import pytest
 from datapath.devices.gratuitous_arp import checksum
 from tests.kernel.datapath_world import Namespace, sh
 from tests.kernel.services_world import GATE, World, said
+from tests.support.timeouts import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 ONE, PORT = "10.32.0.1", 8000
 SYN, RST, ACK = 2, 4, 16
-TIMEOUT_S = 30.0
 
 
 @pytest.fixture(scope="module")

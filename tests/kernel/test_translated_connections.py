@@ -36,7 +36,6 @@ OUTSIDE, OUTSIDE_SIX = "198.18.3.2", "fd00:9::2"
 BIG = 5000
 """Bytes of a datagram that is sent in fragments."""
 PROTOCOLS = ("tcp", "udp")
-TIMEOUT_S = 30.0
 
 
 def six(address: str) -> str:

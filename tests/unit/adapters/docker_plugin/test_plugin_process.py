@@ -22,8 +22,7 @@ from adapters.shared.agent_process import is_alive
 from adapters.shared.docker.plugin_listener import open_listener
 from adapters.shared.options.docker_plugin import DriverSocket, PluginOptions
 from core.log_level import LogLevel
-
-WAIT_S = 20.0
+from tests.support.timeouts import UNIT_TIMEOUT_S
 
 
 def options(folder: Path) -> PluginOptions:
@@ -104,7 +103,7 @@ def test_processes_of_earlier_agents_are_ended(tmp_path: Path) -> None:
 def test_docker_may_ask_before_a_driver_that_is_started_by_itself_is_loaded(tmp_path: Path) -> None:
     path = tmp_path / "weave.sock"
     with open_listener(path) as listener, socket.socket(socket.AF_UNIX) as asking:
-        asking.settimeout(WAIT_S)
+        asking.settimeout(UNIT_TIMEOUT_S)
         asking.connect(str(path))
         asking.sendall(b"POST /Plugin.Activate HTTP/1.1\r\nHost: \r\nContent-Length: 0\r\n\r\n")
         number = listener.fileno()
@@ -136,7 +135,7 @@ def pids(runtime: Path) -> list[int]:
 
 def activate(path: Path) -> bytes:
     with contextlib.closing(socket.socket(socket.AF_UNIX)) as asking:
-        asking.settimeout(WAIT_S)
+        asking.settimeout(UNIT_TIMEOUT_S)
         asking.connect(str(path))
         asking.sendall(b"POST /Plugin.Activate HTTP/1.1\r\nHost: \r\nContent-Length: 0\r\n\r\n")
         found = b""
@@ -146,7 +145,7 @@ def activate(path: Path) -> bytes:
 
 
 async def gone(pid: int) -> None:
-    until = time.monotonic() + WAIT_S
+    until = time.monotonic() + UNIT_TIMEOUT_S
     while is_alive(pid):
         assert time.monotonic() < until, "it lives on"
         await asyncio.sleep(0.02)
