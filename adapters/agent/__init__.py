@@ -1,1 +1,1 @@
-"""The agent process (`weave agent`): runs the replica and connects it to the kernel, the disk, peers and clients."""
+"""The agent (`weave agent`), each host's daemon: connects `core/replica.py` to the kernel, disk, peers and clients."""

@@ -1,8 +1,9 @@
 """The agent's event loop: passes each event to the replica, and executes the effects that it returns.
 
-Events from connections, timers, the kernel, the journal and users arrive through `Loop.report`. The loop handles them
-one at a time, and executes the effects of each in order. It handles journal, kernel, timer and log effects itself;
-every other effect belongs to one component (`adapters/agent/part.py`). All decisions are made in `core/replica.py`.
+The replica (`core/replica.py`) is the state machine that makes all decisions, and an effect is an action that it
+requests. Events from connections, timers, the kernel, the journal (the agent's database) and users arrive through
+`Loop.report`. The loop handles them one at a time, and executes the effects of each in order. It handles journal,
+kernel, timer and log effects itself; every other effect belongs to one component (`adapters/agent/part.py`).
 
 Everything runs on the asyncio thread, except for journal writes and kernel operations (`kernel_thread`), which may
 block and have their own threads. A bug anywhere terminates the agent, and the next one recovers from the journal.

@@ -1,11 +1,12 @@
-"""The agent's part in a migration from Weave Net (`core.membership.migration`).
+"""The agent's part in a live migration from Weave Net (`core.membership.migration`).
 
-On every migrated host it shows which hosts remain. On the host that runs the gateway it also keeps the gateway linked
-to the bridge, copies DNS records in both directions, and publishes the remaining hosts. Copies have a holder of their
-own on both sides, so none is copied back.
+On every migrated host, it shows which hosts still run Weave Net. The first migrated host runs the migration gateway, an
+extra Weave Net router that forwards traffic between the two networks. There the agent also keeps the gateway connected
+to the bridge, publishes the list of remaining hosts, and copies DNS records in both directions. Copies are registered
+under a separate owner in both networks, so none is copied back.
 
-The gateway also holds copies of the old side's own records: Weave Net drops the records of a router that stops, and
-its hosts must go on resolving the containers of a host that is being migrated.
+The gateway also holds copies of Weave Net's own records. Weave Net drops the records of a router that stops, but its
+other hosts must keep resolving the containers of a host that is being migrated.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ only the methods that it needs, and receives its dependencies through its constr
 page or a watcher therefore takes one directory and one line in `main`.
 
 Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`). `core/component.py` is the equivalent
-for the replica.
+for the agent's state machine.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Sends requests from the agent's components to the replica, and matches its replies to the waiting callers."""
+"""Sends requests from the agent's components to its state machine, and matches the replies to the waiting callers.
+
+The state machine is the replica (`core/replica.py`).
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Builds the agent's status from the replica's state and the alarms of the other components."""
+"""Builds the agent's status from its state machine (`core/replica.py`) and the alarms of its other components."""
 
 from __future__ import annotations
 

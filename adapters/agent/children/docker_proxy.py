@@ -1,4 +1,6 @@
-"""Runs the Docker proxy: opens its listeners, installs the shim that containers mount, and supervises its process.
+"""Runs the Docker API proxy: opens its listeners, installs the shim, and supervises the proxy process.
+
+The shim is a program that containers mount as their entrypoint. It delays their start until their interface is ready.
 
 The listeners are opened when the agent starts, so that errors are reported immediately. The proxy process and its
 successors inherit them.

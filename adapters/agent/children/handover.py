@@ -5,8 +5,9 @@ downtime. If the version or the options have changed, the agent starts a new pro
 sockets, and tells the old one to drain only once the new one is serving. If the agent dies midway, the next agent finds
 both processes and completes the replacement. `adapters/shared/children/control_socket.py` is the process's side.
 
-The sleeve process, a `ChildProcess`, is also started and stopped here. However, its successor takes over from it
-directly (`datapath/sleeve/handover.py`), because it must forward frames until the moment the successor can.
+The process of the sleeve (the userspace transport), a `ChildProcess`, is also started and stopped here. However, its
+successor takes over from it directly (`datapath/sleeve/handover.py`), because it must forward frames until the moment
+the successor can.
 """
 
 from __future__ import annotations

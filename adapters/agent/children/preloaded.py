@@ -1,4 +1,8 @@
-"""Starts a child process before its options are known, so that a migration's pause does not include its imports."""
+"""Starts a child process early, and sends it its options later.
+
+The agent does this with the sleeve process (the userspace transport) during a migration from Weave Net. The process
+then imports its Python modules before traffic is interrupted, which shortens the interruption.
+"""
 
 from __future__ import annotations
 

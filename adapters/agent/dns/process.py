@@ -2,7 +2,8 @@
 
 The process, called the worker (`adapters/dns_server/worker.py`), keeps answering queries while the agent restarts. The
 next agent adopts or replaces it (`adapters/agent/children/`), and a new worker receives all records before it replaces
-the old one. A worker that dies is restarted without any records, so `DnsServerStarted` requests them from the replica.
+the old one. A worker that dies is restarted without any records, so the event `DnsServerStarted` requests them from the
+agent's state machine (`core/replica.py`).
 
 The agent never blocks on the worker. Messages that the worker has not read yet are queued, up to `UNSENT_MAX`.
 """

@@ -6,8 +6,8 @@ work the same way. A check costs about 20 µs using epoll directly; an asyncio f
 times as much.
 
 The host's administrator installs check programs in one directory, `CHECKS_DIRECTORY`, and `Checker` runs them on
-threads. The program is selected by a fact, which any peer can write. A fact therefore contains only a program name,
-never a path, and a program runs only if root alone can modify it.
+threads. The program is selected by a replicated record, which any peer can write. That record therefore contains only a
+program name, never a path, and a program runs only if root alone can modify it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The HTTP routes that attach and detach containers, and expose and hide the host."""
+"""The HTTP routes that attach and detach containers, and add (expose) or remove (hide) the host's overlay address."""
 
 from __future__ import annotations
 

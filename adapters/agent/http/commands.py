@@ -1,4 +1,7 @@
-"""Sends commands from HTTP handlers to the replica, and converts its replies to Weave Net's HTTP responses."""
+"""Sends commands from HTTP handlers to the agent's state machine, and converts its replies to HTTP responses.
+
+The state machine is the replica (`core/replica.py`). The responses match Weave Net's.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Protects the read-only HTTP listener against cross-site requests and DNS rebinding; `guarded` wraps the handlers.
 
-A page on another site can make the browser send requests to 127.0.0.1, and can even read the responses if its own host
-name resolves there (DNS rebinding). Both are detectable from headers that browsers set: `Host`, `Origin` and
+A web page on another site can make the browser send requests to 127.0.0.1, and can even read the responses if its own
+host name resolves there (DNS rebinding). Both are detectable from headers that browsers set: `Host`, `Origin` and
 `Sec-Fetch-Site`. Other programs can forge these headers, but they belong to local users, who have read access anyway.
 """
 

@@ -1,4 +1,7 @@
-"""The HTTP routes `/at` and `/why`. They query the history on a worker thread, so other requests are not blocked."""
+"""The HTTP routes of `weave at`, which shows a past state, and `weave why`, which explains how a state arose.
+
+They query the history file on a worker thread, so other requests are not blocked.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Produces the output of `weave at` and `weave why` from the history file and the facts.
+"""Produces the output of `weave at` (a past state) and `weave why` (how a state arose).
 
-These functions block on file I/O. The agent calls them on a worker thread; the CLI calls them directly when the agent
-is not running.
+These functions read the facts (the records that hosts replicate) and the history file, so they block on file I/O. The
+agent calls them on a worker thread; the CLI calls them directly when the agent is not running.
 """
 
 from __future__ import annotations

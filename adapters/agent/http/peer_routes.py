@@ -1,4 +1,4 @@
-"""The HTTP routes that add and remove connection targets, and remove peers from the network."""
+"""The HTTP routes that add and remove the addresses that this host dials, and remove peers from the network."""
 
 from __future__ import annotations
 

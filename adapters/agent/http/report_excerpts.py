@@ -1,4 +1,7 @@
-"""Renders the excerpts of the report that programs request; `adapters/shared/agent_queries.py` has their types."""
+"""Renders parts of the JSON of `weave report`, for clients that do not need the whole report.
+
+`adapters/shared/agent_queries.py` has the paths and the response types.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The routes under `/services`, which `weave service` uses."""
+"""The HTTP routes under `/services`, with which `weave service` manages port forwarding into and out of the overlay."""
 
 from __future__ import annotations
 

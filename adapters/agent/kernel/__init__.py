@@ -1,1 +1,1 @@
-"""The agent's access to the datapath, on a thread of its own."""
+"""The agent's access to the kernel's network configuration (`datapath/`), which runs on a dedicated thread."""

@@ -1,7 +1,8 @@
-"""Duplicate address detection: probes an address with ARP or neighbour solicitation before the replica assigns it.
+"""Duplicate address detection: probes an address with ARP or neighbour solicitation before it is assigned.
 
-Handles `ProbeAddresses` and reports `AddressesProbed`. An address is considered free if no reply arrives within
-`WAIT_S`. A later reply, up to `LATE_S`, is also reported; the address is assigned by then, so it indicates a conflict.
+The agent's state machine (`core/replica.py`) requests probes with `ProbeAddresses`, and gets the result as
+`AddressesProbed`. An address is considered free if no reply arrives within `WAIT_S`. A later reply, up to `LATE_S`, is
+also reported; the address is assigned by then, so it indicates a conflict.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Gives the agent's components asynchronous access to the datapath driver. Every call runs on the kernel thread."""
+"""Gives the agent's components asynchronous access to `datapath/driver.py`, which reads and changes kernel state.
+
+Every call runs on the agent's worker thread for kernel operations (`kernel_thread.py`).
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
 """Handles a node that joins another cluster, as after `kubeadm reset`, which leaves /var/lib/weave and the bridge.
 
-The journal holds the address ring of the previous cluster. A node that kept it would assign addresses that the new
-cluster assigns, too, and would gossip the previous cluster's facts into the new one. So the identity of the cluster is
-saved beside the journal, and `prepare_node` compares it with that of the API server before the journal is opened:
+The journal (the agent's database) records how the previous cluster divided the address range among its nodes. A node
+that kept the journal would assign addresses that the new cluster assigns, too, and would gossip the previous cluster's
+state into the new one. So the identity of the cluster is saved beside the journal, and `prepare_node` compares it with
+that of the API server before the journal is opened:
 
 - If it has changed and no pod is attached, the journal and the kernel objects are discarded. The agents of the previous
   cluster may still dial this node, so they are remembered and refused (`Config.former_peers`).

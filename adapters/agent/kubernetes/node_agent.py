@@ -1,13 +1,13 @@
 """Connects the agent on a Kubernetes node to the cluster's API server.
 
-- It reports all nodes to the replica (`NodesListed`), which connects to them (`core/membership/kubernetes_nodes.py`).
+- It reports all nodes (`NodesListed`), so that the agent connects to them (`core/membership/kubernetes_nodes.py`).
 - It watches this node's pods, publishes their labels and named ports, and looks up new pods for the CNI plugin.
 - It watches all policies and namespaces (`adapters/agent/kubernetes/policy_watcher.py`).
 - It stores the initial division of the address range in the API server (`adapters/agent/kubernetes/range_division.py`).
 - It sets the node's `NetworkUnavailable` condition to `False`.
 
 While the API server is unavailable, the last known state stays in effect. Known pods can restart: pods seen since the
-agent started are cached in memory, and those with a container are in the journal.
+agent started are cached in memory, and those with a container are in the journal, the agent's database.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
-"""Watches the policies and namespaces of a Kubernetes cluster, and reports them to the replica as `PoliciesListed`.
+"""Watches the network policies and namespaces of a Kubernetes cluster, and reports them as `PoliciesListed` events.
 
 Nothing is reported until all kinds have been listed, because a partial set of policies would give different verdicts.
 ClusterNetworkPolicy is a CRD and may not be installed; the API server is then polled until it is.
 
-The total polling rate does not grow with the cluster. Only the node that copies policies into facts polls every few
-seconds. The others poll less often as the number of nodes grows, and immediately when such a copy appears.
+The total polling rate does not grow with the cluster. One node copies the policies into weavenet's replicated state
+(`core/policy/registry.py`), and only that node polls every few seconds. The others poll less often as the number of
+nodes grows, and immediately when the copy of a ClusterNetworkPolicy appears.
 
 If the cluster serves that CRD only in an unknown version, an alarm is raised and the policies are parsed like those of
 the known versions. A policy that cannot be parsed keeps its last known revision, or is replaced by a stricter one.

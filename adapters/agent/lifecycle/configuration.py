@@ -1,4 +1,4 @@
-"""Records each start in the saved configuration, and reports the configuration that is in effect.
+"""Updates the saved configuration at each start of the agent, and reports the options in effect in `weave status`.
 
 Any local user can read the status, so it contains no secrets. The key fingerprints are available only to root.
 """

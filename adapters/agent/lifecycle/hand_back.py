@@ -1,8 +1,8 @@
 """Returns the free addresses of an ephemeral host to its peers when the machine shuts down.
 
-The agent receives the same signal at shutdown as for `weave stop`, a restart or an upgrade, so it queries the init
-system before it exits. If that is inconclusive, it returns nothing, and the other hosts take over the addresses later
-(`core.membership.ephemeral_hosts`).
+A host is ephemeral if its launch options include `--ephemeral`. The agent receives the same signal at shutdown as for
+`weave stop`, a restart or an upgrade, so it queries the init system before it exits. If the response is inconclusive,
+the agent keeps the addresses, and the other hosts take them over later (`core.membership.ephemeral_hosts`).
 """
 
 from __future__ import annotations

@@ -1,14 +1,15 @@
-"""Decides with which options, peers and key an agent starts.
+"""Decides with which options, peers and encryption key an agent starts.
 
-| The agent is started by | Options | Key |
+| The agent is started by | Its options come from | Its key comes from |
 |---|---|---|
-| `weave launch`, `upgrade` or `set-password`; Docker | its arguments | passed by the command, and saved |
-| the systemd unit, after `weave launch` | `/etc/default/weave`, then the launch file | the launch's, else the file's |
-| `systemctl enable --now weave` | `/etc/default/weave`, else the saved ones | the file's, else the saved one |
+| `weave launch`, `upgrade` or `set-password`; Docker | its arguments | the command; the key is saved |
+| the systemd unit, after `weave launch` | `/etc/default/weave`, then the launch | the launch, else that file |
+| `systemctl enable --now weave` | `/etc/default/weave`, else the saved options | that file, else the saved key |
 | another supervisor (`weave agent`) | its arguments | its password, else as for `weave launch` |
 | Kubernetes | its manifest | its Secret; the saved configuration is neither read nor written |
 
-A password that the agent itself receives is supplied again at every start, and is never saved.
+"The launch" is what `weave launch` has saved for the unit (`adapters/shared/saved_config.py`). A password that the
+agent itself receives is supplied again at every start, and is never saved.
 """
 
 from __future__ import annotations

@@ -7,8 +7,8 @@ A guess is counted when the other end's SPAKE2 share is answered. A share is not
 closed the connection, as the clients in the accept queue of a slow host have. Such a connection learns nothing and
 costs no computation, so it is not counted.
 
-Attempts on incoming and on outgoing connections are counted separately. Otherwise an attacker could fail from the
-address of a peer, and so prevent this host from dialling that peer.
+Attempts on incoming and on outgoing connections are counted separately. Otherwise an attacker could make failed
+attempts from the address of a peer, and so prevent this host from dialling that peer.
 """
 
 from __future__ import annotations

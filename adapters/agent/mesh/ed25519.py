@@ -1,9 +1,9 @@
 """The elliptic curve group of SPAKE2, Ed25519, computed by libsodium. `handshake.py` uses it.
 
-The package `spake2` contains the protocol and a group in pure Python. The running time of that group depends on the
-password, so an attacker who measures many connections could rule out guesses without trying them. libsodium takes the
-same time for every scalar, and is much faster. The bytes on the wire are identical: a test runs both implementations
-against each other.
+The package `spake2` contains the protocol and its own implementation of the group, in pure Python. The running time of
+that implementation depends on the password, so an attacker who measures many connections could rule out guesses without
+trying them. libsodium takes the same time for every scalar, and is much faster. The bytes on the wire are identical: a
+test runs both implementations against each other.
 """
 
 from __future__ import annotations

@@ -27,9 +27,10 @@ If neither end has a password, there is no protection: anyone who reads the traf
 then only identifies the session. If only one end has a password, both close the connection, with the messages of Weave
 Net.
 
-A share is itself a guess once it is answered: a share that is built from the right password alone yields no key, and
-is refused, whereas any other is answered. So the caller must apply its rate limit before it passes in a share
-(`wants_share`). An acceptor that is over the limit replies with a preamble that has the flag `THROTTLED`.
+Answering a share already lets its sender test a guess: a share that is built from the right password alone, without a
+secret scalar, yields no key and is refused, whereas any other share is answered. So the caller must apply its rate
+limit before it passes in a share (`wants_share`). An acceptor that is over the limit replies with a preamble that has
+the flag `THROTTLED`.
 
 An end with two passwords uses one of them in each handshake; two flags help to choose it (`core.mesh.passwords`).
 

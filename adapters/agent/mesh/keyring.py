@@ -1,8 +1,8 @@
-"""Stores the secret of each session, from which the datapath derives its encryption keys.
+"""Stores the secret of each session (a connection to another agent), from which the datapath derives its keys.
 
 `Transport` adds the secret of each new connection, together with the connection's local address, to which the neighbour
-sends. The kernel driver looks up both by session name. Secrets exist only in memory: events, facts, logs and recordings
-contain only the names. All methods are thread-safe.
+sends. `datapath/driver.py` looks up both by session name. Secrets exist only in memory: events, replicated state, logs
+and recordings contain only the names. All methods are thread-safe.
 
 A secret is kept while a connection uses it and for `GRACE_S` afterwards, because frames may still be in flight, and
 tunnels outlive the connection until their replacement is ready.

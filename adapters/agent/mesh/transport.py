@@ -1,7 +1,8 @@
 """The TCP connections to other agents, which carry control messages.
 
-The loop calls `dial`, `send` and `hangup` for the effects of those names. Connection events are reported to the replica
-as `LinkUp`, `Received`, `ProtocolViolated`, `LinkDown` and `DialFailed`. No decisions are made here.
+The event loop calls `dial`, `send` and `hangup` on behalf of the replica, the agent's state machine
+(`core/replica.py`). Connection events are reported to the replica as `LinkUp`, `Received`, `ProtocolViolated`,
+`LinkDown` and `DialFailed`. No decisions are made here.
 
 A connection is reported after its handshake has succeeded. Both ends then share a secret, which is in the keyring under
 the session name in `LinkUp`. A failed handshake is reported as `DialFailed` for an outbound connection, and as `LinkUp`

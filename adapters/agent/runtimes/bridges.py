@@ -1,8 +1,10 @@
-"""Finds the bridges of container networks that have custom names, so that their containers cannot join as hosts.
+"""Finds the bridges of container networks that have custom names, so that their containers cannot pose as peers.
 
-Docker is queried through its API. Podman and CNI runtimes describe their networks in files. They are consulted when a
-bridge appears, and again at growing intervals while one is unaccounted for, because a runtime lists a network only
-after it has created the bridge. `datapath/firewall/agent_ports.py` writes the rules.
+`datapath/firewall/agent_ports.py` blocks traffic from these bridges to the agents' ports.
+
+Docker is queried through its API. Podman and CNI runtimes describe their networks in files. These sources are consulted
+when a bridge appears, and again at growing intervals while a bridge is unaccounted for, because a runtime lists a
+network only after it has created the bridge.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Attaches and detaches containers on behalf of container runtimes: the logic shared by the CNI and netavark plugins.
 
 Each plugin parses the runtime's request into a `RequestedInterface` and formats the result; `Connector` sends the
-requests to the replica. The plugins keep no state: a runtime's interface is an ordinary attachment, with an
-`InterfaceRecord` that names the network, so it survives an agent restart.
+requests to the agent's state machine (`core/replica.py`). The plugins keep no state: a runtime's interface is recorded
+like one from `weave attach`, with an `InterfaceRecord` that names the network, so it survives an agent restart.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""The agent's files: the journal, the history and recordings."""
+"""The agent's files: the journal (current state), the history (past changes) and recordings (events for replay)."""

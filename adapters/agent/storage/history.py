@@ -1,7 +1,8 @@
 """Writes the history: a SQLite log of all journal commits with timestamps, for `weave why` and `weave at`.
 
-The journal holds the current state, and the history holds the changes that produced it. The journal's thread passes
-each commit to `History.append` after writing it; `history_reader.py` reads the file. A `History` is not thread-safe.
+The journal (`journal.py`) holds the current state, and the history holds the changes that produced it. The journal's
+thread passes each commit to `History.append` after writing it; `history_reader.py` reads the file. A `History` is not
+thread-safe.
 
 The log is divided into segments. Each starts with a full snapshot of the journal, followed by later commits, so the
 oldest segments can be deleted independently. Entries are ordered by sequence number rather than by time, because the

@@ -1,10 +1,12 @@
 """Queries a host's history file: the facts at a past time, and every version of the facts with certain keys.
 
+A fact is one replicated record, and a fact stream is all facts of one host.
+
 `past` serves `weave at`, `learnt` serves `weave why`, and `timeline` serves the web UI. They open the file read-only,
 can run on any thread, and do not block the agent's writes.
 
-Entries are replayed in the same way as in the journal. Each replayed fact stream is verified against its fingerprint,
-so a corrupt entry is detected.
+Entries are replayed in the same way as in the journal (`journal_file.py`). Each replayed fact stream is verified
+against its fingerprint, so a corrupt entry is detected.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The journal: persists this host's store, so that the facts survive a restart of the agent.
+"""The journal: the database in which this host's copy of the replicated state survives a restart of the agent.
 
-`Journal.open` returns the file's contents. Afterwards the loop submits a commit for each `Persist` effect, and receives
-the confirmations in the order of submission.
+`Journal.open` returns the file's contents. Afterwards the event loop submits a commit for each `Persist` request of the
+agent's state machine (`core/replica.py`), and receives the confirmations in the order of submission.
 
 A separate thread writes, with group commit: commits that arrive during a write share the next transaction and one
 fsync. Commits that need not survive a power failure wait up to `UNSYNCED_WAIT_S` for others, and never cause an fsync

@@ -1,14 +1,15 @@
 """The journal's storage: a SQLite database with one row per fact and one per fact stream.
 
-`journal.py` opens it, commits to it and closes it, and has the thread, the queue and the lock. With one row per fact,
-the cost of a commit depends on the size of the change, not on the size of the store.
+A fact is one replicated record, a stream is all facts of one host, and the store is the streams of all hosts.
+`journal.py` opens the database, commits to it and closes it, and has the thread, the queue and the lock. With one row
+per fact, the cost of a commit depends on the size of the change, not on the size of the store.
 
-Invariant: after the same deltas, the file holds the same facts of a stream as `Store.join` would. A delta that would
-leave a gap is therefore rejected, together with the rest of its commit.
+Invariant: after the same deltas, the file holds the same facts of a stream as the in-memory merge (`Store.join`) would.
+A delta that would leave a gap is therefore rejected, together with the rest of its commit.
 
-When the file is opened, every stream is verified against its head, and the head against a checksum. A corrupt stream of
-another host is deleted, because gossip will restore it. If this host's own stream is corrupt, the host starts a new
-incarnation.
+When the file is opened, every stream is verified against its summary row (the head), and the head against a checksum. A
+corrupt stream of another host is deleted, because gossip will restore it. If this host's own stream is corrupt, the
+host starts a new incarnation: a fresh stream that supersedes the old one.
 
 If the disk is full or read-only, the agent still starts from an in-memory copy (`UnwritableJournalFile`), and each
 commit fails until the file can be opened for writing.

@@ -1,4 +1,4 @@
-"""Records the replica's events and effects to a file that the simulator can replay (`weave launch --record`).
+"""Records the inputs and outputs of the agent's state machine, for replay in the simulator (`weave launch --record`).
 
 Recording is best-effort. If the file cannot be written, recording stops, the reason is logged once, and the agent keeps
 running. Writes happen on a separate thread, so a hung disk does not block the event loop. Both the write queue and the

@@ -1,6 +1,7 @@
 """Restores the DNS settings and shims of Docker containers, so that they keep working without weavenet.
 
-`weave stop`, `weave reset` and the removal of the package use this.
+A shim is the entrypoint that the Docker proxy adds to delay a container's start until it is attached. `weave stop`,
+`weave reset` and the removal of the package use this module.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Components that watch the kernel, the underlay, traffic and the sleeve, and report changes to the replica."""
+"""Components that watch the kernel, the underlay, traffic and the userspace transport, and report changes as events."""

@@ -1,4 +1,4 @@
-"""Detects changes that other programs make to the kernel's network configuration, so that the replica can repair it.
+"""Detects changes that other programs make to the kernel's network configuration, so that the agent can repair it.
 
 Most changes arrive as netlink notifications; iptables-legacy rules have to be polled.
 """

@@ -1,4 +1,8 @@
-"""Forwards the sleeve process's events (paths going up or down) to the replica, and logs when the process dies."""
+"""Watches the sleeve process, which carries frames in userspace and probes the paths to other hosts.
+
+Its events (paths going up or down) are forwarded to the agent's state machine (`core/replica.py`), and its death is
+logged.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""In a large network, reports the peers that this host sends traffic to, so that the replica opens direct paths."""
+"""Reports the peers that this host sends traffic to, so that the agent can connect to them directly.
+
+This is needed only in a large network, whose hosts do not form a full mesh (`docs/explanation/large-networks.md`).
+"""
 
 from __future__ import annotations
 

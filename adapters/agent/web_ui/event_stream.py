@@ -1,8 +1,8 @@
 """Streams topology map updates to web UI clients as server-sent events (the browser's EventSource).
 
-`WebUiRoutes` calls `join` for each browser tab and forwards the events of its `Client`. A client first receives a full
-snapshot, then only deltas. If it reads too slowly, its queue is dropped and it receives a new snapshot. A slow client
-therefore costs a bounded queue and delays no other client.
+`WebUiRoutes` subscribes each browser tab with `join`, and forwards the events of the resulting `Client`. A client first
+receives a full snapshot, then only deltas. If it reads too slowly, its queue is dropped and it receives a new snapshot.
+A slow client therefore costs a bounded queue and delays no other client.
 
 Without clients, the map is not computed. With clients, computing it uses at most `SHARE_MAX` of one CPU, regardless of
 the network's size and rate of change: the longer an update takes, the later the next one starts.

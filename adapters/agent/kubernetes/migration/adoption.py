@@ -1,8 +1,9 @@
 """Completes a node's switch from Weave Net once its agent runs.
 
-The pods are blocked (`switch.py`), and the replica adopts their interfaces as orphans. Their labels are published
-first, so that no host ever sees one of these pods without them. The pods are released only when the kernel enforces
-all policies of the cluster for them.
+At this point `switch.py` has blocked the pods' traffic. The agent finds their interfaces in the kernel and takes them
+over (`core/attach/orphans.py`). It first publishes the pods' labels to the other hosts, so that no host ever sees one
+of these pods without its labels. The traffic is unblocked only when the kernel enforces all policies of the cluster for
+these pods.
 """
 
 from __future__ import annotations

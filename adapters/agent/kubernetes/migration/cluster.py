@@ -1,10 +1,10 @@
-"""The requests to the API server by which a node takes part in its cluster's migration.
+"""The API server requests with which a node takes part in its cluster's migration from Weave Net.
 
-A label of the Node holds its phase. `migrate.py` sets the first two, and the agent the others:
+A label on the Node object holds the node's phase. `packaging/kubernetes/migrate.py` sets `pending` and then
+`requested`; the agent sets `switching` and then `done`. Weave Net's DaemonSet selects only nodes in the first two
+phases.
 
-    pending -> requested -> switching -> done        a node that cannot be migrated returns to pending
-
-Weave Net's DaemonSet selects only nodes in the first two phases. An annotation says why a node has returned.
+A node that cannot be migrated returns to `pending`, with the reason in an annotation.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Creates the parts that a node's agent has while its cluster is being migrated from Weave Net."""
+"""Creates the additional components that a node's agent runs while its cluster is being migrated from Weave Net."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Supplies the labels of the pods on nodes that still run Weave Net, which no agent publishes.
+"""Supplies network policy with the labels of pods on nodes that still run Weave Net, where no agent publishes them.
 
-Until the migration is finished, each agent watches all pods of the cluster, as weave-npc did on the same node. The
-result stays on this node. Where an agent has published a container with the same address, that one takes precedence.
+Until the migration is finished, each agent watches all pods of the cluster, as Weave Net's policy controller
+(weave-npc) did on the same node. These labels are not replicated to other nodes. If an agent has published a container
+with the same address as one of these pods, that container takes precedence.
 """
 
 from __future__ import annotations

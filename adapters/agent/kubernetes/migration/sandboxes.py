@@ -1,8 +1,8 @@
 """Finds out which pod each of Weave Net's interfaces belongs to.
 
-The router knows the sandbox ID of each address, and the runtime's CNI cache knows the pod of each sandbox. Pod IPs in
-the API server would not do: Weave Net reuses an address at once, while a pod's status lags, so a pod could get the
-labels, and thereby the policies, of its predecessor.
+Weave Net's router (its daemon) knows the sandbox ID of each address, and the runtime's CNI cache knows the pod of each
+sandbox. Pod IPs in the API server would not do: Weave Net reuses an address at once, while a pod's status lags, so a
+pod could get the labels, and thereby the policies, of its predecessor.
 
 Source: `cachedInfo` in libcni's `api.go`, which containerd, CRI-O and cri-dockerd use.
 """

@@ -1,4 +1,4 @@
-"""What a node saves just before it stops Weave Net's router. From then on its migration only goes forward."""
+"""The state that a node saves just before it stops Weave Net. Once it is saved, the migration is never rolled back."""
 
 from __future__ import annotations
 

@@ -1,10 +1,13 @@
-"""Holds a starting agent while its node runs Weave Net, and stops Weave Net when the operator requests it.
+"""Delays the agent's startup while its node runs Weave Net, and stops Weave Net when the operator requests it.
 
-    check -> connect the gateway (first node) -> replace the CNI plugin -> identify the pods
-          -> block the router's control port -> read its ranges -> have its pod deleted -> save the state
-          -> block the pods -> stop the router -> return, so that the agent starts (`adoption.py`)
+1. Check that the agent is configured like Weave Net's router (its daemon). On the first node, also connect the
+   migration gateway, an extra router that forwards traffic between migrated and unmigrated nodes.
+2. Replace Weave Net's CNI plugin with ours, and find out which pod each interface belongs to.
+3. Block the router's control port, so that its address ranges can no longer change, and read those ranges.
+4. Relabel the node, so that Kubernetes deletes the router's pod, and save the migration state (`state.py`).
+5. Block the pods' traffic, stop the router, and let the agent start. `adoption.py` unblocks the pods.
 
-A failure or a crash before the state is saved returns the node to Weave Net. After that, every start of the agent
+A failure or a crash before the state is saved returns the node to Weave Net. After a later one, each start of the agent
 repeats the remaining steps.
 """
 
