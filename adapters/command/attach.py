@@ -1,6 +1,7 @@
 """`weave attach` and `weave detach` for containers, and `weave expose` and `weave hide` for this host.
 
-Each function parses its arguments, sends a request to the agent, and returns the text to print.
+`expose` gives the host itself an overlay address, and `hide` removes it. Each function parses its arguments, sends a
+request to the agent, and returns the text to print.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The commands `weave at` and `weave why`.
+"""The commands `weave at`, which shows a past state of the network, and `weave why`, which explains a state.
 
-They query the agent or, if it is not running, run its program to read the history file. The agent does not know about
-unattached Docker containers or published ports, so `weave why` also queries Docker.
+They query the agent or, if it is not running, run the agent's program to read the history file. The agent does not know
+about unattached Docker containers or published ports, so `weave why` also queries Docker.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The command `weave service`, which publishes container ports on hosts and imports external services."""
+"""The command `weave service`, which manages services: named ports that forward connections to a set of backends.
+
+An exported service forwards a port on hosts to containers. An imported service lets containers reach servers outside
+the overlay.
+"""
 
 from __future__ import annotations
 

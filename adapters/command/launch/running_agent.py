@@ -1,7 +1,7 @@
 """Compares the running agent with the saved configuration, before a command stops or replaces it.
 
-An agent of version 0.6.0 or older has not saved its configuration, and neither has `weave agent`. It is then
-reconstructed from the process, so that `weave launch --resume` and `weave upgrade` lose nothing.
+An agent of version 0.6.0 or older has not saved its configuration, and neither has `weave agent`. The configuration is
+then reconstructed from the running process, so that `weave launch --resume` and `weave upgrade` lose nothing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The commands `weave launch` and `weave token`: start the agent that `plan.py` describes, and print the join line."""
+"""The commands `weave launch` and `weave token`: start the agent as `plan.py` decides, and print the join token.
+
+The token is printed as part of the command with which other hosts join the network.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Join tokens on the command line: `weave launch --secure` creates one, `--join` takes one, `weave token` prints it.
 
-No agent sees a token: the command turns it into a password and a peer. `adapters/shared/join_token.py` has the format.
+A token contains the network's password and the address of a peer. The command splits it into the two, so no agent sees
+a token. `adapters/shared/join_token.py` has the format.
 """
 
 from __future__ import annotations

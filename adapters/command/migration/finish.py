@@ -1,4 +1,8 @@
-"""`weave import --finish`: takes over the ranges that no migrated host has claimed, and removes the gateway."""
+"""`weave import --finish`: ends a migration from Weave Net.
+
+It takes over the address ranges that no migrated host has claimed, and removes the migration gateway (`gateway.py`),
+which has forwarded traffic between the two networks.
+"""
 
 from __future__ import annotations
 

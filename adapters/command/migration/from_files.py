@@ -1,7 +1,10 @@
-"""`weave import REPORT PS` and `--names`: migrate a host whose Weave Net is stopped, from its saved output.
+"""`weave import REPORT PS` and `--names`: migrate a host on which Weave Net is already stopped.
 
-There is no gateway, so migrated hosts cannot reach the others. The interfaces are marked before the first launch, and
-the `weave launch` that adopts them is printed.
+REPORT and PS are the saved output of Weave Net's `weave report` and `weave ps`. The command marks the containers'
+interfaces (`interfaces.py`), and prints the `weave launch` command that adopts them. After that launch, `--names`
+registers the DNS records.
+
+Unlike in a live migration, no gateway connects the two networks, so migrated hosts cannot reach unmigrated ones.
 """
 
 from __future__ import annotations

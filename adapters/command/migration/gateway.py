@@ -1,7 +1,8 @@
-"""Starts and removes the migration gateway: one more router of Weave Net, in a container on the first migrated host.
+"""Starts and removes the migration gateway, which forwards traffic between Weave Net and weavenet during a migration.
 
-In a network namespace of its own it collides with nothing on the host. It owns no addresses and only dials out, so no
-firewall has to change. The agent links it to the bridge (`adapters/agent/migration.py`).
+The gateway is an extra Weave Net router, in a container on the first migrated host. It has its own network namespace,
+so it conflicts with nothing on the host. It owns no addresses and makes only outbound connections, so no firewall has
+to change. The agent connects it to the bridge (`adapters/agent/migration.py`).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Finds the interfaces that Weave Net has given to containers, and marks them so that an agent adopts them.
 
 Marking changes only the name and the alias of a veth pair's host end, which Weave Net ignores. The interface keeps its
-index, addresses and connections. An agent finds it at its start, as it finds its own interfaces after the loss of its
-journal (`core.attach.orphans`). The aliases are those of `datapath.devices.container_interfaces` and
+index, addresses and connections. A starting agent finds a marked interface in the same way as it finds its own after
+losing its database (`core.attach.orphans`). The aliases are those of `datapath.devices.container_interfaces` and
 `datapath.devices.libnetwork_veth`.
 """
 

@@ -1,9 +1,12 @@
 """`weave import [--first]`: moves this host from the running Weave Net to weavenet.
 
-    check -> start the gateway (first host) -> mark interfaces -> switch (`switch.py`) -> carry the rest over
+1. Check that the host can be migrated. On the first host, start the gateway between the two networks (`gateway.py`).
+2. Mark the containers' interfaces, so that the agent adopts them (`interfaces.py`).
+3. Stop Weave Net's router, and start the agent (`switch.py`).
+4. Pass Weave Net's address allocations, host addresses, DNS records and peers to the agent.
 
-Until the agent is connected, a failure puts the host back on Weave Net. From then on other hosts know that it has
-claimed its ranges, so the only way is forward: repeating the command completes what is missing.
+Until the agent is connected, a failure puts the host back on Weave Net. After that, other hosts know that this host has
+claimed its address ranges, so there is no rollback: repeating the command completes the remaining steps.
 """
 
 from __future__ import annotations

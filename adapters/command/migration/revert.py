@@ -1,9 +1,10 @@
 """Puts a host back on Weave Net: after a failed migration (`roll_back`), or with all migrated hosts (`revert`).
 
-Migrated hosts exchange ranges, so a container may have an address that Weave Net's ring gives to another host. That
-host must not allocate before the address is claimed. So each host first runs a copy of its router without proxy and
-plugin, which allocates nothing, and claims its addresses through it. Then it registers a DNS record as a signal. The
-real routers start when all migrated hosts have signalled.
+Migrated hosts exchange address ranges, so a container may have an address that Weave Net still assigns to another
+host's range. That host must not allocate before the address is claimed. Each host therefore first runs a temporary
+Weave Net router, which allocates nothing because it has no Docker proxy or plugin. The host claims its containers'
+addresses through that router, and then registers a DNS record to signal that it is done. The real routers start when
+all migrated hosts have signalled.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The Docker container in which Weave Net's router runs on this host."""
+"""Inspects, starts and stops the Docker container in which Weave Net's router (its daemon) runs on this host."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The cutover of a migration: stops Weave Net's router and starts weavenet's agent.
+"""The cutover of a migration: stops Weave Net's router (its daemon) and starts weavenet's agent.
 
 The agent loads while the router still forwards (`adapters/shared/weave_net/handover.py`). Then the router's control
-connections are blocked, so that it can grant no range after its last report: both sides would allocate from that range.
-Frames go on flowing until it stops.
+connections are blocked, and its address ranges are read for the last time. Otherwise the router could still give a
+range to another host, and both networks would allocate from that range. Traffic keeps flowing until the router stops.
 """
 
 from __future__ import annotations
