@@ -1,7 +1,8 @@
 """Entry point of the DNS server: `python -m adapters.dns_server OPTIONS [SETUP]`.
 
 `adapters/agent/dns/process.py` runs this command, with the connection to the agent as standard input. With SETUP, the
-process outlives the agent. Without it, as in tests, the process exits when the connection is closed.
+parameters of its control socket (`adapters/shared/children/control_socket.py`), the process outlives the agent. Without
+SETUP, as in tests, the process exits when the connection is closed.
 """
 
 from __future__ import annotations

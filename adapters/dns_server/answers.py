@@ -1,7 +1,7 @@
 """The authoritative records of the weave domain, and the fast path that answers ordinary queries.
 
-The agent fills the table (`Table.set`), and the worker calls `Table.answer` for each query. Records are stored in wire
-format, so a response needs only a lookup, a shuffle and a join.
+The agent fills the table (`Table.set`), and the server's event loop (the worker, `worker.py`) calls `Table.answer` for
+each query. Records are stored in wire format, so a response needs only a lookup, a shuffle and a concatenation.
 
 Names are stored in wire format and in lower case. An encoded name can be lowercased as a whole, because label lengths
 are never ASCII letters. Only ordinary queries, with or without EDNS, are handled here. For all others, `answer` returns

@@ -1,6 +1,7 @@
 """The DNS server's listening sockets. The agent opens them, and sends the whole set whenever it changes.
 
-The worker reads from them only between `begin` and `end`. At other times, another worker may do so.
+This process reads from them only between the calls `begin` and `end`. At other times, the DNS server process that it
+replaces, or that replaces it, may be reading from them.
 """
 
 from __future__ import annotations

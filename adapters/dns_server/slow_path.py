@@ -1,8 +1,8 @@
 """The slow path, for queries that `Table.answer` did not answer: malformed, unusual and external ones.
 
-The worker calls `reply_to`. dnslib parses the whole query, which the fast path never does. Malformed and unsupported
-queries get an error, unusual ones for the weave domain are reduced to an ordinary query for the table, and those for
-external names are left to the forwarder.
+The event loop (`worker.py`) calls `reply_to`. dnslib parses the whole query, which the fast path never does. Malformed
+and unsupported queries get an error, unusual ones for the weave domain are reduced to an ordinary query for the table,
+and those for external names are left to the forwarder.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Serves DNS over TCP, with length-prefixed and pipelined messages (RFC 7766).
 
-The worker passes epoll events to `accept` and `handle`, and `TcpClients` calls back with each query. No client can
-block the others. A client that sends no complete query for `IDLE_MS` is disconnected, and at the connection limit, the
-least recently active one is. Reading pauses while a client does not read its responses (backpressure).
+The event loop (`worker.py`) passes epoll events to `accept` and `handle`, and `TcpClients` calls back with each query.
+No client can block the others. A client that sends no complete query for `IDLE_MS` is disconnected, and at the
+connection limit, the least recently active one is. Reading pauses while a client does not read its responses
+(backpressure).
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Batched UDP I/O for the DNS server, with recvmmsg(2) and sendmmsg(2).
 
-The worker calls `Datagrams.serve` when a socket is readable. Python's socket API would need two system calls and an
-address object per query.
+The event loop (`worker.py`) calls `Datagrams.serve` when a socket is readable. Python's socket API would need two
+system calls and an address object per query.
 
 A batch is one buffer with slots of equal size. Each response overwrites its query, so both directions use the same
 buffers and addresses, and the kernel structures are initialised only once.

@@ -1,7 +1,7 @@
 """Forwards queries for external names to the host's upstream DNS servers, with failover.
 
-The worker passes queries to `ask` and epoll events to `handle`, and calls `expire` periodically. Each query gets
-exactly one response.
+The event loop (`worker.py`) passes queries to `ask` and epoll events to `handle`, and calls `expire` periodically. Each
+query gets exactly one response.
 
 The next server is tried immediately after an error, or after `FAILOVER_MS` without a response, because resolvers give
 up within seconds. Earlier servers may still respond. A positive answer from any server is used. A negative answer is

@@ -1,4 +1,4 @@
-"""The DNS server's event loop: one thread, epoll, and no blocking calls.
+"""The DNS server's event loop (the worker): one thread, epoll, and no blocking calls.
 
 The agent sends the sockets, upstream servers and records, so the worker needs no privileges and no files. It never
 waits for the agent: while the agent is busy or restarting, the worker serves the records that it has. A new agent sends
