@@ -1,8 +1,9 @@
 """Entry point of the Docker plugin: `python -m adapters.docker_plugin OPTIONS [SETUP]`.
 
-It wires up the drivers, their HTTP servers and the event watcher. When the agent starts it, with a setup and with their
-connection as standard input, it outlives agent restarts (`adapters/shared/children/control_socket.py`). As part of the
-managed plugin, it has no setup and exits on a signal.
+It wires up the drivers, their HTTP servers and the event watcher. When the agent starts it, SETUP has the parameters of
+its control socket, standard input is the connection to the agent, and the process outlives agent restarts
+(`adapters/shared/children/control_socket.py`). Inside a Docker managed plugin (`managed_plugin.py`), it gets no SETUP
+and exits on a signal.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Persists the options of Docker networks, and creates the default network `weave`.
 
 If the agent is down when Docker releases an address or removes an endpoint, the address or endpoint ID is saved in the
-same file, and `Watch` releases it later.
+same file as the options, and `event_watcher.py` releases it later.
 
 The default network is recreated when it is removed, for example by `docker network prune`. A stopped container refers
 to its network by ID, so the old network's stopped containers are moved to the new one; otherwise they could not start.
