@@ -1,8 +1,8 @@
 """Rewrites container create requests that pass through the proxy. Pure functions.
 
-The shim is prepended to the entrypoint and bind-mounted into the container, and the container's name becomes its
-hostname. `user_settings.py` records these changes in a label. Containers on user-defined networks, and those with
-`WEAVE_CIDR=none`, are left unchanged.
+The shim, a program that delays the container's start until its interface is ready, is prepended to the entrypoint and
+bind-mounted into the container, and the container's name becomes its hostname. `user_settings.py` records these changes
+in a label. Containers on user-defined networks, and those with `WEAVE_CIDR=none`, are left unchanged.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Separates a container's user-defined settings from those that the proxy added. Pure functions.
 
 Tools such as Watchtower and Portainer recreate a container from its inspect result. `hide` therefore removes our
-settings from inspect results, and `strip_from_request` from create requests that still contain them. The shim and its
-mount are recognised by their paths. `mark` records all other changes in one label, as `{FIELD: [BEFORE, AFTER]}`. A
-field that no longer has our value belongs to the user.
+settings from inspect results, and `strip_from_request` from create requests that still contain them. The shim (the
+entrypoint that the proxy adds) and its mount are recognised by their paths. `mark` records all other changes in one
+label, as `{FIELD: [BEFORE, AFTER]}`. A field that no longer has our value belongs to the user.
 """
 
 from __future__ import annotations
