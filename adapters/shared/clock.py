@@ -1,4 +1,4 @@
-"""Reads the monotonic clock and the wall clock together, and aligns periodic work."""
+"""Reads the monotonic clock and the wall clock together, and aligns periodic timers so that they share wake-ups."""
 
 from __future__ import annotations
 

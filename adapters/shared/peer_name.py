@@ -2,8 +2,8 @@
 
 Container addresses belong to the peer name: under another name, a host would allocate different addresses. The name is
 therefore derived from the machine identity (machine ID and hardware UUID) only once, and stored next to the journal
-with a hash of that identity. The journal also contains the name and is read first, because earlier versions did not
-write the file.
+(the agent's database) with a hash of that identity. The journal also contains the name and is read first, because
+earlier versions did not write the file.
 
 If the machine identity differs from the stored hash, either the disk was cloned or `/etc/machine-id` was regenerated.
 The two cases are indistinguishable, so the host keeps its name. If that is wrong, the original host detects the

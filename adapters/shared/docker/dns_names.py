@@ -1,8 +1,8 @@
 """The naming rule: which DNS names a container gets through the proxy, a plugin or `--all-containers`. Pure functions.
 
 It follows Docker's own networks, where a container is found by its name, hostname, Compose service and aliases. A
-container whose domain is below ours, such as `shop.weave.local`, is in the group `shop`. Only its name is registered
-outside of the group, so that a lookup of `db` never falls through to another group's database.
+container whose domain is below ours, such as `shop.weave.local`, is in the group `shop`. Only its container name is
+also registered directly under our domain, so that a lookup of `db` never falls through to another group's database.
 
 `container` is always a container's inspect result, and `domain` is our DNS domain.
 """

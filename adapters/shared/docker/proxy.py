@@ -1,4 +1,7 @@
-"""Definitions shared by the agent and the Docker proxy: the shim's paths, TLS contexts and socket cleanup."""
+"""Definitions shared by the agent and the Docker proxy: the shim's paths, TLS contexts and socket cleanup.
+
+The shim is the entrypoint that the proxy adds to a container, to delay its start until its interface is ready.
+"""
 
 from __future__ import annotations
 

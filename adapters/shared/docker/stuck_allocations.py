@@ -1,4 +1,7 @@
-"""Cancels an address request when the agent reports that waiting will not help. Used by the proxy and the plugin."""
+"""Cancels a pending IP address allocation when the agent reports that waiting will not help, as when none is free.
+
+The Docker proxy and the Docker plugin use this.
+"""
 
 from __future__ import annotations
 

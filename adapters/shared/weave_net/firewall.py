@@ -1,7 +1,8 @@
-"""Blocks the control port of Weave Net's router, and removes exactly its iptables rules and those of weave-npc.
+"""Blocks the control port of Weave Net's router during a migration, and removes Weave Net's iptables rules.
 
-Users' own rules that mention `weave` stay. The router writes its rules with the iptables of its image, so either
-backend may hold them. A router that starts writes them again.
+Only the rules of the router and of its policy controller (weave-npc) are removed; users' own rules that mention `weave`
+stay. The router writes its rules with the iptables of its image, so either backend (legacy or nft) may hold them. A
+router that starts writes them again.
 
 Source: Weave Net's `net/bridge.go`, `net/ipsec/ipsec.go`, `net/expose.go` and `common/chains`.
 """

@@ -1,8 +1,9 @@
-"""Holds a starting agent until `weave import` has stopped Weave Net's router.
+"""Delays the agent's startup until `weave import` has stopped Weave Net's router (its daemon).
 
-Loading and checking the host take most of an agent's start. Doing both while the router still forwards shortens the
-pause, and an agent that cannot run is found out before anything has changed. `weave import` listens on a socket; an
-agent that can connect to it waits for one byte. If the command dies instead, the agent does not start.
+Loading the agent's code and checking the host take most of the startup time. Doing both while the router still forwards
+shortens the traffic interruption, and detects an agent that cannot run before anything has changed. `weave import`
+listens on a socket; an agent that can connect to it waits for one byte. If the command dies instead of sending that
+byte, the agent does not start.
 """
 
 from __future__ import annotations
