@@ -1,8 +1,9 @@
-"""The kernel driver: reads and changes weavenet's objects in this host's kernel.
+"""The driver: the agent's interface for reading and changing weavenet's objects in this host's kernel.
 
-The reconciler calls `observe` or `observe_scope` to dump the current state, and `execute` for one operation at a time.
-Both use the types in `core.kernel.objects`, so observed and desired state can be compared directly. One table maps each
-kind of object to the functions in the subpackages that create and remove it.
+The reconciler, which brings the kernel to the desired state, calls `observe` or `observe_scope` to dump the current
+state, and `execute` for one operation at a time. Both use the types in `core.kernel.objects`, so observed and desired
+state can be compared directly. One table maps each kind of object to the functions in the subpackages that create and
+remove it.
 
 A driver works in its process's network namespace and is not thread-safe, except where noted. `execute` never raises a
 kernel error: its result tells whether a retry can help.

@@ -1,7 +1,8 @@
 """Classifies errors from the kernel and external tools as transient, or as permanent with a hint for the operator.
 
-The driver calls `result_of` when an operation fails. Such an error affects only that operation, which is retried; it
-never terminates the agent. Errors that can only be our own bugs, such as AssertionError or TypeError, are not caught.
+`datapath.driver` calls `result_of` when an operation fails. Such an error affects only that operation, which is
+retried; it never terminates the agent. Errors that can only be our own bugs, such as AssertionError or TypeError, are
+not caught.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The eBPF maps with which `from_container` detects MAC address spoofing.
+"""The eBPF maps with which the program `from_container` detects containers that spoof a MAC address.
 
 `taken_macs` holds the MAC addresses of all containers and hosts, and `own_macs` that of each local container interface.
 Only the agent writes these maps, so it reads them once at startup.

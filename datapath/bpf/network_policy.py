@@ -1,8 +1,8 @@
 """Creates, reads and removes the kernel objects of network policy (`core.kernel.policy_objects`).
 
-The driver calls `ensure` and `remove` for each object, and `observe_port` for each veth pair. The policy tables and
-per-interface state are in eBPF maps (`datapath.bpf.policy_maps`). The rules for egress traffic that leaves the overlay
-are in nftables (`datapath.firewall.egress_policy`).
+`datapath.driver` calls `ensure` and `remove` for each object, and `observe_port` for each veth pair. The policy tables
+and per-interface state are in eBPF maps (`datapath.bpf.policy_maps`). The rules for egress traffic that leaves the
+overlay are in nftables (`datapath.firewall.egress_policy`).
 """
 
 from __future__ import annotations

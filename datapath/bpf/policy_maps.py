@@ -1,9 +1,10 @@
 """Reads and writes the eBPF maps that enforce network policy (`bpf/policy.h`).
 
-`Programs` creates one `PolicyMaps`. The driver uses it for per-interface policy state (`PolicyPort`), for the
+`Programs` creates one `PolicyMaps`. `datapath.driver` uses it for per-interface policy state (`PolicyPort`), for the
 cluster-wide tables (`PolicyEntry`) and for the drop log. `core.kernel.policy_objects` defines these objects.
 
-Every change increments the policy epoch, which makes the programs re-evaluate each connection on its next packet.
+Every change increments the policy epoch, a generation counter, which makes the programs re-evaluate each connection on
+its next packet.
 """
 
 from __future__ import annotations

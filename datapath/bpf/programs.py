@@ -1,7 +1,7 @@
 """Loads the eBPF programs, and reads and writes their maps.
 
-The agent creates one `Programs`. The driver uses it for next hops, broadcast trees, subnets and counters, and attaches
-its programs to interfaces (`datapath.bpf.tc_filters`). The struct layouts here must match `bpf/weave.bpf.c`.
+The agent creates one `Programs`. `datapath.driver` uses it for next hops, broadcast trees, subnets and counters, and
+attaches its programs to interfaces (`datapath.bpf.tc_filters`). The struct layouts here must match `bpf/weave.bpf.c`.
 
 The maps outlive the agent without being pinned in bpffs: the attached programs hold references to them for as long as
 the VXLAN device exists. A new agent takes the maps from the attached programs, loads its own programs with them, and

@@ -1,8 +1,8 @@
 """Finds out which of our eBPF programs are attached to an interface's tc (clsact) hooks.
 
-The driver checks this whenever it observes a device; `datapath.netlink.changes` attaches the programs. The filter dump
-is parsed without pyroute2, which does not know TCA_BPF_ID and must not be imported by the sleeve worker. The worker
-uses this module to find the maps with the traffic counters.
+`datapath.driver` checks this whenever it observes a device; `datapath.netlink.changes` attaches the programs. The
+filter dump is parsed without pyroute2, which does not know TCA_BPF_ID and must not be imported by the process of the
+sleeve (the userspace transport). That process uses this module to find the maps with the traffic counters.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Reports the utilisation of the eBPF map `flows`, which tracks DNAT connections between containers.
 
-The programs use that map to steer replies back through this host's IP stack. The driver calls `usage` for metrics.
-`weave doctor` has no loaded programs, so it finds the map through the VXLAN device. The map is an LRU cache that fills
-up in normal operation, so only recently active connections are counted.
+The programs use that map to steer replies back through this host's IP stack. `datapath.driver` calls `usage` for
+metrics. `weave doctor` has no loaded programs, so it finds the map through the VXLAN device. The map is an LRU cache
+that fills up in normal operation, so only recently active connections are counted.
 """
 
 from __future__ import annotations

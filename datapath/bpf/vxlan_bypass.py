@@ -1,14 +1,14 @@
-"""Selects the neighbours whose VXLAN packets bypass the VXLAN device, which accounts for a third of per-packet CPU
-time.
+"""Selects the peers whose VXLAN packets bypass the VXLAN device, which takes a third of per-packet CPU time.
 
-`underlay.h` describes the eBPF programs. This module fills their map `direct` and attaches the receive program. The
-driver calls `refresh` on every dump of the host, `note` for each next hop, `add_pending` shortly afterwards, and `stop`
-before it creates the overlay firewall. Neighbours that are not in the map use the VXLAN device.
+`underlay.h` describes the eBPF programs. This module fills their map `direct` and attaches the receive program.
+`datapath.driver` calls `refresh` on every dump of the kernel state, `note` for each next hop, `add_pending` shortly
+afterwards, and `stop` before it creates the overlay firewall, which drops unencrypted VXLAN. Neighbours (directly
+connected peers) that are not in the map use the VXLAN device.
 
 Bypassed packets also skip the host's IP stack and firewall, so a neighbour is added only if:
 
-- The sleeve is running. Its probes use the VXLAN device and traverse both hosts' firewalls. If either drops them,
-  traffic falls back to the sleeve within seconds.
+- The sleeve (the userspace transport) is running. Its probes use the VXLAN device and traverse both hosts' firewalls.
+  If either drops them, traffic falls back to the sleeve within seconds.
 - There is no overlay firewall and no IPsec policy.
 - The route uses an Ethernet device, and no SNAT rule changes the source address.
 

@@ -1,7 +1,7 @@
 """The kernel checks of `weave doctor`: kernel version and features, devices, MTU, routes, conntrack and firewalls.
 
-The checks change nothing, and work with or without a running agent. A finding is `wrong` if a requirement is not met,
-and `look` if only the administrator can decide whether it matters.
+The checks change nothing, and work with or without a running agent. A finding has the level `wrong` if a requirement is
+not met, and the level `look` if only the administrator can decide whether it matters.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Distinguishes our addresses on a container's interface from those that the container adds, as keepalived does.
 
-Ours are listed in the interface's alias, so the list lives as long as the interface, even if the journal is lost. An
-address is listed before it is added and until it is removed. Address labels do not exist for IPv6, and IFA_PROTO needs
-Linux 5.18. All functions must be called in the container's namespace.
+Ours are listed in the interface's alias, so the list lives as long as the interface, even if the agent's database is
+lost. An address is listed before it is added and until it is removed. Address labels do not exist for IPv6, and
+IFA_PROTO needs Linux 5.18. All functions must be called in the container's namespace.
 """
 
 from __future__ import annotations

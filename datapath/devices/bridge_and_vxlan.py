@@ -1,7 +1,7 @@
 """The host's two main devices: the bridge `weave`, and the VXLAN device attached to it (the overlay port).
 
-The driver calls `observe_…` to read a device, `ensure_…` to create or repair it, and `remove` to delete it. Other
-modules share the helpers for finding and deleting links.
+`datapath.driver` calls `observe_…` to read a device, `ensure_…` to create or repair it, and `remove` to delete it.
+Other modules share the helpers for finding and deleting links.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Container interfaces: veth pairs with the host end on the bridge and the container end in the container's namespace.
 
-The driver calls `observe` for each host end, and `ensure` and `remove` for whole pairs. The container end's addresses,
-routes and link state are separate kernel objects with their own functions.
+`datapath.driver` calls `observe` for each host end, and `ensure` and `remove` for whole pairs. The container end's
+addresses, routes and link state are separate kernel objects with their own functions.
 
 Setup order: create the pair, set its alias, record its subnets, attach the eBPF programs, add the host end to the
 bridge and bring it up. Addresses follow; finally, the container end is brought up and sends gratuitous ARP.

@@ -2,9 +2,9 @@
 
     container ── from_container ──▶ [ 169.254.53.53, sockets ] ── from_names ──▶ container
 
-This path avoids the host's firewall, its port 53 and Docker's bridge. The eBPF programs redirect packets for the DNS
-addresses to the local port, so all hosts can use the same IP and MAC addresses. The port is attached to the bridge only
-to send ARP requests and to receive gratuitous ARP.
+`from_container` and `from_names` are eBPF programs. This path avoids the host's firewall, its port 53 and Docker's
+bridge. The eBPF programs redirect packets for the DNS addresses to the local port, so all hosts can use the same IP and
+MAC addresses. The port is attached to the bridge only to send ARP requests and to receive gratuitous ARP.
 
 The DNS server runs in the host's namespace, from which it queries upstream servers. Only its listening sockets are
 created in this namespace. They keep it alive, so it needs no bind mount and disappears when the server exits.

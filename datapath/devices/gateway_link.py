@@ -1,7 +1,8 @@
-"""The veth pair between our bridge and the bridge inside the migration gateway, a router of Weave Net.
+"""The veth pair between our bridge and the bridge inside the migration gateway.
 
-The pair disappears with the gateway's network namespace, so the agent calls `ensure` periodically. It has the alias
-of `datapath.devices.bridge_link`: loop detection watches it, and `weave reset` removes it.
+The gateway is an extra Weave Net router that forwards traffic between Weave Net and weavenet during a migration. The
+pair disappears with the gateway's network namespace, so the agent calls `ensure` periodically. The pair has the same
+interface alias as those of `datapath.devices.bridge_link`, so loop detection watches it and `weave reset` removes it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """The TAP device `weave-sleeve`, through which our eBPF programs exchange frames with the sleeve process.
 
-The driver creates the device before it starts the process, which then opens it (`datapath.sleeve.tap`). The device is
-persistent; while no process has it open, its frames are dropped. It is not a bridge port, because its frames are
-already addressed to a host (`bpf/weave.bpf.c`). Its alias records the sleeve's UDP port.
+`datapath.driver` creates the device before it starts that process, the userspace transport, which then opens the device
+(`datapath.sleeve.tap`). The device is persistent; while no process has it open, its frames are dropped. It is not a
+bridge port, because its frames are already addressed to a host (`bpf/weave.bpf.c`). Its alias records the sleeve's UDP
+port.
 """
 
 from __future__ import annotations

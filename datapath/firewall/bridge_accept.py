@@ -1,7 +1,7 @@
 """Keeps iptables from dropping packets that are bridged between ports of the weave bridge.
 
-With br_netfilter loaded, bridged packets traverse the FORWARD chain. The driver calls `ensure` when it sets up the
-bridge and `passes` when it observes it. The rule is defined in `iptables_accept.within`.
+With br_netfilter loaded, bridged packets traverse the FORWARD chain. `datapath.driver` calls `ensure` when it sets up
+the bridge and `passes` when it observes it. The rule is defined in `iptables_accept.within`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Enforces egress network policy for packets routed through the host's IP stack: the nftables table `weave-policy`.
 
-The driver calls `ensure` with an `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read it back, and
+`datapath.driver` calls `ensure` with an `EgressFirewall` (`core.kernel.policy_objects`), `observe` to read it back, and
 `remove`. The final destination of such a packet is known only after DNAT by kube-proxy, Docker or the administrator, so
 the eBPF programs cannot decide. They set the mark `PENDING` if a policy selects the sender, and this table clears the
 mark on allowed packets:

@@ -1,7 +1,8 @@
-"""NAT and forwarding rules for an exposed host: the nftables table `weave-edge`.
+"""NAT and forwarding rules for a host that has an overlay address (`weave expose`): the nftables table `weave-edge`.
 
-The table filters and masquerades traffic between the overlay and other networks. While the host is exposed, the driver
-calls `ensure` with the desired `NatRules` (`core.kernel.nat_objects`) and reads it back with `observe`.
+The table filters and masquerades traffic between the overlay and other networks. While the host is exposed,
+`datapath.driver` calls `ensure` with the desired `NatRules` (`core.kernel.nat_objects`) and reads the table back with
+`observe`. A closed subnet is one in which the host has an address only for `weave service`.
 
 The rules correspond to those of Weave Net (net/bridge.go, chains WEAVE and WEAVE-EXPOSE). Each is identified by its
 comment, so the comments must not change between versions.

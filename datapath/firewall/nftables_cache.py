@@ -1,8 +1,9 @@
 """Cache of this network namespace's nftables tables; each entry is valid for as long as its table stays the same.
 
-The driver calls `recall` with a function that reads a table. Reading runs `nft` and takes 10 ms, more for large tables.
-Checking for changes takes about 0.1 ms: the kernel has a generation ID for the whole ruleset, and notifies subscribers
-of the table that each change affects. Other programs' changes to their own tables therefore invalidate nothing.
+`datapath.driver` calls `recall` with a function that reads a table. Reading runs `nft` and takes 10 ms, more for large
+tables. Checking for changes takes about 0.1 ms: the kernel has a generation ID for the whole ruleset, and notifies
+subscribers of the table that each change affects. Other programs' changes to their own tables therefore invalidate
+nothing.
 
 Invariant: a cached table is up to date, or a notification about it waits to be read. Therefore notifications are read
 before a table, and whenever the generation has changed. The kernel increments the generation a moment before a change

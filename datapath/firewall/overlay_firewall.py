@@ -1,7 +1,7 @@
 """The overlay firewall: the nftables table `weave-guard`, which drops unencrypted VXLAN if a password is set.
 
-VXLAN is accepted only to and from neighbours that are in one of two sets. The driver creates the table with `ensure`,
-and updates the sets with `allow` and `disallow`. Each set has an IPv6 counterpart with the suffix `-ipv6`.
+VXLAN is accepted only to and from neighbours that are in one of two sets. `datapath.driver` creates the table with
+`ensure`, and updates the sets with `allow` and `disallow`. Each set has an IPv6 counterpart with the suffix `-ipv6`.
 
     trusted   Plaintext VXLAN is accepted.
     sealed    VXLAN is accepted only inside our own ESP, identified by its `reqid`. The rule checks the SA that
@@ -13,7 +13,7 @@ stays closed while no agent is running, and after the IPsec policies or other ta
 Outbound packets must also have the `MARK` bit, which only our eBPF programs set. Otherwise an unprivileged local user,
 or a container that is masqueraded to the host's address, could inject VXLAN packets that appear to come from this host.
 The bit is checked in postrouting, after source NAT. If another program clears the mark, the fast datapath fails and
-traffic falls back to the sleeve.
+traffic falls back to the sleeve, the userspace transport.
 
 If the kernel does not support this table, XFRM policies are used instead (`datapath.ipsec.overlay_firewall_by_ipsec`).
 

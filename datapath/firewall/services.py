@@ -1,8 +1,8 @@
-"""Load balancing for services: the nftables table `weave-services`, which forwards local ports to endpoints.
+"""Load balancing for `weave service`: the nftables table `weave-services`, which forwards local ports to endpoints.
 
-The driver calls `ensure` with all listeners (`core.kernel.nat_objects`), `observe` to read them back, and `remove`. The
-DNAT maps are those of `datapath.firewall.dnat_load_balancing`; a random slot selects the endpoint for each new
-connection.
+`datapath.driver` calls `ensure` with all service ports (listeners, `core.kernel.nat_objects`), `observe` to read them
+back, and `remove`. The DNAT maps are those of `datapath.firewall.dnat_load_balancing`; a random slot selects the
+endpoint for each new connection.
 
     prerouting, output    DNAT. A port on a specific address serves only this host and clients in the container network.
                           Clients on loopback are forwarded only for the ports in the set `loopback`.

@@ -1,8 +1,8 @@
 """IPsec for the fast datapath: manages the XFRM policies and security associations (SAs) that encrypt VXLAN with ESP.
 
-The driver calls `ensure_association` to install the SA of one direction, and `ensure_esp_policy` to require ESP from
-then on. `ensure_esp_policy` installs a neighbour's policies and then allows that neighbour in the overlay firewall. The
-`observe_…` and `remove_…` methods read and delete both kinds of object.
+`datapath.driver` calls `ensure_association` to install the SA of one direction, and `ensure_esp_policy` to require ESP
+from then on. `ensure_esp_policy` installs a neighbour's policies and then allows that neighbour in the overlay
+firewall, which drops unencrypted VXLAN. The `observe_…` and `remove_…` methods read and delete both kinds of object.
 
 This order guarantees that no packet is sent in plaintext: the policies are installed before the firewall exception and
 removed after it. While a policy has no SA, the kernel drops the packets that match it.
@@ -11,9 +11,9 @@ Our policies and SAs are identified by their `reqid`, which contains the UDP por
 exactly one neighbour.
 
 The kernel cannot report which secret a key was derived from, so `Esp` remembers the SAs that it has installed. Those of
-a previous agent are reported with session "" and epoch -1. That never matches the desired state, so the reconciler
-replaces them. A key is never installed twice, because the new SA would restart at sequence number 0 and accept replayed
-packets.
+a previous agent are reported with an empty session name and key epoch -1. That never matches the desired state, so the
+reconciler replaces them. A key is never installed twice, because the new SA would restart at sequence number 0 and
+accept replayed packets.
 """
 
 from __future__ import annotations

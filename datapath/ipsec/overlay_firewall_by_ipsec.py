@@ -1,6 +1,7 @@
 """A fallback overlay firewall made of XFRM block policies, for kernels without the nftables `inet` family.
 
-`datapath.firewall.overlay_firewall` uses this module when it cannot create its table. There are three differences:
+`datapath.firewall.overlay_firewall`, which drops unencrypted VXLAN, uses this module when it cannot create its nftables
+table. There are three differences:
 
 * VXLAN is not accepted inside ESP, so encrypted traffic uses the sleeve. Otherwise, flushing the IPsec policies would
   remove the encryption and the firewall at the same time.

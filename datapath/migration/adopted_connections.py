@@ -1,6 +1,6 @@
-"""Copies the open connections of adopted pods from conntrack into the eBPF map `flows` (`bpf/flows.h`).
+"""Copies the open connections of pods migrated from Weave Net from conntrack to the eBPF map `flows` (`bpf/flows.h`).
 
-The programs have not seen these connections begin. Without an entry they would guess which end is the client, so a
+The eBPF programs have not seen these connections begin. Without an entry they would guess which end is the client, so a
 policy could stall an allowed connection. They would also deliver a packet from a service's endpoint without reversing
 kube-proxy's DNAT, and the pod would answer it with a TCP reset.
 """

@@ -1,7 +1,8 @@
 """Connects the migration gateway of a Kubernetes node to the other nodes: a veth pair with masquerading.
 
-On a Docker host, a Docker network does this. The gateway's pod has an empty network namespace instead, because the pod
-network itself has too small an MTU to carry the gateway's tunnels. Only connections that the gateway opens pass.
+The gateway is an extra Weave Net router that forwards traffic between migrated and unmigrated nodes. On a Docker host,
+it uses a Docker network. On a node, its pod has an empty network namespace instead, because the MTU of the pod network
+is too small for the gateway's tunnels. Only connections that the gateway opens are forwarded.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 The agent's image has no `ip`, so this does by netlink what `weave import` does on a Docker host. Every function can be
 repeated, and ignores pods that have exited meanwhile.
 
-Between the end of Weave Net's policy enforcement and the start of ours, `hold` blocks a pod's traffic. Its filters are
-on the inner end of the veth pair, which no redirect bypasses, and they outlive the agent.
+Between the end of Weave Net's policy enforcement and the start of ours, `hold` blocks a pod's traffic. Its tc filters
+are on the pod's end of the veth pair, which no eBPF redirect bypasses, and they outlive the agent.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Liveness probes of all transports, VXLAN included. They run in the sleeve's process."""
+"""Liveness probes of all transports between hosts, VXLAN included. They run in the process of `datapath.sleeve`."""

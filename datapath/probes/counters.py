@@ -1,9 +1,10 @@
-"""Reads how many packets the kernel has sent to each neighbour.
+"""Reads how many packets the kernel has sent to each neighbour (directly connected peer).
 
 `traffic_detection` calls this twice a second, so requests and buffers are prepared in advance. The counters are in an
-eBPF map and cover all transports. The map is opened once, for reading, while the worker is still root: an agent that
-loads other programs starts another worker. Netlink is not used after that, because it waits for the lock of all network
-devices.
+eBPF map and cover all transports. The sleeve process (`datapath.sleeve.worker`) opens the map read-only before it drops
+root privileges. Once is enough, because an agent that loads other eBPF programs also starts a new sleeve process.
+Netlink is not used after that, because it waits for the RTNL lock.
+
 Source: linux/bpf.h.
 """
 

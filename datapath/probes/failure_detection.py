@@ -8,10 +8,10 @@ at the latest. A transport is up while we receive the neighbour's probes and it 
 silence of ten intervals beyond the announced time it is down, and comes up only after several new probes. So the state
 does not flap even at 30 % packet loss.
 
-The pace is the probe rate. An end that needs a transport watches it with four probes a second. If the neighbour probes
-less often, each of these probes requests a reply, and then only replies count. So one end can watch a path that the
-other end does not need, and a path that nobody uses costs almost nothing. An end that misses probes requests replies as
-well, at twice the pace.
+The pace is the probe rate. An end that needs a transport sends four probes a second on it. If the neighbour probes less
+often, each of these probes requests a reply, and then only replies count. So one end can monitor a path that the other
+end does not need, and a path that nobody uses costs almost nothing. An end that misses probes requests replies as well,
+at twice the pace.
 
 Time during which this process did not run does not count as silence (`excuse`).
 

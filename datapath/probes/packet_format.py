@@ -1,7 +1,8 @@
 """The wire format of the liveness probes that the sleeve processes of two hosts exchange over each transport.
 
-Probes of the sleeve and of the TCP stream are messages in encrypted datagrams. Probes of the fast datapath are Ethernet
-frames of their own, which the kernel sends by VXLAN. Nothing else authenticates those, so each contains a keyed hash:
+Probes of the userspace transports (the sleeve over UDP, and the TCP stream) are messages in encrypted datagrams. Probes
+of the fast datapath are Ethernet frames of their own, which the kernel sends by VXLAN. Nothing else authenticates those
+frames, so each contains a keyed hash:
 
     byte 0      1
     byte 1      flags

@@ -1,6 +1,7 @@
 """Detects which neighbours traffic is sent to, so that only the paths in use are probed at the fast rate.
 
-The worker calls `Usage.look` from its loop, and `look` tells each `Neighbour` whether it is in use.
+The sleeve process (`datapath.sleeve.worker`) calls `Usage.look` from its loop, and `look` tells each `Neighbour`
+whether it is in use.
 
 The kernel counts unicast packets by next hop, and broadcasts in one counter for all neighbours. If the counters cannot
 be read, every neighbour counts as in use.

@@ -1,7 +1,8 @@
-"""Authenticated encryption of datagrams with AEGIS-128L or ChaCha20-Poly1305, and a plaintext mode with a token.
+"""Authenticated encryption of datagrams with AEGIS-128L or ChaCha20-Poly1305, and an unencrypted mode.
 
 `make` returns an `Aead`, which the encoder and decoder call for each datagram. The 16-byte datagram header is the
-nonce, so the encoder must never produce the same header twice under one key.
+nonce, so the encoder must never produce the same header twice under one key. In the unencrypted mode, a secret token
+follows the body, so that off-path attackers cannot forge datagrams.
 
 libsodium is called with C pointers, because PyNaCl's wrappers copy the data and take ten times as long. Source: RFC
 8439; draft-irtf-cfrg-aegis-aead.

@@ -1,13 +1,14 @@
 """The sleeve's receive path: authenticates and decrypts datagrams into frames and control messages.
 
-`datagram` describes the format. The worker receives into `Decoder.inbox` and calls `open`. Frames go to the `deliver`
-callback, which writes them to the TAP device, and control messages go to `on_message`. Datagrams that are forged,
-replayed or malformed are dropped and counted by reason (`Drop`).
+`datagram` describes the format. The sleeve process (the worker) receives into `Decoder.inbox` and calls `open`. Frames
+go to the `deliver` callback, which writes them to the TAP device, and control messages go to `on_message`. Datagrams
+that are forged, replayed or malformed are dropped and counted by reason (`Drop`).
 
-A super-frame arrives as a run of datagrams, and is reassembled without copying the payload. The datagrams are decrypted
-from last to first: each writes its template in front of its slice, and the next decryption overwrites that with the end
-of the preceding slice. Without encryption, the slices stay in place and are passed to the kernel as an iovec. If only
-part of a run arrives, that part is delivered with corrected headers (`frame.fix_run`).
+A super-frame (a GSO frame) arrives as a run of consecutive datagrams, and is reassembled without copying the payload.
+The datagrams are decrypted from last to first: each writes its copy of the frame's headers (the template) in front of
+its slice of the payload, and the next decryption overwrites that copy with the end of the preceding slice. Without
+encryption, the slices stay in place and are passed to the kernel as an iovec. If only part of a run arrives, that part
+is delivered with corrected headers (`frame.fix_run`).
 """
 
 from __future__ import annotations

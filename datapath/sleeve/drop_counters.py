@@ -1,4 +1,4 @@
-"""Counts a worker's drops and errors by reason. The reasons are exported as metric labels, so they must not change."""
+"""Counts the sleeve process's drops and errors by reason. The reasons are metric labels, so they must not change."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """The sleeve's transmit path: encapsulates and encrypts frames into datagrams (`datagram` describes the format).
 
-The worker reads a frame from the TAP device into `Encoder.frame`, and calls the method for its kind:
+The sleeve process (the worker) reads a frame from the TAP device into `Encoder.frame`, and calls the method for its
+kind:
 
 * Small frames for one neighbour are bundled into one datagram (`bundle`, `close`).
 * A super-frame (GSO) is split into one datagram per slice of its payload (`seal_super_frame`).

@@ -1,6 +1,7 @@
 """Parses and rewrites frames in the format of the TAP device: virtio-net header, Ethernet, three VLAN tags, packet.
 
-The encoder and decoder use these functions to change headers in place.
+The VLAN tags identify the next hop and the source and destination hosts (`bpf/weave.bpf.c`). The encoder and decoder
+use these functions to change headers in place.
 
 A super-frame is a TCP or UDP GSO frame that holds the payload of many segments. The sender splits it into datagrams,
 and the receiver builds one valid frame from whatever part arrives (`fix_run`). Source: virtio 1.2 §5.1.6; RFC 1071 and

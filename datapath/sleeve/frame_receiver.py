@@ -1,7 +1,7 @@
 """Receives datagrams from neighbours, and writes the decoded frames to the TAP device.
 
-The worker calls `FrameReceiver.read` when a UDP socket is readable. Datagrams from TCP streams (`streams`) go through
-the same decoder.
+The sleeve process (the worker) calls `FrameReceiver.read` when a UDP socket is readable. Datagrams from TCP streams
+(`streams`) go through the same decoder.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Reads frames from the TAP device and sends them to neighbours.
 
-The worker calls `FrameSender.read` when the TAP device is readable. Small frames that are queued for the same neighbour
-share datagrams. An empty read costs as much as sending a frame, so while frames arrive one at a time they are sent
-immediately, and the sender only occasionally checks whether more are queued.
+The sleeve process (the worker) calls `FrameSender.read` when the TAP device is readable. Small frames that are queued
+for the same neighbour share datagrams. An empty read costs as much as sending a frame, so while frames arrive one at a
+time they are sent immediately, and the sender only occasionally checks whether more are queued.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Hands the sleeve over from the previous agent's worker to the new one without losing frames.
 
-A worker keeps forwarding after its agent has exited. It listens on a Unix socket in the agent's runtime directory,
-which only root can enter. The next agent starts a worker of its own version:
+A worker (the process of the sleeve, the userspace transport) keeps forwarding after its agent has exited. It listens on
+a Unix socket in the agent's runtime directory, which only root can enter. The next agent starts a worker of its own
+version:
 
     1. The new worker imports all its modules first, to keep the pause short, and then connects (`take_over`).
     2. The old worker accepts (`accept_successor`), passes its TAP device, sockets and streams, and each tunnel with
@@ -9,9 +10,9 @@ which only root can enter. The next agent starts a worker of its own version:
     3. The new worker resumes the tunnels (`restore`). Meanwhile, frames are queued in the kernel for a few
        milliseconds.
 
-Secrets exist only in memory and on that socket, never on disk. No counter is reused, because the new worker starts the
-next incarnation of each tunnel. If the old worker does not respond or uses a different message format, the new one
-kills it, and the agent recreates all tunnels.
+Secrets exist only in memory and on that socket, never on disk. No counter is reused, because the new worker moves each
+tunnel to a new range of counters (its next incarnation). If the old worker does not respond or uses a different message
+format, the new one kills it, and the agent recreates all tunnels.
 
 The agent starts and stops workers like its other helper processes (`adapters/agent/children/handover.py`). It takes no
 part in the handover, so that the old worker can forward until the moment that the new one is ready.

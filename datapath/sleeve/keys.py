@@ -1,7 +1,7 @@
-"""Derives a tunnel's keys from the link secret, and rotates them every hour.
+"""Derives a tunnel's keys from the secret of the two agents' handshake, and rotates them every hour.
 
-Each direction has a hash ratchet with one secret per epoch. The next secret is derived from the current one, which is
-then wiped, so a stolen key does not decrypt earlier traffic.
+Each direction has a hash ratchet with one secret per key period (epoch). The next secret is derived from the current
+one, which is then wiped, so a stolen key does not decrypt earlier traffic.
 
 Rekeying needs no messages, because each datagram header carries the low bits of the epoch. The receiver keeps the keys
 of the previous, current and next epochs, and advances when an authentic datagram of the next epoch arrives. A sender

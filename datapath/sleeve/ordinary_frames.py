@@ -1,12 +1,12 @@
 """Bindings for the sleeve's fast path in C (`ordinary_frames.c`), which forwards the common kinds of frame.
 
-Python's per-packet overhead would double the cost of MTU-sized packets, and dominate that of small ones. The worker
-therefore leaves these "ordinary" frames to C. `NativeForwarder.carry` polls and forwards until a frame or datagram
-needs Python.
+Python's per-packet overhead would double the cost of MTU-sized packets, and dominate that of small ones. The sleeve
+process (the worker) therefore leaves these "ordinary" frames to C. `NativeForwarder.carry` polls and forwards until a
+frame or datagram needs Python.
 
-A tunnel is lent to C for one call at a time: its key address and counter are copied into a lane before the call, and
-the counter is copied back afterwards. No counter is reused, and Python may change keys, sockets and tunnels between
-calls.
+C uses a tunnel for one call at a time: a pointer to the tunnel's key, and its datagram counter, are copied into a
+`struct lane` before the call, and the counter is copied back afterwards. No counter is reused, and Python may change
+keys, sockets and tunnels between calls.
 
 The package includes binaries for x86-64 and ARM64. On other architectures, `load` returns None and Python forwards
 everything.

@@ -1,10 +1,10 @@
 """The agent's side of the sleeve: configures tunnels in the worker process, and reads which transports work.
 
-The kernel driver calls `start`, `set_tunnel` and `remove_tunnel`. The agent polls `fileno`, and `read` then returns
-`PathUp` and `PathDown` events.
+The sleeve is the userspace transport. `datapath.driver` calls `start`, `set_tunnel` and `remove_tunnel`. The agent
+polls `fileno`, and `read` then returns `PathUp` and `PathDown` events.
 
-If the worker dies or hangs, it is restarted without tunnels. `tunnels` then shows that they are missing, and the
-reconciler recreates them. Link secrets are not stored here. The methods are thread-safe, and only `close` and
+If the worker dies or hangs, it is restarted without tunnels. `tunnels` then shows that they are missing, and the agent
+recreates them. The tunnels' secrets are not stored here. The methods are thread-safe, and only `close` and
 `close_worker` wait for the worker.
 
 The worker outlives its agent, and the next agent's worker takes over from it (`handover`). `tunnels` omits inherited

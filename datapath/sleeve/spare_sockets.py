@@ -1,8 +1,8 @@
-"""A pool of unbound UDP sockets, from which the worker takes one whenever it connects to a neighbour.
+"""A pool of unbound UDP sockets, from which the sleeve process takes one whenever it connects to a neighbour.
 
-Only sockets created by root can share the sleeve's port and have large buffers. The worker therefore fills the pool
-before it drops privileges, and the agent replenishes it. If there is no agent and the pool is empty, the worker
-continues with the connected sockets that it has.
+Only sockets created by root can share the sleeve's port and have large buffers. The sleeve process (the worker)
+therefore fills the pool before it drops privileges, and the agent replenishes it. If there is no agent and the pool is
+empty, the worker continues with the connected sockets that it has.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A worker's tunnels, indexed by each identifier with which frames, datagrams and probes refer to them.
+"""The sleeve process's tunnels, indexed by each identifier with which frames, datagrams and probes refer to them.
 
 Two hosts may briefly have two tunnels, because a restarted agent negotiates a new session with each neighbour. The rule
 is **make before break**: both tunnels receive, and the old one keeps sending until the new one is confirmed to work in

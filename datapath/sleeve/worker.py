@@ -1,7 +1,7 @@
 """The main loop of the sleeve process (the worker), which forwards frames between the TAP device and neighbours.
 
-- A frame read from the TAP goes to the neighbour that its outermost VLAN tag names.
-- A frame from a neighbour is written to the TAP, with the neighbour's number in that tag.
+- A frame read from the TAP goes to the neighbour whose short ID (a 12-bit host number) is in its outermost VLAN tag.
+- A frame from a neighbour is written to the TAP, with the neighbour's short ID in that tag.
 - The agent configures the tunnels through the control socket (`control`). The worker reports back which transports
   work, and its counters.
 
