@@ -12,11 +12,13 @@ from typing import Any
 
 import pytest
 
+from adapters.agent.dns.listeners import Listeners
 from adapters.agent.part import AgentPart
 from adapters.agent.runtimes import bridges
 from adapters.agent.watchers.kernel_watch import ForeignRulesWatch
 from adapters.agent.watchers.traffic_watch import TrafficWatch
 from adapters.shared import clock
+from adapters.shared.options.dns import ServerOptions
 from core.events import KernelChanged, PeerTrafficSeen, TimerFired
 from tests.unit.adapters.agent.test_loop import run, staged
 
@@ -90,6 +92,27 @@ def test_bridges_are_listed_again_only_after_a_notification(monkeypatch: pytest.
                 assert await links.reported.get() == ("first", "second")
 
     run(test)
+
+
+def test_a_poll_of_the_dns_listeners_reads_no_addresses() -> None:
+    reads: list[str | None] = []
+    addresses: list[str] = []
+
+    def read(ifname: str | None) -> tuple[str, ...]:
+        reads.append(ifname)
+        return tuple(addresses)
+
+    host: Any = SimpleNamespace(read=read)
+    unused: Any = None
+    with contextlib.closing(Listeners(ServerOptions(port=0), (), unused, unused, host)) as listeners:
+        listeners.update(is_serving=False, has_new_addresses=True)
+        assert not listeners.needs_polling
+        addresses.append("127.0.0.1")
+        listeners.update(is_serving=False, has_new_addresses=True)
+        assert listeners.needs_polling
+        reads.clear()
+        listeners.update(is_serving=False, has_new_addresses=False)
+        assert (reads, listeners.addresses) == ([], (("127.0.0.1", 0),))
 
 
 def test_periodic_checks_wake_up_together(monkeypatch: pytest.MonkeyPatch) -> None:
