@@ -1,8 +1,8 @@
-"""The base class for the components of a replica. `Replica` lists them and calls them in order.
+"""The base class for the components of the replica, the agent's state machine. `Replica` calls them in order.
 
 A component overrides the hooks that it needs. Its event and command handlers are registered in `core/replica.py`.
-Handlers return nothing; they write facts and emit effects through the `Context`. A component receives its dependencies
-in its constructor, or queries `Context.network` and `Context.kernel`.
+Handlers return nothing; they write facts (replicated records) and emit effects (requests for I/O) through the
+`Context`. A component receives its dependencies in its constructor, or queries `Context.network` and `Context.kernel`.
 
 Source: the managers of Calico's Felix (`felix/dataplane/linux/int_dataplane.go`).
 """

@@ -1,8 +1,9 @@
-"""The state that a replica's components share: the time, the facts, pending effects, and views of mesh and kernel.
+"""The state that the components of the agent's state machine (`core.replica`) share.
 
-Components do not return effects. They `emit` them and `write` changes to this host's facts, in the order that the
-contract requires (see `core.replica`). At the end of `apply`, the replica turns the changes into one `Persist`, ahead
-of every effect that depends on it.
+It holds the time, the facts (replicated records), the pending effects (requests for I/O), and views of the mesh and the
+kernel. Components do not return effects. They `emit` them and `write` changes to this host's facts, in the order that
+`core.replica` specifies. After each event, the replica turns the changes into one disk commit (`Persist`), ahead of
+every effect that depends on it.
 
 `network` and `kernel` serve the common queries: which peers are reachable, and what the kernel holds. A component with
 other dependencies receives them in its constructor.

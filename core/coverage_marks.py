@@ -1,7 +1,8 @@
 """The coverage marks: code paths that are reached only when several rare conditions coincide.
 
-A simulation that never reaches such a path has not tested it. The code calls `Context.mark` on each path, a campaign
-reports the hit counts, and a test fails if a mark is never hit. Source: FoundationDB's CODE_PROBE; TigerBeetle's marks.
+A simulation that never reaches such a path has not tested it. The code calls `Context.mark` on each path, a campaign (a
+batch of simulation runs) reports the hit counts, and a test fails if a mark is never hit. Source: FoundationDB's
+CODE_PROBE; TigerBeetle's marks.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Effects: the complete list of outputs of `Replica.apply`.
+"""Effects: the complete list of outputs of the agent's state machine (`Replica.apply`), each a request for I/O.
 
-The shell (`adapters/agent/loop.py`, or the simulator) executes the effects of one `apply` in order, and that order is a
-contract. A message that depends on a commit is not emitted until the commit is confirmed, so the shell need not know
-the dependencies. New outputs are added here and nowhere else, so that a reviewer cannot miss them.
+The I/O layer (`adapters/agent/loop.py`, or the simulator) executes the effects of one `apply` in order, and that order
+is a contract. A message that depends on a disk commit is not emitted until the commit is confirmed, so the I/O layer
+need not know the dependencies. New outputs are added here and nowhere else, so that a reviewer cannot miss them.
 """
 
 from __future__ import annotations

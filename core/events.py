@@ -1,8 +1,8 @@
-"""Events: the complete list of inputs of `Replica.apply`.
+"""Events: the complete list of inputs of the agent's state machine (`Replica.apply`).
 
-Events are named in the past tense. The shell (`adapters/`, or the simulator) reports them, and the replica decides what
-follows. New inputs are added here and nowhere else, so that a reviewer cannot miss them. Recordings store events, so
-their fields must stay compatible, and renamed classes are listed in `core.formats.stored_names`.
+Events are named in the past tense. The I/O layer (`adapters/`, or the simulator) reports them, and the replica decides
+what follows. New inputs are added here and nowhere else, so that a reviewer cannot miss them. Recordings (`--record`)
+store events, so their fields must stay compatible, and renamed classes are listed in `core.formats.stored_names`.
 """
 
 from __future__ import annotations

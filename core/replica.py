@@ -6,8 +6,9 @@ therefore all run this code, and the same events always produce the same effects
 
 - Input: `core/events.py` lists all events: messages, requests, timers, and reports from the disk and the kernel.
 - Output: `core/effects.py` lists all effects: send, persist, change the kernel, respond, set a timer.
-- State: facts (`core/facts/types.py`). Each host writes facts to its own stream and gossips them. Every host derives
-  its view of the network from the facts of all hosts (`docs/explanation/crdt.md`).
+- State: facts, which are replicated key-value records (`core/facts/types.py`). Each host writes facts to its own log
+  (its stream), saves them on disk (the journal) and gossips them. Every host derives its view of the network from the
+  facts of all hosts (`docs/explanation/crdt.md`).
 - I/O: `adapters/agent/loop.py` reports events and executes effects; `sim/world` does both for simulated hosts.
 
 The components, in the order in which they first process changed facts:
@@ -36,9 +37,9 @@ tables:
 - `_list_command_handlers`: the handler of each API command.
 - `_list_readers`: the components that process changed facts and provide desired kernel objects, in order.
 
-One `apply` has four steps. The event and any follow-up events go to their handlers. Every reader processes the changed
-facts. `_flush` turns the written facts into one `Persist`. Finally, the `Reconciler` starts any kernel operations that
-are needed.
+One `apply` has four steps. The event and any follow-up events go to their handlers. Every component in `_list_readers`
+processes the changed facts. `_flush` turns the written facts into one `Persist`. Finally, the `Reconciler` starts any
+kernel operations that are needed.
 
 The path of `weave attach`, from its event to its response:
 
@@ -47,9 +48,9 @@ The path of `weave attach`, from its event to its response:
    this host has none left, the allocator requests space from other hosts (`Send`), and step 3 waits for it. Meanwhile
    the veth pair is created (`Interfaces.begin`), down and without addresses.
 3. `Attachments` writes the attachment and its DNS records as facts. `_flush` emits `Persist`.
-4. On `Persisted`, the facts enter the store and are announced to the neighbours (`Send`). The `Reconciler` compares
-   `Replica.desired` with the kernel, and emits `Execute` with the missing operations: network policy, addresses, link
-   up (`core/kernel/plan.py`).
+4. On `Persisted`, the facts enter the store, this host's copy of all streams, and are announced to the neighbours
+   (`Send`). The `Reconciler` compares `Replica.desired` with the kernel, and emits `Execute` with the missing
+   operations: network policy, addresses, link up (`core/kernel/plan.py`).
 5. On `OpsDone`, `Attachments.settle` finds the fact and the interface complete, and emits `Answer` with the addresses.
 
 This file only dispatches events and maintains their order. It makes no decision that a component could make.

@@ -7,14 +7,14 @@ A host that assigns an already assigned address stores a counter with it, the tu
 holders is reachable, it picks a higher turn and takes the address over. Otherwise, it picks a lower turn, so that an
 address in use is never taken away. The highest turn wins. A tie occurs when hosts assign an address without knowing of
 each other, and is won by the lowest peer name. The exception is an address in the allocator's range: on a tie, all
-holders keep it and a conflict is reported. All hosts compute the result from the same facts, so the address does not
-flap. The loser keeps the address in its record, and regains it when the others release it.
+holders keep it and a conflict is reported. All hosts compute the result from the same replicated records (facts), so
+the address does not flap. The loser keeps the address in its record, and regains it when the others release it.
 
 A host that has just failed still appears reachable for a few seconds. The address is therefore also probed
-(`ProbeAddresses`), repeatedly while the container waits, and is taken over if nothing responds. A negative turn marks a
-waiting container, so probing resumes after an agent restart.
+(`ProbeAddresses`), repeatedly while the container waits, and is taken over if nothing responds. A container that is
+waiting for this result is stored with a negative turn, so probing resumes after an agent restart.
 
-Exposed hosts are exempt, because several may intentionally share a gateway address.
+The hosts' own addresses (`weave expose`) are exempt, because several hosts may intentionally share a gateway address.
 
 Source: Lamport, "Time, Clocks, and the Ordering of Events" (1978), with one logical clock per address.
 """

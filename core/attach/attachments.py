@@ -1,8 +1,9 @@
 """Handles requests to attach containers to the network and to detach them.
 
-The replica calls this component for each request, and again (`settle`) after each report from the journal or the
-kernel. It writes an `AttachmentRecord` to our stream, and the reconciler then updates the kernel. The order of steps
-prevents two containers from having the same address at once:
+The replica (the agent's state machine) calls this component for each request, and again (`settle`) after each report
+from the on-disk journal or the kernel. The component writes an `AttachmentRecord`, which is a fact (a record that is
+replicated to all hosts), and the reconciler then updates the kernel. The order of steps prevents two containers from
+having the same address at once:
 
 - Attach: allocate the addresses, write the fact, update the kernel, and respond.
 - Detach: update the kernel, delete the fact, and release the addresses. An address cannot be reallocated until the
@@ -11,9 +12,9 @@ prevents two containers from having the same address at once:
 Both operations are atomic: if a request fails or its client disconnects, the previous state is kept. Pending requests
 exist only in memory, so after a crash an interface is either fully attached or not attached at all.
 
-A container's workload metadata is published as soon as the request arrives. Policies need it before the interface comes
-up, and label updates must find it while the request waits for an address. If the metadata is rejected, so is the
-request.
+A container's workload metadata (namespace, name, labels and named ports) is published as soon as the request arrives.
+Policies need it before the interface comes up, and label updates must find it while the request waits for an address.
+If the metadata is rejected, so is the request.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 The range is usually changed because it overlaps another network, so its route must not remain. An address is outdated
 in two cases:
-- It was allocated from a range that no longer contains it, and is removed. Manually assigned addresses outside any
-  range have no lease, and are kept.
+- It was allocated from the previous range and lies outside the new one. It is removed. Manually assigned addresses
+  outside any range have no lease, and are kept.
 - It is still in the range, but has the previous range's prefix length, and gets the new one. If the range has grown,
   this happens only on Kubernetes nodes, because elsewhere the old range may now be an intentional subnet.
 

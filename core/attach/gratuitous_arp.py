@@ -1,16 +1,17 @@
 """Announces the location of addresses with gratuitous ARP and unsolicited neighbour advertisements.
 
 After an address moves, neighbour caches keep the old MAC address for up to a minute, so every newly assigned address is
-announced. The driver does this itself when it brings an interface up or adds an address to the bridge. This module
-emits `Announce` in the remaining cases:
+announced. The kernel driver (`datapath/`) does this itself when it brings an interface up or adds an address to the
+bridge. This module emits `Announce` in the remaining cases:
 
 - An address is added to an interface that is already up.
 - A host that was unreachable during the announcement returns. It gets two announcements, because the previous holder
   may need a moment to remove the address.
 - Frames may have been lost. While neighbour caches could still hold a stale entry, a new address is announced twice
-  more whenever any link fact is written (the link failed, recovered, changed transport or lost frames). A host cannot
-  always know whether the address had a previous holder. The same applies when a local path comes up, because no fact
-  can report that without a session.
+  more whenever any host writes a link fact: the replicated record that a link between two hosts failed, recovered,
+  changed transport or lost frames. This applies to all new addresses, because a host cannot always know whether one had
+  a previous holder. Announcements are also repeated when a transport to a neighbouring host comes up, because no fact
+  can report that while the two agents are not connected.
 - This host's bridge was missing. Once the overlay port is back in the bridge, the host repeats its own announcements,
   and rewrites a link fact to make the other hosts repeat theirs.
 - The agent has restarted. It does not know which announcements of the previous run arrived, so all addresses are new.

@@ -1,8 +1,9 @@
 """Stores the routes, MTU and bandwidth limits that a request, typically from CNI, specifies for an interface.
 
-`Attachments` calls `record` when it writes an attachment, and `Interfaces` calls `forget` when it deletes one, so both
-facts are always in the same commit. `applied` adds the settings to an interface's kernel objects, so a recreated
-interface regains its routes.
+The settings are one fact (a stored, replicated record), and the attachment of the interface to the network is another.
+`Attachments` calls `record` when it writes an attachment, and `Interfaces` calls `forget` when it deletes one, so the
+two facts always reach the disk in the same commit. `applied` adds the settings to an interface's desired kernel state,
+so a recreated interface regains its routes.
 """
 
 from __future__ import annotations

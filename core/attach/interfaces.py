@@ -1,7 +1,7 @@
-"""Tracks the state of local container interfaces across the facts, the journal and the kernel.
+"""Tracks how far each local container interface has progressed: recorded, saved to disk, configured in the kernel.
 
-`Attachments` writes the facts and queries their progress here. The reconciler gets each container's desired kernel
-state from here.
+`Attachments` records each interface as a fact (a replicated record), and queries its progress here. The reconciler gets
+each container's desired kernel state from here.
 
 An address is configured in the kernel only after it is on disk. Otherwise, a crash could leave an address that the next
 run does not know about. A new veth pair is created earlier (`begin`), but stays down and without addresses.

@@ -1,4 +1,6 @@
-"""Tracks the owner of each MAC address, for anti-spoofing. A host owns its peer name, and a container its attached MAC.
+"""Tracks the owner of each MAC address, for anti-spoofing.
+
+A host owns the address that is its peer name (its ID on the network), and a container the one it was attached with.
 
 The datapath drops frames that a container sends from another owner's address (`ReservedMacs`). Unowned addresses are
 allowed, so bridges, virtual machines and keepalived work inside containers. If two containers are attached with the

@@ -1,19 +1,20 @@
-"""Adopts orphans: weavenet interfaces that exist in the kernel but that no fact describes.
+"""Adopts orphans: weavenet interfaces that exist in the kernel but that no fact (replicated record) describes.
 
-Orphans appear when the journal was lost or rolled back while containers kept running. The host then recovers its state
-from two sources: its neighbours, which hold its earlier facts, and its own kernel. Addresses that only the kernel knows
-are claimed here, before the allocator serves any request, and are recorded as attachments again. Until then the
-interface is left untouched. If its address now belongs to another container, the interface is removed.
+Orphans appear when the journal, which stores the facts on disk, was lost or rolled back while containers kept running.
+The host then recovers its state from two sources: the neighbouring hosts, which hold its earlier facts, and its own
+kernel. Addresses that only the kernel knows are requested from the allocator (claimed) here, before it serves any other
+request, and are recorded as attachments again. Until then the interface is left untouched. If its address now belongs
+to another container, the interface is removed.
 
-An exposed host is adopted in the same way. An interface that libnetwork manages is adopted without a claim, because
-Docker holds the leases of its addresses under other idents.
+The host's own addresses (`weave expose`) are adopted in the same way. An interface that libnetwork manages is adopted
+without a claim, because Docker holds the leases of its addresses under other IDs than the container's.
 
 The interfaces that `weave import` takes over from Weave Net are orphans too. They keep their MAC addresses, so a
 migrated host adopts any MAC address, and claims the addresses of libnetwork's interfaces on Docker's behalf.
 
 Two restrictions keep this safe. Only the first kernel dump after startup counts, because later an interface without a
-record is one that is being removed. And only interfaces created under this host's peer name are adopted, which their
-MAC address shows unless libnetwork chose it.
+record is one that is being removed. And only interfaces created under this host's peer name (its ID on the network) are
+adopted, which their MAC address shows unless libnetwork chose it.
 
 Source: Weave Net also reclaims the addresses on its bridge at startup.
 """

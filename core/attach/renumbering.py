@@ -1,10 +1,13 @@
-"""Renumbers a container whose provisional address is in use on another host (see `core.ipam.reinstalled_founder`).
+"""Gives a container a new address if its provisional address is in use on another host.
 
-The other container takes precedence if it is running and its host is alive. The host that this one has replaced may
-still appear reachable, because other hosts hold their links to it. A host therefore counts as alive only if it is
-connected to this one, has published new facts, or stays reachable for longer than links are held. An address stays
-provisional in case a host that uses it returns later. If both leases are provisional, the host with the higher name
-yields.
+Addresses are provisional if a reinstalled host allocated them before it found its former network again
+(`core.ipam.reinstalled_founder`).
+
+The other container takes precedence if it is running and its host is alive. This host's previous installation may still
+appear reachable, because other hosts keep a link for a minute after its connection ends. A host therefore counts as
+alive only if it is connected to this one, has published new facts (replicated records), or stays reachable for longer
+than such links are kept. An address stays provisional in case a host that uses it returns later. If both leases are
+provisional, the host with the higher peer name yields.
 
 One commit adds the new address to the interface, with the DNS records and routes of the old one. The old address is
 detached once the kernel has the new one, so the interface stays up and a restarted agent resumes where it stopped.

@@ -1,9 +1,9 @@
 """Undoes `weave expose` on a host that was removed (`weave rmpeer`) while it was down, and has come back.
 
-The remover has taken over the host's addresses. The containers and their addresses disappeared with the reboot, but the
-exposure is still recorded, and would put the old addresses back on the bridge. It is therefore deleted, unless the
-kernel still has the addresses. In that case the host was removed while it was running, and the conflict is reported to
-the operator.
+The host that ran `weave rmpeer` has taken over this host's addresses. The containers and their addresses disappeared
+with the reboot, but the record of `weave expose` remains, and would put the host's old overlay addresses back on the
+bridge. That record is therefore deleted, unless the kernel still has the addresses. In that case the host was removed
+while it was running, and the conflict is reported to the operator.
 
 The decision is made once, after this host has synchronised with its neighbours and dumped the kernel.
 """

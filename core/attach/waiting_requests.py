@@ -1,9 +1,9 @@
 """Serialises attach and detach requests for each interface.
 
 External requests arrive here first, and most are passed to `Attachments` immediately. If another client or this host
-itself is changing the interface, the request is queued, because clients cannot predict this. For example, `weave
-expose` works right after `weave service export`, which also assigns the host an address. The replica calls `resume`
-after each change.
+itself is changing the interface, the request is queued rather than rejected, because clients cannot predict this. For
+example, `weave expose` works right after `weave service export`, which also assigns the host an address. The agent's
+state machine (`core.replica`) calls `resume` after each change.
 
 Invariant: a request is queued only while its interface is being changed.
 """

@@ -1,4 +1,4 @@
-"""The default IP range, and the reserved names under which addresses and DNS records are held."""
+"""The default IP range, and the reserved IDs that hold addresses and DNS records in place of a container ID."""
 
 DEFAULT_RANGE = "10.32.0.0/12"
 

@@ -1,4 +1,8 @@
-"""The default container MTU, and its limits."""
+"""The default container MTU, and its limits.
+
+Without `--mtu`, an agent derives its MTU by subtracting `MTU_OVERHEAD` from the MTU of the underlay, the network
+between the hosts. `MTU_DEFAULT` is the result for standard Ethernet.
+"""
 
 ETHERNET_MTU = 1500
 MTU_MIN = 576

@@ -1,7 +1,7 @@
 """The resource records that the agent pushes to the DNS server, grouped by name and in response order.
 
-The DNS server is a separate process with no other state. It never queries the agent while a client waits: `zone` pushes
-every change immediately (`effects.ServeNames`).
+The DNS server is a separate process with no other state. It never queries the agent while a client waits:
+`core.dns.zone` pushes every change immediately (`effects.ServeNames`).
 """
 
 from __future__ import annotations

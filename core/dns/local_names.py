@@ -1,6 +1,6 @@
 """An index of this host's own DNS records, by container and by name.
 
-`Registry` queries it. It is updated incrementally from the fact index.
+`core.dns.registry` queries it. It is updated incrementally from the replicated state (`core.facts.index`).
 """
 
 from __future__ import annotations

@@ -2,13 +2,14 @@
 
 The records of an unreachable host are served for another `HOLD_DOWN_MS`, because most outages are short. After that
 they are withheld but not deleted, so they are served again as soon as the host is reachable, without any gossip. A host
-that has reconnected, or has published new link facts, gets the same hold, because its data path follows within a second
-or two.
+that has reconnected, or has published a change to its links, has its records served for the same period, because its
+data path follows within a second or two.
 
-After a start, the agent holds all connected hosts for up to `START_MS`, until the first data path is up. On a busy host
-the datapath takes a while to start, and names should resolve as soon as `weave launch` returns.
+After a start, the agent serves the records of all hosts that its control messages reach, until the first data path is
+up but for at most `START_MS`. On a busy host the datapath takes a while to start, and names should resolve as soon as
+`weave launch` returns.
 
-`Zone` calls this module when reachability or link facts change.
+`Zone` calls this module when reachability or the published links change.
 """
 
 from __future__ import annotations

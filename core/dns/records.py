@@ -1,4 +1,4 @@
-"""The three kinds of DNS facts (A/AAAA, SRV, TXT), and the filter that selects them for removal."""
+"""The three kinds of replicated DNS records (A/AAAA, SRV, TXT), and the filter that selects them for removal."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
 """Registers and removes this host's DNS records: those added with `weave dns-add`, and those of attached containers.
 
 A record belongs to a container and is removed when the container exits. Adding a record is idempotent. A host that has
-lost its journal receives the facts of its previous incarnations from its peers and publishes them again. Removals in
-the meantime are remembered (`withdrawn`), so that those records do not reappear.
+lost its saved state (the journal) receives its earlier records from its peers and publishes them again. Removals in the
+meantime are remembered (`withdrawn`), so that those records do not reappear.
 
-Requests come from the replica, and container changes from `core/attach`.
+Requests come from `core.replica`, and container changes from `core/attach`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Tombstones for DNS records that were removed while peers may still send facts of this host's previous incarnations.
+"""Remembers removed DNS records, so that a host that is recovering its lost state does not restore them.
 
-When such facts arrive, the replica copies them into the new stream unless they match a tombstone. Tombstones are kept
-in memory only. This is safe, because a removal is acknowledged only once no older facts can arrive, and if an exited
-container's attachment reappears after a crash, its exit is reported again.
+After a host has lost its saved state, its peers send it the records that it had published, and it publishes them again
+(`core.membership.incarnations`). A record that is removed in the meantime leaves a tombstone here, and is skipped.
+Tombstones are kept in memory only. This is safe, because a removal is acknowledged only once no older records can
+arrive, and if an exited container's attachment reappears after a crash, its exit is reported again.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Builds the DNS zone from the records of all hosts, and pushes changes to the DNS server.
 
-The records of a name are the union over all present hosts (`reachability_hold`). Only each host's newest incarnation
-counts, so removed or stale records never reappear. A container's name or a manually added name shadows a service of the
-same name.
+The records of a name are the union over all hosts that are reachable or were a moment ago (`reachability_hold`). If a
+host has lost its saved state, only what it has published since (its newest incarnation) counts, so removed or stale
+records never reappear. A container's name or a manually added name shadows a service of the same name.
 
-The replica calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
+`core.replica` calls `facts_changed` whenever something may have changed. Updates are incremental: only the names that a
 change affects are recomputed.
 """
 

@@ -1,9 +1,9 @@
 """The reason recorded with an address lease or DNS record: the request that created it, and later state changes.
 
-A fact stores its reason as one comma-separated string: the cause, then the marks (`attach, adopted, ended`).
-`Reason.stored` encodes it and `reason_of` parses it. Released versions make decisions based on this string, so the
-values of `Cause` and `Mark` are part of the wire format and must never change. `str(reason)` is for display only, and
-no code parses it.
+The replicated record (fact) stores its reason as one comma-separated string: the cause, then a mark for each state
+change (`attach, adopted, ended`). `Reason.stored` encodes it and `reason_of` parses it. Released versions make
+decisions based on this string, so the values of `Cause` and `Mark` are part of the wire format and must never change.
+`str(reason)` is for display only, and no code parses it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Converts the fields of facts to and from MessagePack values, according to their type annotations.
+"""Converts the fields of facts (replicated records) to and from MessagePack values, by their type annotations.
 
 The input comes from peers and is untrusted: readers never raise, and return None for a value of the wrong type.
 """

@@ -1,12 +1,13 @@
-"""An index of all live facts in parsed form, which the replica's components query by kind, peer and key.
+"""An index of all current facts (replicated records) in parsed form, which components query by kind, peer and key.
 
-The replica updates it (`absorb`, `preview`): local facts appear when they are written, before they are durable, and
-remote facts when they are joined into the store. The index is derived state: rebuilding it from the fact streams must
-give the same result. Rules:
-- Only the facts of each peer's newest incarnation are visible. Ring claims of older incarnations remain until a newer
-  one has adopted them, because no address may lose its owner when a host loses its disk.
-- A grant to this host that a fenced peer wrote after the fence is void, and appears as a claim for `NOBODY`; see
-  `core.ipam.takeover_votes`.
+`core.replica` updates it (`absorb`, `preview`): local facts appear when they are written, before they are durable, and
+remote facts when they are merged into the store. The index is derived state: rebuilding it from the hosts' logs of
+facts (streams) must give the same result. Rules:
+- A peer that loses its disk starts a new stream (an incarnation), and only the newest is visible. Older claims, the
+  facts that name the owner of an address range, remain until the new incarnation has republished them, because no
+  address may lose its owner when a host loses its disk.
+- While this host's vote for a peer's removal (its fence) is in force, any range that the peer has granted to this host
+  since the vote is void, and appears as a claim for `NOBODY`; see `core.ipam.takeover_votes`.
 - Views cache their results and compare `version(kind)`, so a change only invalidates the views that depend on it.
 """
 

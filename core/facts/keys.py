@@ -1,8 +1,8 @@
-"""Builds and parses the keys of facts; `types` describes their bodies.
+"""Builds and parses the keys of facts, the key-value records that hosts replicate; `types` describes their values.
 
-Each kind has its own key format, which no other module knows. A peer may write any fact under any key, so the parsers
-accept any string and return empty parts for a key of another kind. Keys are part of the wire format and must never
-change.
+Each kind of fact has its own key format, which no other module knows. A peer may write any fact under any key, so the
+parsers accept any string and return empty parts for a key of another kind. Keys are part of the wire format and must
+never change.
 """
 
 from __future__ import annotations

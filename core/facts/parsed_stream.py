@@ -1,9 +1,9 @@
-"""The parsed facts of one fact stream, that is, of one incarnation of one peer.
+"""The parsed form of one fact stream: the replicated records (facts) that one peer has published.
 
-The fact index holds one `ParsedStream` per peer and advances it with each change. It depends only on the stream's
-content, so simulated hosts that share a `Stream` also share its parsed form, which is cached in `Stream.reading`. A
-shared instance is immutable: `next` and `changed_copy` return a new one, and `change_in_place` is only for unshared
-instances. Each key has at most one fact, of any kind. Facts that cannot be parsed are skipped.
+`core.facts.index` holds one `ParsedStream` per peer and advances it with each change. A `ParsedStream` depends only on
+the stream's content, so simulated hosts that share a `Stream` also share its parsed form, which is cached in
+`Stream.reading`. A shared instance is immutable: `next` and `changed_copy` return a new one, and `change_in_place` is
+only for unshared instances. Each key has at most one fact, of any kind. Facts that cannot be parsed are skipped.
 """
 
 from __future__ import annotations

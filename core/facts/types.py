@@ -1,9 +1,10 @@
-"""The schema of all kinds of facts, and the functions that encode (`put`, `gone`) and parse them.
+"""The schema of all kinds of facts (replicated records), and the functions that encode (`put`, `gone`) and parse them.
 
 `docs/reference/facts.md` is generated from the docstrings in this module, so every field has one. Rules:
 - The name of a kind includes its schema version (`ring.2`).
 - A body is a MessagePack map. Unknown fields are ignored, and are preserved in the stored bytes.
-- A body that does not match its kind is parsed as None. Peers may run newer versions, so views must accept any facts.
+- A body that does not match its kind is parsed as None. Peers may run newer versions, so code that reads facts must
+  accept anything.
 - The semantics of a fact are documented in the module that reads it.
 """
 

@@ -1,13 +1,14 @@
-"""The file format of recordings (`--record`): every event that a replica received, with a digest of its effects.
+"""The file format of recordings (`--record`): every input event of an agent, with a digest of its outputs (effects).
 
 The agent writes a recording (`adapters/agent/storage/recorder.py`), and the simulator replays it to check that the
-replica produces the same effects. The recording is complete, because a replica has no other inputs.
+agent's state machine (the replica) produces the same effects. The recording is complete, because a replica has no other
+inputs.
 
-A file consists of `MAGIC` and a sequence of records: `Begun`, one `Found` for each stream in the journal, alternating
-`Told` and `Decided`, and finally `Failed` or `Ended` if the agent had time to write it. Each record has a 4-byte
-length, a 4-byte checksum and a MessagePack body. `Told` is written before the event is applied, so an event that
-crashes the agent is included. A truncated last record is not an error, because the agent can be killed at any point.
-Any other deviation raises `RecordingError`.
+A file consists of `MAGIC` and a sequence of records: `Begun`, one `Found` for each host's saved records in the journal,
+alternating `Told` (an event) and `Decided` (its effects), and finally `Failed` or `Ended` if the agent had time to
+write it. Each record has a 4-byte length, a 4-byte checksum and a MessagePack body. `Told` is written before the event
+is applied, so an event that crashes the agent is included. A truncated last record is not an error, because the agent
+can be killed at any point. Any other deviation raises `RecordingError`.
 
 Effects are stored only as digests, because full effects would double the file size and a replay reproduces them. Log
 messages (`Note`) are excluded, because their wording can change between versions without any change in behaviour.

@@ -1,13 +1,14 @@
 """Converts typed values to and from plain MessagePack-compatible values, based on their type annotations.
 
-Recordings use this for events and effects, and the simulator for scenario files, whose JSON is a subset of these
-values. `codec_of` returns the codec for a type:
+Recordings (`--record`) use this for the agent's events and effects, and the simulator for scenario files, whose JSON is
+a subset of these values. `codec_of` returns the codec for a type:
 
 - A dataclass or named tuple becomes a map from field names to values. A version that adds a field with a default can
   therefore read older data.
 - A member of a union of such types becomes `[type, map]`.
 - An enum is written as its value, and an integer beyond 64 bits as bytes.
-- Messages and deltas are delegated to `core.protocol.wire`, which enforces its own limits.
+- Control messages and deltas (batches of replicated records) are delegated to `core.protocol.wire`, which enforces its
+  own limits.
 - A field with `SECRET` in its metadata is never written, and is read as its default.
 
 Decoding is strict: the result has the annotated types at every level, or `PlainError` is raised. Do not use it for data

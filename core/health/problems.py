@@ -1,8 +1,8 @@
 """Codes for the problems that an agent reports.
 
-The code is assigned where the cause is known: at the socket, in the handshake, in the prober. It travels with the
-message for users, and `core.views.advice` selects the advice by the code alone. Recordings and `weave doctor --json`
-contain the values, so a released value never changes.
+The code is assigned where the cause is known: at the socket, in the handshake, in the path probes. It is passed along
+with the message for users, and `core.views.advice` selects the advice by the code alone. Recordings (`--record`) and
+`weave doctor --json` contain the values, so a released value never changes.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
 This module parses and validates the range (the universe) and its subnets. It is pure.
 
-One ring covers both CIDRs, which are called parts. IPv4 and IPv6 addresses share one 128-bit number space, in which the
-parts are never adjacent. Every range that is owned, claimed or granted lies within one part, so the ring need not
-distinguish address families.
+One ring, the map of which host owns which addresses (`core.ipam.ring`), covers both CIDRs, which are called parts. IPv4
+and IPv6 addresses share one 128-bit number space, in which the parts are never adjacent. Every range that a host owns
+or transfers lies within one part, so the ring need not distinguish address families.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Handles the IPAM API: allocate, claim, look up and free addresses.
+"""Handles the IPAM API: allocate any address, claim a specific one, and look up and free addresses.
 
 `core/replica.py` dispatches the commands. Each gets its response immediately, or when the allocator has found an
 address.

@@ -1,13 +1,14 @@
 """The address allocator (IPAM) of one host: leases addresses to containers, and grants free ranges to other hosts.
 
-The replica calls it with API requests, messages from other allocators, timers, and changes of facts or reachability.
-Attachments request container addresses from it. `owned_ranges` tracks the ranges that this host owns, `leases` the
-addresses in use, `space_requests` obtains more space from other hosts, and `space_grants` serves their requests.
+`core.replica` calls it with API requests, messages from other allocators, timers, and changes of facts (replicated
+records) or reachability. Attachments request container addresses from it. `owned_ranges` tracks the ranges that this
+host owns, `leases` the addresses in use, `space_requests` obtains more space from other hosts, and `space_grants`
+serves their requests.
 
-This module decides when to act. It allocates and grants nothing until this host has synchronised with a neighbour and
-adopted the facts of its previous incarnations. A request that cannot be served yet stays pending until facts change.
-Responses are sent, and facts are gossiped, only once they are durable, so a host cannot forget a range that it has
-granted.
+This module decides when to act. It allocates and grants nothing until this host has synchronised with a neighbour and,
+if it has lost its disk, recovered its earlier facts (`recovery`). A request that cannot be served yet stays pending
+until facts change. Responses are sent, and facts are gossiped, only once they are durable, so a host cannot forget a
+range that it has granted.
 """
 
 from __future__ import annotations

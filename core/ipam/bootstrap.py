@@ -1,17 +1,20 @@
 """Initialises the ring: the hosts agree once on the peers among which the allocation range is first divided.
 
-The allocator calls `need` on its first request, and `step` whenever facts have changed. Once the peers are known,
-`ring` is set. Their sorted names and the range determine the ring ID and the initial division.
+The ring is the map of which host owns which addresses. The allocator calls `need` on its first request, and `step`
+whenever facts (replicated records) have changed. Once the peers are known, `ring` is set. The peers' sorted names and
+the range determine the ring ID and the initial division.
 
 `--ipalloc-init` selects the method. With `seed`, the names are configured. With `consensus`, the hosts run
 single-decree Paxos when one of them first needs a ring. The Paxos messages are facts: each proposer and acceptor writes
-only its own stream, gossip delivers it, and a fact is durable before any other host sees it. An `observer` never votes.
-It requests a ring with a proposal of round 0, which acceptors ignore but which makes electors start a ballot.
+only its own, gossip delivers them, and a fact is durable before any other host sees it. An `observer` never votes. It
+requests a ring with a proposal of round 0, which acceptors ignore but which makes the voting hosts start a ballot.
 
 Rules:
-- An acceptor that has lost its journal neither votes nor counts towards the quorum, because it may have voted before.
-- Ephemeral hosts vote, but get no share of the range if a permanent host also votes.
-- The low bits of a round hold the proposer's incarnation, so two incarnations of a host never share a ballot.
+- An acceptor that has lost its saved state (the journal) neither votes nor counts towards the quorum, because it may
+  have voted before.
+- Ephemeral hosts (`--ephemeral`) vote, but get no share of the range if a permanent host also votes.
+- The low bits of a round hold the proposer's incarnation, a number that changes when it loses its journal, so a host
+  never reuses a ballot.
 - A few hosts record the decision (`seed/decided/…`), and a recorded decision overrides everything else. A copy takes up
   to 9 KB, so in a large network most hosts wait before they write one, and surplus copies are deleted.
 - Kubernetes nodes do not vote. The API server stores the decision, and the first write wins

@@ -2,14 +2,15 @@
 
 `leave` starts the handover, `facts_changed` and `timer` advance it, and the response is sent at the end. There are
 three steps:
-1. Find a successor. A reachable peer in the same ring is granted one free address and must claim it in its own stream.
-   If it does not within `SUCCESSOR_MS`, the next peer is tried.
-2. Grant all free addresses to the successor. Its claim proves that it holds this host's whole stream, including grants
-   that other hosts have not claimed yet, so no state is lost. Until then containers keep their addresses, and the reset
-   can be cancelled.
+1. Find a successor. A reachable peer that shares the allocation range (the same ring) is granted one free address, and
+   must confirm that by publishing its own record of ownership (a claim). If it does not within `SUCCESSOR_MS`, the next
+   peer is tried.
+2. Grant all free addresses to the successor. Its claim proves that it has received everything that this host has
+   published, including grants that other hosts have not claimed yet, so no state is lost. Until then containers keep
+   their addresses, and the reset can be cancelled.
 3. Remove all container interfaces. Once the last address has left the kernel, the remaining addresses are granted to
-   the successor, which may allocate them immediately. This host also deletes its ring facts, so that its next
-   incarnation starts from scratch.
+   the successor, which may allocate them immediately. This host also deletes its records of the ring, so that its next
+   launch starts from scratch.
 """
 
 from __future__ import annotations

@@ -3,16 +3,16 @@
 The allocator calls it when a container exits (`container_ended`), when one requests addresses again
 (`container_restarted`), when a container's timer fires (`expired`), and after the agent has started (`resume`).
 
-An address is left behind if it is on no interface and either its container has exited, or the agent died between
-allocating the address and recording the interface. Addresses allocated directly by scripts and plugins are not left
-behind until a container of that name exits, because only the client knows whether they are in use. The lease records
-this, so a restarted agent resumes with a full grace period.
+The grace period starts when an address is left behind: it is on no interface, and either its container has exited, or
+the agent died between allocating the address and recording the interface. Addresses allocated directly by scripts and
+plugins are not left behind until a container of that name exits, because only the client knows whether they are in use.
+The lease records this, so a restarted agent resumes with a full grace period.
 
 A container that restarts in time keeps its addresses, except those that another host now owns or uses. Restarting a
 container therefore resolves an address conflict. Source: Weave Net has the same grace period.
 
-A claim for a specific address ends its grace period immediately (`is_held_for_restart`). Docker's containers cannot
-restart while the Docker daemon is down, so their grace period starts again when it responds.
+A request for a specific address ends that address's grace period immediately (`is_held_for_restart`). Docker's
+containers cannot restart while the Docker daemon is down, so their grace period starts again when the daemon responds.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
 """Duplicate address detection: probes the network for an address before it is leased.
 
-The allocator calls `check` with the candidate addresses, and `answered` with the result of the probe. The ring prevents
-two hosts from allocating the same address, but it knows nothing about statically configured devices, or containers that
-a host has lost track of. This host therefore reserves each new address and sends a probe from the bridge (ARP, or
-neighbour discovery for IPv6). If a device replies, the allocator moves on to the next free address, and a claim for
-that specific address is rejected with the device's MAC address.
+The allocator calls `check` with the candidate addresses, and `answered` with the result of the probe. The division of
+the range among hosts (the ring) prevents two hosts from allocating the same address, but it knows nothing about
+statically configured devices, or containers that a host has lost track of. This host therefore reserves each new
+address and sends a probe from the bridge (ARP, or neighbour discovery for IPv6). If a device replies, the allocator
+moves on to the next free address, and a request for that specific address is rejected with the device's MAC address.
 
 An address counts as free if there is no reply within a few milliseconds: local devices reply within one, and remote
 ones within the round-trip time. A late reply cannot change the allocation, but appears in the status.

@@ -1,5 +1,7 @@
-"""Finds the peers that were launched with `--ephemeral`. `core.membership.ephemeral_hosts` has the rules that apply to
-them."""
+"""Finds the peers that were launched with `--ephemeral`, and so are removed automatically if they stay unreachable.
+
+`core.membership.ephemeral_hosts` has the rules that apply to them.
+"""
 
 from __future__ import annotations
 

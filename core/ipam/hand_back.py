@@ -1,8 +1,8 @@
-"""Returns the free addresses of an ephemeral host to another host when its machine shuts down.
+"""Returns the free addresses of a host launched with `--ephemeral` to another host when its machine shuts down.
 
-The allocator calls `start`, and then `facts_changed` until the other host has claimed them. Unlike a reset
-(`decommission`), this changes nothing else: containers keep their addresses, and the host stays in the ring so that it
-can come back.
+The allocator calls `start`, and then `facts_changed` until the other host has published that it owns them. Unlike a
+reset (`decommission`), this changes nothing else: containers keep their addresses, and the host remains a member of the
+ring (`core.ipam.ring`) so that it can come back.
 """
 
 from __future__ import annotations

@@ -1,14 +1,14 @@
 """The address leases of this host's containers (`Leases`) and of all other hosts (`RemoteLeases`).
 
-`Leases` is an incrementally updated view of this host's `ip/…` facts, and their only writer. An ident is the holder of
-a lease, usually a container ID; an address is leased to at most one. Leases are independent of range ownership: if
-another host takes over the range, the container keeps its address.
+`Leases` is an incrementally updated view of this host's `ip/…` facts (replicated records), and their only writer. An
+ident is the holder of a lease, usually a container ID; an address is leased to at most one. Leases are independent of
+range ownership: if another host takes over the range, the container keeps its address.
 
 `RemoteLeases` prevents this host from allocating an address that is in use elsewhere. A host can have leases in ranges
-that it does not own, if its range was taken over while it was alive, or if it was relaunched with another range or ring
-while its containers kept running. Leases of removed peers are ignored. However, an ephemeral host is removed on a
-timeout, without confirmation that it is dead, so its last leases are `doubtful`: they are allocated only when nothing
-else is free.
+that it does not own, if it was removed (`weave rmpeer`) while it was alive, or if it was relaunched with another
+`--ipalloc-range` or `--ipalloc-init` while its containers kept running. Leases of removed peers are ignored. However, a
+host launched with `--ephemeral` is removed on a timeout, without confirmation that it is dead, so its last leases are
+`doubtful`: those addresses are allocated only when nothing else is free.
 """
 
 from __future__ import annotations

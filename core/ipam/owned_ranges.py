@@ -1,15 +1,17 @@
 """The address ranges that this host owns: finds free addresses in them, and grants ranges to other hosts.
 
-It reads the ring view and the local and remote leases, and writes this host's ring claims. These are disjoint, and are
-of two kinds: claims for this host, with a hint of the free space, and grants, which name another owner. Invariants:
+A claim is a replicated record that names the owner of a range; where claims overlap, the highest-ranked one wins
+(`core.ipam.ring`). This module reads the resulting ring view and all leases, and writes this host's claims. These are
+disjoint, and are of two kinds: claims for this host, with a hint of the free space, and grants, which name another
+owner. Invariants:
 - A new claim never ranks lower at any address than an earlier claim of this host: `_rewrite_claims` takes the pointwise
   maximum.
 - An address is used only if the view assigns it to this host and none of this host's grants ranks as high as that
-  claim. A grant is therefore irrevocable, whichever streams have been received.
+  claim. A grant is therefore irrevocable, whichever claims of other hosts have been received.
 
-The recipient of a range claims it again in its own stream, merged with adjacent ranges, so eventually every owner's
-claims are in its own stream. Grants that higher claims have superseded may be compacted into one grant to `NOBODY`.
-That still excludes this host from the range, and changes no other view, because it ranks below the owners' claims.
+The recipient of a range writes its own claim for it, merged with adjacent ranges, so eventually every owner publishes
+its own claims. Grants that higher claims have superseded may be compacted into one grant to `NOBODY`. That still
+excludes this host from the range, and changes no other view, because it ranks below the owners' claims.
 """
 
 from __future__ import annotations

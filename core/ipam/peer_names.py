@@ -1,4 +1,4 @@
-"""Formats peers for messages: by nickname if that is unique, and otherwise by peer name.
+"""Formats peers for messages: by nickname if that is unique, and otherwise by peer name (an ID in MAC address format).
 
 `weave rmpeer` accepts both forms, so the output can be pasted into a command.
 """

@@ -5,7 +5,7 @@ changed. The search returns the addresses, an error, or the ranges to request fr
 so a cancelled request needs no cleanup.
 
 `AllocationTimeouts` logs why slow requests are waiting, because the client cannot see that. It also rejects them if the
-network refuses this host because of a duplicate peer name, since they would otherwise wait forever.
+other hosts refuse this one because its peer name (its ID) is already in use, since they would otherwise wait forever.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
-"""Computes which peers must agree before the addresses of dead peers are taken over.
+"""Computes which peers must agree before the addresses of dead peers are taken over (`weave rmpeer`).
 
 `takeover` requests their votes, and `takeover_votes` verifies the set on each voter. Every peer that may own addresses
-must agree: all known peers, all owners named in ring claims, and all members of the initial division. The peers being
-removed are excluded, as are previously removed peers that have published nothing since.
+must agree: all known peers, all recorded owners of address ranges, and all hosts among which the allocation range was
+first divided. The peers being removed are excluded, as are previously removed peers that have published nothing since.
 
-The set depends only on facts, so hosts with the same facts compute the same set. A takeover's ballot is a hash of it,
-which lets hosts detect disagreement.
+The set depends only on the replicated state, so hosts with the same state compute the same set. A takeover carries a
+hash of the set (its ballot), which lets hosts detect disagreement.
 """
 
 from __future__ import annotations

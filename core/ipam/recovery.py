@@ -1,8 +1,9 @@
-"""Restores this host's ring, ranges and leases after it has lost its disk, from the streams that its peers hold.
+"""Restores this host's address ranges and leases after it has lost its disk, from the copies that its peers hold.
 
-The allocator calls this once the host is in sync. The functions copy the facts of previous incarnations into the
-current stream before the old streams are dropped: the ranges that the host owned or granted, in any ring, and its
-containers' leases. The host also rejoins its former ring, unless it was reset.
+A host that has lost its disk starts a new log of replicated records (a stream). The allocator calls this module once
+the host has caught up with its peers. Before the old streams are dropped, the functions copy from them the ranges that
+the host owned or granted, in any ring (`core.ipam.ring`), and its containers' leases. The host also rejoins its former
+ring, unless it was reset.
 """
 
 from __future__ import annotations

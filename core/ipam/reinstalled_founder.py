@@ -1,15 +1,16 @@
 """Lets a reinstalled first host abandon its new ring and rejoin the ring of its former network.
 
-The first host is launched without peers. If it is reinstalled, and a container starts before any peer has reconnected,
-it founds a second ring. It cannot wait for peers, because it may really be the first host. Instead it abandons that
-ring later, if all of these conditions hold:
+A ring is the division of the allocation range among hosts. The first host of a network is launched without peers. If
+that host is reinstalled, and a container starts before any peer has reconnected, it founds a second ring. It cannot
+wait for peers, because it may really be the first host. Instead it abandons that ring later, if all of these conditions
+hold:
 - It was launched without peers and without `--ipalloc-init` (`Config.may_give_way`), and founded the ring alone.
 - That was less than `WINDOW_MS` ago.
 - It has never shared the ring: no other host has joined it or was granted a part of it.
 - It reaches a host in a ring of the same range that has had several owners.
 
 A host that has kept its peer name may also have founded the older ring alone. Both rings then have the same ID, and the
-host only learns from its previous incarnation that other hosts own parts of it.
+host only learns from its earlier records, which its peers send back, that other hosts own parts of it.
 
 In both cases its leases are kept and marked as provisional. Other hosts do not allocate addresses that are known to be
 in use, and `core.attach.renumbering` replaces those that they had already allocated.

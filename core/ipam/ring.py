@@ -1,20 +1,22 @@
 """The ring: which host owns which address ranges, computed from the claims of all hosts.
 
-`Ring.view` reads the claims from the fact index and returns a `RingView`, which looks up the owner of an address or
+A claim is a fact (a replicated record) that names the owner of a range. Each host publishes its claims in its own log
+of facts, its stream. `Ring.view` reads the claims and returns a `RingView`, which looks up the owner of an address or
 range. The view is updated only when claims have changed.
 
-An address belongs to the owner named in the highest claim that covers it. Claims are ordered by generation, epoch and
-owner. Only the owner writes the next epoch, and no host ever lowers a claim in its own stream, so a host that has
-granted an address never considers itself the owner again, whichever streams it has received. Two claims with the same
-generation and epoch but different owners are a conflict, caused by two concurrent takeovers. The higher name wins, and
-the status reports it.
+An address belongs to the owner named in the highest claim that covers it. Claims are ordered by generation (a counter
+that only a takeover by `weave rmpeer` increments), then by epoch (a second counter), then by owner. Only the owner
+writes the next epoch, and no host ever lowers a claim in its own stream, so a host that has granted an address never
+considers itself the owner again, whichever streams it has received. Two claims with the same generation and epoch but
+different owners are a conflict, caused by two concurrent takeovers. The higher peer name wins, and the status reports
+it.
 
-A host that grants a range keeps that claim forever, as a record that it no longer owns the range. Streams arrive
-independently, so a reader may see the recipient's next grant before it sees who the recipient was. Old grants may be
-compacted into a single claim for `NOBODY`; see `owned_ranges`.
+A host that grants a range to another host keeps that claim forever, as a record that it no longer owns the range.
+Streams arrive independently, so a reader may see the recipient's next grant before it sees who the recipient was. Old
+grants may be compacted into a single claim for `NOBODY`; see `owned_ranges`.
 
-The initial division needs no claims. It follows from the seed names (see `bootstrap`), and has generation 0 and epoch
-0.
+The initial division needs no claims. It follows from the names of the initial hosts (see `bootstrap`), and has
+generation 0 and epoch 0.
 
 Ranges are half-open intervals rather than Weave Net's tokens, because the end of a token's range depends on streams
 that may not have arrived.

@@ -1,7 +1,8 @@
 """Tracks which hosts allocate from this host's ring, and detects a split into several rings or ranges.
 
-Hosts may have been launched with different `--ipalloc-range` or `--ipalloc-init`. Each host publishes its range and
-ring in one fact. A host neither requests space from nor grants space to hosts with another ring, another range or no
+A ring is an allocation range together with the hosts among which it was first divided. There can be several if hosts
+were launched with different `--ipalloc-range` or `--ipalloc-init`. Each host publishes its range and ring in one
+replicated record. A host neither requests space from nor grants space to hosts with another ring, another range or no
 range, and it does not allocate addresses that they are known to use. Connections are not affected. During a split,
 `alarm` reports which host is on which side, and how to recover.
 """

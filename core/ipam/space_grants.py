@@ -1,7 +1,7 @@
 """Serves other hosts' requests for address space.
 
-The allocator calls `answer` for each `SpaceAsk`. A grant is published as a fact, which the requester then claims; only
-a refusal is sent as a message.
+The allocator calls `answer` for each `SpaceAsk`. A grant is published as a replicated record, and the requester then
+records the range as its own; only a refusal is sent as a message.
 
 Grants are sized by demand, because a host may disappear with everything that it owns. A host first gets a small block,
 and then twice what it already owns with each request, so a busy host needs only a few requests.

@@ -2,14 +2,14 @@
 
 The allocator calls `keep` with the ranges that its pending requests need. This module sends a `SpaceAsk` to the owner
 that appears to have the most free addresses. If that owner refuses, or does not respond within `SILENCE_MS`, the next
-one is tried. When all have refused, the request backs off for `REST_MS`, or until the ring or reachability changes. In
-a large network the owner is chosen at random, weighted by free space, because hundreds of new hosts may send requests
-at once.
+one is tried. When all have refused, the request backs off for `REST_MS`, or until range ownership or reachability
+changes. In a large network the owner is chosen at random, weighted by free space, because hundreds of new hosts may
+send requests at once.
 
 A host that has just failed still counts as reachable for a minute. In a small network, directly connected owners are
 therefore tried first, and an owner that does not respond within `PROMPT_MS` moves to the end of the queue.
 
-A grant arrives as a fact rather than as a response; the allocator then stops requesting the range.
+A grant arrives as a replicated record rather than as a response; the allocator then stops requesting the range.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""The status of IPAM, for `weave status ipam`, `weave report`, the metrics and views of the history.
+"""The status of IPAM, for `weave status ipam`, `weave report`, the metrics and past states (`weave at`).
 
-`describe` computes it from the facts and the allocator's components, without side effects. Other modules format it.
+`describe` computes it from the replicated state and the allocator's components, without side effects. Other modules
+format it.
 """
 
 from __future__ import annotations

@@ -1,25 +1,26 @@
 """Takes over the address ranges of dead peers (`weave rmpeer`), once every host that may own addresses has agreed.
 
-`remove` starts a takeover, `step` advances it whenever facts have changed, and timers end it.
+`remove` starts a takeover, `step` advances it whenever facts (replicated records) have changed, and timers end it.
 
-With `weave rmpeer`, the operator declares peers dead. The remover first publishes a `TakeoverRecord`, which requests a
-fence from every other host (see `takeover_votes`). Once it has all fences, and all facts of the dead peers that the
-other hosts hold, it knows every range that the dead peers granted to a live host; those ranges stay with their owners.
-It claims the rest with the next generation, which outranks anything that the dead peers can write. A removed peer that
-comes back learns of the takeover and stops allocating. Addresses that its containers still use are not allocated again;
-see `owned_ranges`.
+With `weave rmpeer`, the operator declares peers dead; these are the targets. The host that runs the command, the
+remover, first publishes a `TakeoverRecord`. This requests a fence from every other host: a vote, with a promise to
+accept no more ranges from the targets (see `takeover_votes`). Once the remover has all fences, and all facts of the
+dead peers that the other hosts hold, it knows every range that the dead peers granted to a live host; those ranges stay
+with their owners. It records itself as the owner of the rest with the next generation number (see `ring`), which
+outranks anything that the dead peers can write. A removed peer that comes back learns of the takeover and stops
+allocating. Addresses that its containers still use are not allocated again; see `owned_ranges`.
 
 Rules:
 - If a target turns out to be alive, the takeover is aborted without changes.
 - A host runs one takeover at a time. Further requests are queued while a client is waiting for the current one.
-- If two hosts remove the same peer, the one with the lower name continues and the other aborts.
+- If two hosts remove the same peer, the one with the lower peer name continues and the other aborts.
 - Without `force`, the takeover is aborted if any host does not respond within `ANSWER_MS`.
-- In a large network it has no timeout, and waits until each host has responded once (`TakeoverRecord.attempts`). Peers
-  that die in the meantime cannot respond, so they are added as targets, and other hosts start no takeover. A target is
-  dropped once it is removed or comes back. After a restart all hosts are queried again, because their fences may have
-  passed to another remover.
+- In a large network a takeover has no timeout, and waits until each host has responded once
+  (`TakeoverRecord.attempts`). Peers that die in the meantime cannot respond, so they are added as targets, and other
+  hosts start no takeover. A target is dropped once it is removed or comes back. After a restart all hosts are queried
+  again, because their fences may have passed to another remover.
 - The takeover of ephemeral hosts (`core.membership.ephemeral_hosts`) waits in the same way, in a network of any size. A
-  target that was added only because it cannot respond is held until its own timeout expires.
+  target that was added only because it cannot respond is not removed until its own timeout expires.
 - With `force`, it proceeds after `FORCE_MS` without the missing hosts. The operator accepts the risk that addresses
   which the dead peers granted to a missing host are allocated twice.
 

@@ -1,16 +1,17 @@
-"""Votes on other hosts' takeovers by fencing the peers that are being removed.
+"""Votes on other hosts' takeovers of dead peers' address ranges (`weave rmpeer`; see `core.ipam.takeover`).
 
-The replica calls `facts_changed` whenever facts have changed. It reads `TakeoverRecord`s, writes `FenceRecord`s, and
-updates the fenced peers in the fact index.
+`core.replica` calls `facts_changed` whenever facts (replicated records) have changed. That method reads
+`TakeoverRecord`s, writes `FenceRecord`s, and updates the fenced peers in the fact index.
 
-A fence is a vote with a promise. The voter reports how much of the dead peer's stream it holds. Until the takeover
-ends, it accepts no later grant from that peer, grants nothing to it, and gives no other remover a fence for it. Once
-the remover has fences from all hosts that may own addresses, and holds as much of the stream as they do, it knows every
-grant that a live host may use. Later grants cannot be used before the remover's own claims arrive, and those outrank
-them. The peer's other facts, such as links and DNS records, remain valid, because it may be alive after all.
+A fence is a vote with a promise, given to the host that runs the takeover (the remover). The voter reports how much of
+the dead peer's log of facts (its stream) it holds. Until the takeover ends, it accepts no later grant of addresses from
+that peer, grants nothing to it, and gives no other remover a fence for it. Once the remover has fences from all hosts
+that may own addresses, and holds as much of the stream as they do, it knows every grant that a live host may use. Later
+grants cannot be used before the remover's own claims to the ranges arrive, and those outrank them. The peer's other
+facts, such as links and DNS records, remain valid, because it may be alive after all.
 
 Rules:
-- A host votes only if it computes the same set of voters as the remover (equal ballots).
+- A host votes only if it computes the same set of voters as the remover (their hashes of it, the ballots, are equal).
 - There is one fence per dead peer. A second remover gets none, unless it is also removing the first remover, which can
   then only finish with the grants that are visible now.
 - A fence is lifted when the remover publishes that the takeover has completed or was aborted, or when the remover

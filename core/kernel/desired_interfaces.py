@@ -1,4 +1,4 @@
-"""Builds the desired kernel objects of a container's interface.
+"""Builds the desired kernel state of a container's interface, as the objects of `core.kernel.objects`.
 
 The functions are pure, so a restarted agent computes the same objects as its predecessor.
 """

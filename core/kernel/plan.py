@@ -1,12 +1,12 @@
 """Computes the operations that turn the observed kernel state into the desired state, in an order that fails closed.
 
-Invariant: no prefix of a plan lets unprotected traffic through. The VXLAN device is created after the overlay firewall.
-A container's interface is up only while it has its veth pair and an address: it comes up after all its addresses are
-added, and goes down before they are removed. The agent may therefore crash between any two operations. Source: Calico's
-Felix ("think about what happens if Felix crashes or stops at this exact point").
+Invariant: no prefix of a plan lets unprotected traffic through. The VXLAN device is created after the firewall rules
+that protect it. A container's interface is up only while it has its veth pair and an address: it comes up after all its
+addresses are added, and goes down before they are removed. The agent may therefore crash between any two operations.
+Source: Calico's Felix ("think about what happens if Felix crashes or stops at this exact point").
 
-Only observed objects are removed, and the driver observes only objects that weavenet owns, so third-party objects are
-never touched. The functions are pure; the reconciler calls them.
+Only observed objects are removed, and the kernel driver (`datapath/`) observes only objects that weavenet owns, so
+third-party objects are never touched. The functions are pure; the reconciler calls them.
 """
 
 from __future__ import annotations

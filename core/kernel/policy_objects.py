@@ -15,8 +15,8 @@ Both IDs are hashes of the content that they represent, so a restarted agent com
 kernel. They have no meaning on other hosts.
 
 The objects are written in three ways:
-- `PolicyPort` belongs to an attachment. `core.kernel.plan` creates it before `ContainerLinkUp`, so a new container
-  cannot send or receive before its policies apply.
+- `PolicyPort` belongs to one container interface. `core.kernel.plan` creates it before `ContainerLinkUp`, so a new
+  container cannot send or receive before its policies apply.
 - `EgressFirewall` is the host's nftables table, which is replaced in one transaction.
 - `PolicyEntry` is one of up to about 50,000 map entries for the whole cluster. The reconciler reads them once, as
   `PolicyTables`, and then writes only differences, as a `PolicyChange`.

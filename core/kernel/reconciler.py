@@ -1,8 +1,8 @@
 """The reconciliation loop: compares the desired kernel state with the observed state, and applies the difference.
 
-Other components call `dirty` when the desired state may have changed, which is cheap. The shell reports kernel
-notifications (`kernel_changed`), dumps and the results of operations. The replica calls `work` at the end of each
-`apply`, which emits `DumpKernel`, `LookAtKernel` and `Execute`.
+Other components call `dirty` when the desired state may have changed, which is cheap. The I/O layer reports kernel
+notifications (`kernel_changed`), dumps and the results of operations. The agent's state machine calls `work` at the end
+of each event (`Replica.apply`), and `work` emits `DumpKernel`, `LookAtKernel` and `Execute`.
 
 A change that a request is waiting for is applied at the end of the same `apply`. Other changes, such as routes, come in
 bursts and are batched for a few milliseconds. Operations run in the order of `core.kernel.plan`. The loop is
@@ -17,12 +17,12 @@ its rules exist.
 Invariants:
 - Nothing is executed before the first dump, and the policy maps are not changed before they have been read.
 - At most one `Execute` or dump is in flight, so a dump never shows partial work.
-- While an operation of an attachment waits for a retry, its later operations are not tried, so an interface never comes
-  up half configured. Only the replacement of an interface's policies does not wait.
+- While an operation on a container interface waits for a retry, that interface's later operations are not tried, so an
+  interface never comes up half configured. Only the replacement of an interface's policies does not wait.
 
-The cost per container is independent of the number of containers: only stale attachments are compared, and only the
-scope that may have changed is dumped. A full dump and comparison runs at startup, every `SWEEP_MS`, and when a caller
-cannot specify what has changed.
+The cost per container is independent of the number of containers: only interfaces that may have changed are compared,
+and only the scope that may have changed is dumped. A full dump and comparison runs at startup, every `SWEEP_MS`, and
+when a caller cannot specify what has changed.
 """
 
 from __future__ import annotations

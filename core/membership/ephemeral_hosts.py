@@ -1,17 +1,18 @@
-"""Removes ephemeral hosts (`--ephemeral`) that stay unreachable, and suspends allocation on partitioned ones.
+"""Removes ephemeral hosts (`--ephemeral`) that stay unreachable, and stops partitioned ones from allocating addresses.
 
-A dead peer cannot be distinguished from a partition. An ephemeral host therefore holds a lease on its ranges, which it
-renews while it is on the main side of the network: it reaches a permanent host or, in a network without any, a majority
-of the hosts.
-- It stops allocating after half of its timeout on the other side. The second half covers the time that both sides need
-  to detect a partition, and clock drift.
-- The others remove it after the full timeout. That time counts only while the remover reaches all permanent hosts,
-  because the ephemeral host may be connected to an unreachable one. Every new fact from the host restarts it.
+A dead peer cannot be distinguished from a partition. An ephemeral host therefore holds a time-limited lease on its
+address ranges. It renews the lease while it is on the main side of any partition: while it reaches a permanent
+(non-ephemeral) host or, in a network without any, a majority of the hosts.
+- Once it has been cut off from the main side for half of its timeout, it stops allocating. The second half covers the
+  time that both sides need to detect a partition, and clock drift.
+- Another host removes it after the full timeout. That timer runs only while the removing host reaches all permanent
+  hosts, because the ephemeral host may be connected to an unreachable one. Any new replicated record from the ephemeral
+  host restarts the timer.
 
-The removal is the takeover of `weave rmpeer` (`core.ipam.takeover`), and is never forced. Unreachable ephemeral hosts
-cannot vote, so they are added as targets, and each is held until its own timeout expires. Permanent hosts are never
-targets. Hosts start the removal at staggered times, permanent ones first, in case the first one runs a version without
-this feature.
+The removal works like `weave rmpeer` without `--force` (`core.ipam.takeover`): all remaining hosts must agree before
+the ranges are taken over. Other unreachable ephemeral hosts cannot agree, so they are included in the removal, but each
+is removed only when its own timeout has expired. Permanent hosts are never included. Hosts start the removal at
+staggered times, permanent ones first, in case the first one runs a version without this feature.
 
 Source: Gray and Cheriton, "Leases" (1989); Tailscale's ephemeral nodes.
 """

@@ -1,6 +1,7 @@
-"""Recovers this host's state after its journal was lost or rolled back.
+"""Recovers this host's state after its journal (its database on disk) was lost or rolled back.
 
-An incarnation is one lifetime of a host's fact stream. A new one starts in two cases:
+Each host publishes its state as a stream of numbered records (facts), which all hosts replicate. An incarnation is one
+lifetime of that stream. A new one starts in two cases:
 
 - The journal is lost. The agent starts with an empty stream, while its neighbours still have the old one.
 - The journal is rolled back, for example from a snapshot or backup. Neighbours then have newer facts than the host

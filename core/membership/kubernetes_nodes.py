@@ -1,8 +1,8 @@
-"""Uses the Kubernetes node list to discover peers, to seed the ring, and to reclaim the addresses of deleted nodes.
+"""Uses the Kubernetes node list to discover peers, to initialise IPAM, and to reclaim the addresses of deleted nodes.
 
 On `NodesListed`, this host publishes its own node identity (`NodeRecord`), connects to the other nodes, and takes over
 the addresses of deleted nodes. The takeover is that of `weave rmpeer` (`core.ipam.takeover`), with the API server in
-the role of the operator. Manually configured targets and peers are not affected.
+the role of the operator. Manually configured peers and connection targets are not affected.
 
 Nodes are identified by UID, because a name can be reused by another machine, or by the same one when it is added again.
 
@@ -13,8 +13,8 @@ A peer is removed only if all of these conditions hold:
 - No listed node with the same name is still unaccounted for, because that may be the same machine.
 - It has been unreachable for `GONE_MS`. A cloud provider deletes the node first and terminates the machine shortly
   after.
-- All other peers that must agree are reachable. Otherwise the removal waits, and `alarms` reports that. In a large
-  network it starts without them, and each responds when it is back.
+- All other peers that must agree to the takeover are reachable. Otherwise the removal waits, and `alarms` reports that.
+  In a large network the removal starts without them, and each responds when it is back.
 - The list has just been fetched again.
 
 The reachable node with the lowest peer name performs the removal. The next one starts `TURN_MS` later, in case the

@@ -1,11 +1,13 @@
 """Live migration from Weave Net: which hosts remain, which DNS records cross the gateway, and how it ends.
 
-Migrated hosts share a ring whose only seed is the placeholder peer `WEAVE_NET`. Each host claims from it the ranges
-that it owned in Weave Net's ring (`core.ipam.owned_ranges`), so nothing is voted on and no adopted address waits for
-another host. Both sides see the other's ranges as those of an unreachable peer, and leave them alone.
+For migrated hosts, the whole IP range initially belongs to a placeholder peer, `WEAVE_NET`. Each host takes from the
+placeholder the ranges that the host owned in Weave Net (`core.ipam.owned_ranges`), so no consensus is needed, and
+running containers keep their addresses without waiting for another host. Both sides see the other's ranges as those of
+an unreachable peer, and leave them alone.
 
-The first migrated host runs the migration gateway, a router of Weave Net. Its agent reads the old side through that
-router, and publishes the hosts that remain. Only `FinishMigration` takes over what the placeholder still owns.
+The first migrated host runs the migration gateway, a Weave Net router that forwards traffic between the two networks.
+That host's agent reads Weave Net's state through the router, and publishes which hosts have not migrated yet. Only
+`FinishMigration` takes over what the placeholder still owns.
 """
 
 from __future__ import annotations

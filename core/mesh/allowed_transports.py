@@ -1,7 +1,8 @@
-"""Which transports two neighbours may use, and whether frames between them must be encrypted.
+"""Decides which transports (VXLAN, UDP or TCP) two connected hosts may use, and whether frames must be encrypted.
 
-`Sessions` computes it once per session, from the settings of this host, the neighbour's Hello, and the addresses at
-which both ends see each other. It holds for as long as the session.
+`Sessions` computes this once per session (a control connection between two agents), from the settings of this host, the
+other host's Hello message, and the addresses at which both ends see each other. The result is valid until the session
+ends.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Builds the status of the mesh: `describe` from its running parts, `describe_facts` from facts alone, for the past."""
+"""Builds the status of the mesh: `describe` for the present, and `describe_facts` from saved records, for the past."""
 
 from __future__ import annotations
 

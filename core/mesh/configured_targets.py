@@ -1,8 +1,8 @@
-"""Stores the configured connection targets as facts, so that they survive a restart.
+"""Stores the peer addresses that this host is configured to connect to (its targets), so that they survive a restart.
 
-The first `SINGLE_MAX` are one fact each, which every version can read. The others are compressed into lists that only
-their writer unpacks. Operators often launch each host with the list of all hosts, which for 1,000 hosts would otherwise
-be a million facts.
+They are stored as facts, which are replicated to all hosts. The first `SINGLE_MAX` targets are one fact each, which
+every version can read. The others are compressed into lists that only their writer unpacks. Operators often launch each
+host with the list of all hosts, which for 1,000 hosts would otherwise be a million facts.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
-"""Finds out whether the host at a dial target has left the network: it ran `weave reset`, or was removed.
+"""Finds out whether the host at an address that we dial has left the network: it ran `weave reset`, or was removed.
 
-Every member publishes `home/self`, and deletes it in a reset. The result follows from facts alone, so it survives a
-restart of this agent, and ends when the host publishes facts again. It only affects the status: a target that the
-operator has named is still dialled, because a host that is launched there again without peers has no other way back.
+Every member publishes the fact (replicated record) `home/self`, and deletes it in a reset. The result follows from
+facts alone, so it survives a restart of this agent, and ends when the host publishes facts again. It only affects the
+status: an address that the operator has configured is still dialled, because a host that is launched there again
+without peers has no other way back.
 """
 
 from __future__ import annotations

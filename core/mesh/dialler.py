@@ -1,22 +1,24 @@
-"""Decides which targets to dial and when to retry: those that the operator has named, and peers found by discovery.
+"""Decides which peer addresses (targets) to dial and when to retry: configured ones, and those found by discovery.
 
-A target is dialled for as long as it is wanted and the peer at that address has no session with this host.
+A target is dialled for as long as it is wanted and the peer at that address has no session (control connection) with
+this host.
 
 **Backoff.** Each failure multiplies the delay by 1.5, from 2 seconds up to 15 seconds times the number of targets that
 are down. So a host dials one unreachable target every 15 seconds, however many there are, but each at least every 6
 minutes. Delays are jittered from half to one and a half times their value, so that the hosts of a cluster do not dial
 simultaneously. A peer that was lost recently is dialled about once a second.
 
-**Fast retry.** A new session may mean that a partition has healed, so it resets all backoffs. New facts from an
-unreachable peer prove that it is up and has some path to this host, so it is dialled at once. That happens only once in
-a row, because the direct path may be the broken one.
+**Fast retry.** A new session may mean that a partition has healed, so it resets all backoffs. New facts (replicated
+records) from an unreachable peer prove that it is up and has some path to this host, so it is dialled at once. That
+happens only once in a row, because the direct path may be the broken one.
 
 **Forgotten peers.** After `weave forget`, once the peer is unreachable, neither it nor any peer on its side of the
 partition is dialled. Otherwise two networks that were split on purpose would merge again. The request to forget is a
 fact, so the other side observes it, too. It is withdrawn when the operator names that peer again.
 
-**Large networks.** There `core.mesh.sparse_graph` selects the peers to discover. Named and listed targets serve only as
-seeds: one whose peer is reachable is not dialled, and of a long list only a few are dialled at a time.
+**Large networks.** There `core.mesh.sparse_graph` selects the peers to discover. Targets that the operator has
+configured or that Kubernetes lists serve only as entry points: one whose peer is reachable is not dialled, and of a
+long list only a few are dialled at a time.
 
 **IPv6.** If others see a peer at IPv4 and IPv6 addresses, the IPv6 addresses are dialled only when no IPv4 address
 responds. The IPv4 header is smaller, and version 0.1.0 sends VXLAN over IPv4 only.

@@ -1,7 +1,9 @@
 """Tracks the hosts to which local containers keep sending frames, and which therefore get a direct path.
 
-A direct path is an ordinary connection that is not published as a fact. Frames are routed over the published graph
-until it is up, and again when it fails or is closed, so traffic never waits for it.
+In a large network, each host connects to only a few others and publishes those links for routing. A direct path is an
+additional, ordinary connection that is not published, so it carries traffic only between its two ends. Frames are
+routed over the published links until the direct path is up, and again when it fails or is closed, so traffic never
+waits for it.
 
 Source: Tailscale, whose packets use a relay until a direct path is found.
 """

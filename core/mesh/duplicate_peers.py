@@ -1,15 +1,15 @@
-"""Detects two hosts with the same peer name, which happens when a machine is cloned with its name and journal.
+"""Detects two hosts with the same peer name (host ID), which happens when a machine is cloned with its saved state.
 
 A restarted host and a clone look alike: both connect under a known name with a new agent UID. The existing connection
 tells them apart. After a restart it is dead; with a clone, the original still responds to a heartbeat on it. Then the
-newcomer is refused, so it never gets in sync and allocates no addresses. While the original is briefly down, its name
-stays reserved for it.
+newcomer is refused, so it never synchronises with the network and allocates no addresses. While the original is briefly
+down, its name stays reserved for it.
 
 If two clones connect to each other, neither can tell which is the original. Both raise an alarm and close the
-connection. A clone that has a ring continues with the remaining hosts.
+connection. A clone that has already initialised its address allocator (has a ring) continues with the remaining hosts.
 
-A host that the others refuse receives no facts from them. It rejects address requests at once with that reason
-(`Context.barred`).
+A host that the others refuse receives no replicated state from them. It rejects address requests at once with that
+reason (`Context.barred`).
 
 `Sessions` calls this module when a Hello arrives, when a session ends, and when a neighbour refuses this host.
 """

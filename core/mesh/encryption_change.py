@@ -1,11 +1,11 @@
 """Turns ESP for VXLAN on or off for a neighbour without packet loss, while a password is added or removed.
 
 A kernel accepts VXLAN from a neighbour either inside ESP or in plaintext, and two kernels cannot switch atomically. The
-sleeve can, because it keeps the old and the new tunnel for a while. So if a new session needs other protection than the
-kernel provides, frames take a detour (`LinkPolicy.is_changing`):
+sleeve (the userspace UDP transport) can, because it keeps the old and the new tunnel for a while. So if a new control
+connection needs ESP turned on or off, frames take a detour (`LinkPolicy.is_changing`):
 
 1. VXLAN continues unchanged until the sleeve has been up for `STEADY_MS`.
-2. Frames use the sleeve until both ends have published that for `STEADY_MS`.
+2. Frames use the sleeve until both ends have reported using it for `STEADY_MS`.
 3. The kernel gets the new IPsec policy. Frames return to VXLAN when its probes succeed.
 
 A host that requires a password takes no detour: it drops frames rather than send them in plaintext.

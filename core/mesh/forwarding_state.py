@@ -1,6 +1,6 @@
 """Computes the desired forwarding state of the kernel: devices, tunnels, next hops and broadcast trees.
 
-The replica calls `facts_changed` after almost every event. When routes, neighbours or transports have changed, the
+`core.replica` calls `facts_changed` after almost every event. When routes, neighbours or transports have changed, the
 kernel is reconciled. `overlay_objects` computes the objects; it is a pure function of its arguments.
 """
 

@@ -1,21 +1,22 @@
-"""Replicates the store between hosts: each host sends its neighbours the facts that they lack.
+"""Replicates state between hosts: each host sends its neighbours the facts (numbered records) that they lack.
 
 A host announces a new fact by its sequence number (`Have`); a neighbour that lacks it requests it (`Need`) and receives
 it (`Deltas`). So each change is sent to each peer once. It costs about one announcement per link: each side delays its
 announcement by a short random time, and omits what the other side has announced meanwhile. Announcements may be lost,
-so a host periodically compares digests with one neighbour (anti-entropy). The store holds only facts that are on disk,
-so only durable facts are announced.
+so a host periodically compares digests with one neighbour (anti-entropy). The store, a host's copy of all facts, holds
+only facts that are on disk, so only durable facts are announced.
 
-Two rules keep this cheap while hosts join, when every host writes link facts:
-- In a full mesh that is not tiny, a host sends its own facts without announcing them first. The others relay them at
-  once only to hosts that have no link to the origin, and to the rest some seconds later, in case a link has failed.
+Two rules keep this cheap while many hosts are being added, when every host writes facts about its new links:
+- In a full mesh of more than `TINY_MAX` hosts, a host sends its own facts without announcing them first. The others
+  relay them at once only to hosts that have no link to the writer, and to the rest some seconds later, in case a link
+  has failed.
 - Announcements of links that were added or withdrawn back off (`core.mesh.topology_throttle`). All other facts are
   urgent.
 
 Besides the merged facts there are two results:
-- `has_caught_up`: this host holds everything that one neighbour held when their session came up.
-- `rolled_back_to`: other hosts hold more of this host's own stream than it does. Its journal has lost commits, so it
-  must stop writing under that incarnation.
+- `has_caught_up`: this host holds everything that one neighbour held when their connection came up.
+- `rolled_back_to`: other hosts hold newer facts of this host than it does. Its disk has lost commits, so it must start
+  a new sequence of facts (`core.membership.incarnations`).
 
 Source: Scuttlebutt (van Renesse et al., 2008), push-pull by version; Dynamo's anti-entropy.
 """

@@ -1,4 +1,4 @@
-"""Tracks outstanding gossip requests: which neighbour was asked for an origin's facts, and which others have them.
+"""Tracks outstanding gossip requests: which neighbour was asked for a host's new records, and which others have them.
 
 Several neighbours announce the same change almost simultaneously, and it is requested from the first. `Gossip` records
 the others here for two reasons: they need no announcement of what they already have, and one of them is the fallback if

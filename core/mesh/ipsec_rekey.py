@@ -9,8 +9,8 @@ So no SA is deleted before its replacement works. Until the first SA is ready, t
 no frame leaves the host.
 
 A key has a lifetime in time and in bytes. Both ends count, because only the sender counts packets that are lost in
-transit: the receiver starts the next epoch, and the sender can request that. A key is identified by session and epoch;
-this module never sees the secrets.
+transit: the receiver starts the next key generation (epoch), and the sender can request that. A key is identified by
+its epoch and its session (the control connection between the two agents); this module never sees the secrets.
 
 An SA that was installed and has disappeared is never installed again, because its sequence number would restart under a
 used key. The next epoch replaces it. SAs of an earlier session, or of an earlier run of the agent, stay in use until

@@ -1,8 +1,8 @@
-"""The mesh of one host: combines sessions, gossip, dialling, routes and short IDs, and implements `Context.network`.
+"""The mesh of one host: its connections to other hosts, gossip, dialling, routes and the hosts' datapath IDs.
 
-Events and timers go directly to these parts (`core/replica.py`). This module decides what concerns all of them: whether
-this host is in sync, which means that it has caught up with its peers, and which links of its previous incarnations it
-resumes.
+It implements `Context.network`. Events and timers go directly to these parts (`core/replica.py`). This module decides
+what concerns all of them: whether this host is in sync, which means that it has caught up with its peers, and, after it
+has lost its saved state, which of its earlier links it resumes.
 """
 
 from __future__ import annotations

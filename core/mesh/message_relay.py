@@ -1,4 +1,4 @@
-"""Forwards messages hop by hop to peers that are not neighbours.
+"""Forwards control messages hop by hop to peers that this host is not directly connected to.
 
 Delivery is best effort; the sender retries. Only requests for address space and their refusals are relayed.
 """

@@ -1,13 +1,13 @@
-"""Chooses the links of a large network: pure functions of the graph, with the same result on every host.
+"""Chooses which hosts connect to each other in a network too large for a full mesh, with the same result on every host.
 
-All hosts are placed on several hash rings ("circles") by their peer names. A host wants a link to its predecessor and
-its successor on each circle. So both ends choose the same links, and adding or removing a host changes only the links
-around it. Such a graph is an expander: it stays connected when any third of the hosts fails.
+The functions are pure. All hosts are placed on several hash rings ("circles") by their peer names. A host wants a link
+to its predecessor and its successor on each circle. So both ends choose the same links, and adding or removing a host
+changes only the links around it. Such a graph is an expander: it stays connected when any third of the hosts fails.
 
 Not every host can connect to every other, so a link that no host has chosen may be the only one between two sites. The
 length of a link is the smallest distance between its ends on any circle. A link may be dropped only if shorter links
 connect its ends. Those are in turn dropped only for still shorter ones, so hosts that decide simultaneously, or on
-stale facts, never partition the network.
+stale information, never partition the network.
 
 Source: Law and Siu, distributed construction of random expander networks (2003); the cycle rule of minimum spanning
 trees.

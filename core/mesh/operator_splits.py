@@ -1,8 +1,9 @@
-"""Finds the links that must not be held, because the operator has split the network between their ends.
+"""Finds the links that must be dropped without a grace period, because the operator has split the network there.
 
-A link without a session is held for a while, since the neighbour is probably restarting (`sessions.py`). Dial targets
-keep a network together: hosts that have each other as targets, directly or transitively, form a group. After `weave
-forget` of a host in another group, no link between the two groups is held. `Dialler` uses this module.
+Normally a link is kept for routing (held) for a while after its control connection ends, since the neighbour is
+probably restarting (`sessions.py`). Hosts that are configured to connect to each other, directly or transitively, form
+a group. After `weave forget` of a host in another group, no link between the two groups is held. `Dialler` uses this
+module.
 """
 
 from __future__ import annotations

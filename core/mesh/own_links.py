@@ -1,10 +1,11 @@
 """The state of this host's links to its neighbours, and which of them are published to other hosts.
 
-A published link is the fact `link/<peer>`, and all hosts route by it. In a large network a link may be private instead:
-then it carries frames between its two ends only. `core.mesh.sparse_graph` decides which links are private.
+A published link is the replicated record (fact) `link/<peer>`, and all hosts route by it. In a large network a link may
+be private instead: then it carries frames between its two ends only. `core.mesh.sparse_graph` decides which links are
+private.
 
-Unless the network is tiny, a new link is also private until its first transport is up. Every host processes every
-fact, and this halves the facts that a join causes.
+With more than `TINY_MAX` hosts, a new link is also private until it can carry frames. Every host processes every fact,
+and this halves the number of facts that adding a host causes.
 """
 
 from __future__ import annotations

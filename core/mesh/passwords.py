@@ -1,9 +1,9 @@
 """Chooses the password for each handshake during a password rotation. The old or the new one may be "no password".
 
-A handshake tries one password at each end, so that it remains a single guess. The dialler indicates whether the
-acceptor should use its new password, and reconnects with the next `Attempt` if it is refused. Versions up to 0.4.0
-cannot indicate that, and are matched against the old password. The agent and the simulator both follow these rules; the
-replica never sees a key.
+A handshake tries one password at each end, so that an attacker gets only one guess per handshake. The dialler indicates
+whether the acceptor should use its new password, and reconnects with the next `Attempt` if it is refused. Versions up
+to 0.4.0 cannot indicate that, and are matched against the old password. The agent and the simulator both follow these
+rules; the state machine (`core.replica`) never sees a key.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The two state machines behind the choice of a transport (`core.mesh.transport_selection`).
 
-`PathState` is the state of one transport to one neighbour. `ProberState` is the state of this host's prober for that
-neighbour. An input that a table does not list for a state leaves the state unchanged.
+`PathState` is the state of one transport (VXLAN, UDP or TCP) to one neighbouring host. `ProberState` is the state of
+the prober, which sends this host's liveness probes to that neighbour. An input that a transition table does not list
+for a state leaves the state unchanged.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Computes next hops and broadcast trees: pure functions of the graph of peers, called by `topology`.
 
-Every host computes its own part from the same graph, and the lower name wins ties. So the parts fit together:
+Every host computes its own part from the same graph, and the lower peer name wins ties. So the parts fit together:
 - A unicast frame gets nearer to its destination with every hop, and cannot loop.
 - In the broadcast tree of a source, every other peer has exactly one parent, which has it among its children. So a
   broadcast arrives everywhere exactly once.

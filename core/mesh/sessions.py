@@ -10,18 +10,19 @@ state (`SessionState`):
 | `UP` | closed | `NameTaken`: closed; `Heartbeat`, `Renew`: stays; others: to `ACCEPTED` | closed after `SILENCE_MS` |
 | `ACCEPTED` | closed | `NameTaken`: closed; all others: stays | closed after `SILENCE_MS` |
 
-If two sessions with one peer are up, both ends keep the same one: the one that the lower name has dialled, and of
-several such the newest. So the end that has dialled renews a session by dialling again (`core.mesh.reauthentication`).
+If two sessions with one peer are up, both ends keep the same one: the one that the host with the lower peer name has
+dialled, and of several such the newest. So the end that has dialled renews a session by dialling again
+(`core.mesh.reauthentication`).
 
-Other hosts see a session as the fact `link/<peer>`. If the neighbour was heard shortly before the connection ended, the
-link is held for `HOLD_MS`: an agent was stopped or killed, its kernel still forwards, and it will be back. So neither
-routes nor kernels change when agents restart. If the connection had been silent, the link is down at once; only the
-kernels may keep using it (`core.mesh.stalled_neighbours`). Time during which this agent did not run is not counted as a
-neighbour's silence.
+Other hosts see a session as the replicated record `link/<peer>`. If the neighbour was heard shortly before the
+connection ended, the link stays published (is held) for `HOLD_MS`: probably its agent was stopped or killed, its kernel
+still forwards, and it will be back. So neither routes nor kernels change when agents restart. If the connection had
+been silent, the link is down at once; only the kernels may keep using it (`core.mesh.stalled_neighbours`). Time during
+which this agent did not run is not counted as a neighbour's silence.
 
 A Hello with the name of a neighbour that already has a session must wait; `duplicate_peers` explains why.
 
-The replica reports connections, messages and timers here. `Gossip` and `Dialler` are told when a session comes up or
+`core.replica` reports connections, messages and timers here. `Gossip` and `Dialler` are told when a session comes up or
 ends.
 
 Source: Weave Net's `mesh/connection.go` (heartbeat, handshake); graceful restart as in BGP (RFC 4724).

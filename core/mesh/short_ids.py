@@ -1,10 +1,10 @@
 """Assigns short IDs: 12-bit numbers that identify peers in the datapath. Every peer chooses its own at random.
 
 On a collision the lower peer name keeps the id, and the other peer chooses again as soon as it notices. A peer keeps
-its id across restarts, so that no kernel state has to change. That holds even if its journal was lost or rolled back:
-its own kernel still has the id, and other hosts have the facts of its previous incarnations.
+its id across restarts, so that no kernel state has to change. That holds even if its saved state was lost or rolled
+back: its own kernel still has the id, and other hosts have the records that it published earlier.
 
-`Mesh` calls `settle` whenever facts have changed, once this host is in sync.
+`Mesh` calls `settle` whenever the replicated state has changed, once this host has caught up with its peers.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Decides which peers this host dials in a large network, and what each connection is for. Idle in a small network.
 
-Each end announces what it needs a connection for (`Heartbeat.need`), and the stronger need applies:
+A large network is not a full mesh. All hosts route over published connections (links); private ones carry traffic only
+between their two ends. Each end announces what it needs a connection for (`Heartbeat.need`), and the stronger need
+applies:
 
 | Need | When | The connection is |
 |---|---|---|
@@ -11,8 +13,8 @@ Each end announces what it needs a connection for (`Heartbeat.need`), and the st
 A neighbour that announces nothing needs a link. That applies to older versions, to hosts without discovery, and in
 small networks, so all of these interoperate with a sparse graph.
 
-Unreachable peers are dialled by their neighbours on the circles, by the hosts that had links to them, and by a few
-others in turn. So a partition heals as long as any pair of hosts can connect across it.
+Unreachable peers are dialled by their neighbours on the hash rings of `neighbour_choice`, by the hosts that had links
+to them, and by a few others in turn. So a partition heals as long as any pair of hosts can connect across it.
 """
 
 from __future__ import annotations

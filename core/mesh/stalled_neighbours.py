@@ -1,17 +1,19 @@
 """Keeps forwarding to a host whose processes are stalled, because its kernel still forwards.
 
 Probes are answered in userspace, so a stalled host looks like a failed link to each of its neighbours. In both cases
-the link is no longer established, and DNS, services and `weave rmpeer` treat it as down. But if it used the fast
-datapath, its fact records the reason in `LinkRecord.silence`, and the kernels may keep using it for up to a minute:
+the link is no longer established, and DNS, services and `weave rmpeer` treat it as down. But if the link used the fast
+datapath (kernel VXLAN), its replicated record stores the reason in `LinkRecord.silence`, and the kernels may keep using
+the link for up to a minute:
 
 | This end reports | The other end reports | Meaning | Frames use the link |
 |---|---|---|---|
 | `UNRESPONSIVE` or `DISCONNECTED` | established | the other host may be stalled | to reach that host |
 | `UNRESPONSIVE` or `DISCONNECTED` | any `silence` | both hosts run; the link has failed | if no other route exists |
 
-A running host sets `ACKNOWLEDGED` as soon as gossip brings it the report, so a failed link is still avoided within a
-gossip round trip. A stalled host sets nothing, so no route to it changes. That matters because its neighbours notice
-the silence at different times: if each switched to a neighbour that has not noticed yet, their routes could form loops.
+A running host sets its own `silence` to `ACKNOWLEDGED` as soon as gossip brings it the other end's report, so a failed
+link is still avoided within a gossip round trip. A stalled host sets nothing, so no route to it changes. That matters
+because its neighbours notice the silence at different times: if each switched to a neighbour that has not noticed yet,
+their routes could form loops.
 
 `TransportSelection` writes the field, and `Topology` calls `fallback_of`.
 

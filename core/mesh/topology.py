@@ -3,13 +3,15 @@
 There are two graphs. In the graph for frames, a link counts if both ends report it as established. In the graph for
 messages, it counts if both ends report a connection. Mostly both graphs are equal, and then they are one object.
 
-While the journal cannot be written, other hosts do not learn of this host's new links. The graph for frames then omits
-them too: a host drops broadcasts that do not arrive along the tree that it has computed, so all hosts must agree.
+While this host cannot write its state to disk, other hosts do not learn of this host's new links. The graph for frames
+then omits them too: a host drops broadcasts that do not arrive along the tree that it has computed, so all hosts must
+agree.
 
-The graphs are read from the link and peer facts when those have changed, but only once per hold time. Every fact
-changes the graph while hosts join, so the interval then grows (`core.mesh.topology_throttle`), unless a link has
-failed. Hosts with a datapath, and hosts that discover peers, read the graphs as soon as they may; other hosts read them
-on demand. All properties belong to the same reading, and are computed on first use.
+The graphs are read from the replicated records of links and peers when those have changed, but with a minimum interval.
+While many hosts are being added, the records change constantly, so the interval then grows
+(`core.mesh.topology_throttle`), unless a link has failed. Hosts with a datapath, and hosts that discover peers, read
+the graphs as soon as they may; other hosts read them on demand. All derived values come from the same reading of the
+graphs, and are computed on first use.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Selects the transport that carries frames to each neighbour, and records why no faster one is used.
 
-The prober, which is part of the sleeve's process, tests each transport and reports every change (`PathUp`, `PathDown`).
-This module tracks the states (`core.mesh.path_state` has the transition tables) and publishes the choice in the fact
-`link/<peer>`. The order of preference is the fast datapath, the sleeve, and a TCP stream, which is tried only where UDP
-is blocked. A link without a working transport is not established, so routes avoid it; its session stays up, and the
-link returns with the first transport. The prober dampens flapping, so reports take effect at once, with two exceptions:
+The transports are, in order of preference, the fast datapath (kernel VXLAN), the sleeve (UDP in userspace), and a TCP
+stream, which is tried only where UDP is blocked. The prober, which is part of the sleeve's process, tests each
+transport and reports every change (`PathUp`, `PathDown`). This module tracks the states (`core.mesh.path_state` has the
+transition tables) and publishes the choice in the fact (replicated record) `link/<peer>`. A link without a working
+transport is not established, so routes avoid it; its session (control connection) stays up, and the link returns with
+the first transport. The prober dampens flapping, so reports take effect at once, with two exceptions:
 
 **After a restart or with a new session** nothing has been probed yet, but the kernels still forward. So the transport
 in the link's fact is assumed to work until the prober reports on it. The assumption expires after `ASSUMED_MS`, or
@@ -21,7 +22,8 @@ then.
 When the fast datapath was the last transport to work, the kernels keep using it for a while, because the neighbour's
 processes may only be stalled (`core.mesh.stalled_neighbours`).
 
-On a host without a datapath, and with a neighbour that has no session name, a link is established at once.
+On a host without a datapath, or if the handshake with a neighbour produced no shared secret, a link is established at
+once.
 
 Source: Weave Net's `router/overlay_switch.go` (all transports start in parallel, and the best that is up is used).
 """

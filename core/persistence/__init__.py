@@ -1,1 +1,1 @@
-"""State that outlasts a restart: commits to the journal, saved settings, and facts of previous incarnations."""
+"""State that outlasts a restart: commits to the on-disk journal, saved settings, and records recovered from peers."""

@@ -1,15 +1,15 @@
-"""Commits facts to the journal, and holds back the effects that depend on them until they are durable.
+"""Commits facts (replicated records) to the on-disk journal, and delays dependent outputs until they are durable.
 
-Components write our own changes and received deltas to the context. At the end of each `apply`, `flush` assigns
+Components write this host's changes, and those received from peers, to the `Context`. After each event, `flush` assigns
 sequence numbers to the changes and emits one `Persist`. Dependent effects, such as responses, are queued here until the
 commit is confirmed.
 
 Rules:
-- No sequence number is assigned until we have learned what peers know about our stream (`Context.in_sync`). A journal
-  rollback is therefore detected before a number is reused.
+- No sequence number is assigned until this host has learned which of its facts its peers hold (`Context.in_sync`). A
+  journal that was restored from an older copy is therefore detected before a number is reused.
 - While the disk is failing, all changes are kept and retried. Waiting requests get an error immediately.
-- Unnumbered changes count towards the limits of our stream (`Context.excess`), and only the newest change for each key
-  is kept, so the backlog is bounded.
+- Unnumbered changes count towards the limits on this host's facts (`Context.excess`), and only the newest change for
+  each key is kept, so the backlog is bounded.
 """
 
 from __future__ import annotations

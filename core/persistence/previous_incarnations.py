@@ -1,9 +1,10 @@
-"""Finds the facts of this host's previous incarnations that the current one has not adopted yet.
+"""Finds the facts (replicated records) that this host published before it lost its disk, and has not republished yet.
 
-A host that has lost its journal starts a new incarnation with an empty stream, while its neighbours still have the old
-one. Adopting a stream means republishing its facts. `core.membership.incarnations` does this for most facts, and the
-allocator for ranges and leases. Until then, this host allocates nothing, because only the old stream records which
-addresses are in use and which ranges were granted to other hosts.
+Each host writes its facts to its own log, a stream. A host that has lost its saved state starts an empty stream (a new
+incarnation), while its neighbours still have the old one. Adopting a stream means republishing its facts.
+`core.membership.incarnations` does this for most facts, and the allocator for ranges and leases. Until then, this host
+allocates nothing, because only the old stream records which addresses are in use and which ranges were granted to other
+hosts.
 """
 
 from __future__ import annotations

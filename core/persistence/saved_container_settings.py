@@ -2,10 +2,10 @@
 
 A restarted Docker container keeps its ID. Its automatic addresses are requested again at startup; this module covers
 what `weave attach` and `weave dns-add` added while it was running. An address is saved in the same commit that assigns
-it, so nothing is lost if the container's exit is missed. Names are saved when the container exits, because their own
-facts hold them until then. `weave detach`, `weave dns-remove` and `docker rm` delete the saved entries.
+it, so nothing is lost if the container's exit is missed. Names are saved when the container exits, because the DNS
+records themselves are stored until then. `weave detach`, `weave dns-remove` and `docker rm` delete the saved entries.
 
-A host that does not watch Docker never learns that a container was removed, so only the latest `ENDED_MAX` facts about
+A host that does not watch Docker never learns that a container was removed, so only the latest `ENDED_MAX` entries for
 exited containers are kept.
 """
 

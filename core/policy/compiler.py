@@ -1,7 +1,8 @@
 """Compiles policies, labels and addresses into the kernel's policy tables. Pure and incremental.
 
 `core/policy/enforcement.py` reports policies, namespaces and containers, looks up the policy sets of local containers,
-and takes the difference as a `PolicyChange`. Sets and classes are described in `core/kernel/policy_objects.py`.
+and takes the difference as a `PolicyChange`. A set is the group of policies that select a container in one direction,
+and a class is a group of addresses that no policy distinguishes (`core/kernel/policy_objects.py`).
 
 A set is immutable, and exists for as long as a local container needs it or an interface in the kernel still refers to
 it (`hold`). Until then its policies stay in force unchanged, for that set only. So a policy update is atomic for every

@@ -1,7 +1,7 @@
 """Feeds the containers of all hosts, with their labels and addresses, into the policy compiler (`compiler`).
 
-It joins the attachment, workload and Kubernetes node facts. A container without a workload fact has no labels and is in
-the namespace `default`. Updates are incremental.
+It combines three kinds of replicated records: container interfaces, workload metadata and Kubernetes nodes. A container
+without workload metadata has no labels and is in the policy namespace `default`. Updates are incremental.
 """
 
 from __future__ import annotations

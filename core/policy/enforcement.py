@@ -1,8 +1,9 @@
 """Enforces network policy on this host by providing the desired kernel objects to the reconciler.
 
-The replica calls `facts_changed` after facts have changed, and forwards kernel dumps and results. There are two kinds
-of objects:
-- `PolicyPort` and `EgressFirewall` are compared with the kernel like any other object.
+`core.replica` calls `facts_changed` after the replicated state has changed, and forwards kernel dumps and results.
+There are two kinds of objects:
+- `PolicyPort` (the sets of policies that apply to one interface) and `EgressFirewall` (an nftables table) are compared
+  with the kernel like any other object.
 - The cluster-wide maps can have 50,000 entries, so they are compared only once, and again after a failure. From then on
   the reconciler takes the differences (`take_change`) and writes them before anything else.
 

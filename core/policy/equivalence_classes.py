@@ -1,7 +1,8 @@
 """Groups addresses into equivalence classes: two addresses are in one class if no active policy tells them apart.
 
-A class consists of the rule peers that select an address, and of the named ports that egress rules refer to
-(`core.policy.verdicts.PeerIdentity`). Labels matter only as far as rules select by them.
+A class is defined by the rule peers (the `from` and `to` entries of rules) that select an address, and by the named
+ports that egress rules refer to (`core.policy.verdicts.PeerIdentity`). Labels matter only as far as rules select by
+them.
 
 `core/policy/compiler.py` reports containers, namespaces and active rules, and then collects the containers whose class
 may have changed. Updates are incremental: a new container is compared with the selectors that can match its namespace,

@@ -1,7 +1,8 @@
-"""Computes the egress rules of a policy set for destinations outside the container network.
+"""Computes a container's egress rules for destinations outside the container network.
 
-For those the kernel has no classes, only CIDRs in nftables. So each CIDR that a policy names gets the rules of its
-class, longest prefix first.
+Inside the network, rules apply to classes: groups of addresses that no policy distinguishes. For outside destinations
+the kernel has no classes, only CIDRs in nftables. So each CIDR that a policy names gets the rules of its class, longest
+prefix first.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Packs a policy's JSON into a fact of limited size, and unpacks it.
+"""Packs a policy's JSON into a replicated record of limited size, and unpacks it.
 
 A long document is compressed, and stored with a short deny-all placeholder. Version 0.2.0 cannot decompress documents
 and enforces the placeholder. If a document is too large even when compressed, only the placeholder is stored, so that

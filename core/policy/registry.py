@@ -1,7 +1,7 @@
-"""The current set of policies and namespace labels, merged from the facts of all hosts and from the API server.
+"""The current policies and namespace labels, merged from all hosts' facts (replicated records) and the API server.
 
-Any host may change any policy: the highest revision wins, as with services. A removal is a revision with an empty
-document (a tombstone).
+Any host may change any policy: the highest revision number wins. A removal is a revision with an empty document (a
+tombstone).
 
 On a Kubernetes node, the API server is authoritative. The reachable node with the lowest peer name copies its policies
 into facts, so they remain in force when nodes restart without the API server, and on hosts that are not nodes.

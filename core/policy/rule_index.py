@@ -1,6 +1,7 @@
-"""Finds the rules of a policy set that can match a class of peers, without reading all the others.
+"""Finds the policy rules that can match a class of addresses, without reading all the other rules.
 
-A set may have thousands of policies, and each may add a class. Comparing every class with every rule is quadratic.
+A class is a group of addresses that no policy distinguishes. Thousands of policies may select one container, and each
+may add a class. Comparing every class with every rule is quadratic.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Compiles one policy set and one class of peers into the kernel's port-prefix rules.
+"""Compiles the policies of a container, for one group of remote addresses, into the kernel's port-prefix rules.
 
-`core/policy/compiler.py` calls it for every pair of set and class on this host. The result covers every protocol and
-port, with as few prefixes as possible.
+`core/policy/compiler.py` calls it for every pair of a set (the policies that select a container in one direction) and a
+class (addresses that no policy distinguishes) on this host. The result covers every protocol and port, with as few
+prefixes as possible.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """Publishes the workload metadata of this host's containers: namespace, name, labels and named ports.
 
-The metadata arrives with `AttachRequested` and is updated by `SetWorkload`. Each host publishes the facts for its own
-containers, so no host has to watch all pods in a cluster. The facts are deleted when the container exits.
+The metadata arrives with `AttachRequested` and is updated by `SetWorkload`. Each host publishes it as facts (replicated
+records) for its own containers, so no host has to watch all pods in a cluster. The facts are deleted when the container
+exits.
 
-Kubernetes does not limit the number of labels and ports, so a host's pods share the capacity of its stream. Metadata
-that does not fit into one fact continues in `workload/<container>/1`, `/2` and so on. Continuation facts have no names
-and share the first fact's timestamp; `workload_of` reassembles them.
+Kubernetes does not limit the number of labels and ports, so a host's pods share the limited space that each host has
+for facts. Metadata that does not fit into one fact continues in `workload/<container>/1`, `/2` and so on. Continuation
+facts have no names and share the first fact's timestamp; `workload_of` reassembles them.
 """
 
 from __future__ import annotations

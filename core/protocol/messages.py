@@ -1,8 +1,8 @@
 """The control messages that agents exchange. `core.protocol.wire` encodes and decodes them.
 
-Gossip uses three messages: `Have` announces the sender's sequence numbers, `Need` requests missing facts, and `Deltas`
-delivers them. A periodic `Digest` provides anti-entropy: if two digests differ, `Buckets` narrows down the difference,
-and a `Have` for the differing buckets repairs it.
+Gossip uses three messages: `Have` announces up to which sequence number the sender has each host's facts (replicated
+records), `Need` requests missing facts, and `Deltas` delivers them. A periodic `Digest` provides anti-entropy: if two
+digests differ, `Buckets` narrows down the difference, and a `Have` for the differing buckets repairs it.
 """
 
 from __future__ import annotations

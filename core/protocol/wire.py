@@ -1,9 +1,9 @@
-"""The wire format of control messages and deltas, used between agents and in recordings.
+"""The wire format of control messages and deltas (batches of replicated records), between agents and in recordings.
 
 A frame is a MessagePack array of a type tag followed by the message's fields. For any input, `decode` either returns a
 message that `encode` accepts or raises `PeerFault`; every integer, string and count is bounded. Lists of pairs and
-facts are flattened, so that a malicious frame cannot expand into millions of small lists. 128-bit integers are sent as
-bytes.
+records are flattened, so that a malicious frame cannot expand into millions of small lists. 128-bit integers are sent
+as bytes.
 
 Newer versions may append up to `EXTRAS_MAX` scalar values to a message or delta, which this version ignores.
 """

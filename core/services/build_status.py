@@ -1,4 +1,4 @@
-"""Builds the status of all services from this host's point of view."""
+"""Builds the status of all services (the load-balanced ports of `weave service`) from this host's point of view."""
 
 from __future__ import annotations
 

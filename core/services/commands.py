@@ -1,7 +1,7 @@
-"""Executes `weave service` commands: validates each one, and writes the service definition as a fact.
+"""Executes `weave service` commands: validates each one, and publishes the service definition to all hosts.
 
-Validation uses only this host's view. If two commands run concurrently on different hosts, the higher revision wins,
-and any resulting conflict is reported in the service's status.
+Validation uses only this host's view. If two commands run concurrently on different hosts, the definition with the
+higher revision number wins, and any resulting conflict is reported in the service's status.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Computes the ports on which this host listens for services, and the endpoints to which each port forwards.
 
-`Services` calls `compute_listeners` when services, endpoints or reachable peers change. The result also explains why a
-service is not served.
+A service is a named, load-balanced port (`weave service`). `Services` calls `compute_listeners` when services,
+endpoints or reachable peers change. The result also explains why this host does not listen for a service.
 """
 
 from __future__ import annotations

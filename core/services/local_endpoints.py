@@ -1,9 +1,9 @@
 """Finds the service endpoints that this host is responsible for, and publishes the healthy ones.
 
-- Exports: each host checks the targets that are attached to it, so every endpoint is checked once, locally. Other hosts
-  learn the result as a fact.
-- Imports: each host that serves an import checks its external targets. While any of them is healthy, the host publishes
-  its own address as an endpoint.
+- Exports forward a host port to containers. Each host health-checks the target containers that are attached to it, so
+  every endpoint is checked once, locally. Other hosts learn the result as a fact (a replicated record).
+- Imports forward from the overlay to outside servers. Each host that serves an import checks those servers. While any
+  of them is healthy, the host publishes its own address as an endpoint.
 
 The facts are recomputed from the current state and diffed against the published ones, so no history is needed. Until an
 endpoint has been checked, the fact from the agent's previous run stays valid.

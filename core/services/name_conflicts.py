@@ -1,7 +1,8 @@
 """Detects DNS names that a service shares with something else, such as a container.
 
-Such a name does not resolve to the service (`core/dns/zone.py`). An import is useless without its name, so it is
-rejected. An export is still reachable by its port, so creating the conflict only causes a warning.
+The other record takes precedence, so such a name does not resolve to the service (`core/dns/zone.py`). Containers reach
+an imported service (one outside the overlay) by its name, so an import under a name that is taken is rejected. An
+exported service (containers behind a host port) is still reachable by that port, so a conflict only causes a warning.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""An incrementally updated index of all services and their endpoints, derived from the facts of all hosts.
+"""An incrementally updated index of all services (`weave service`) and their endpoints, from the records of all hosts.
 
-Any host can change any service, and the highest revision wins. An older revision stays in its writer's stream until
-that host sees the newer one. A removal is also a revision, so a returning host cannot resurrect a service.
+Any host can change any service, and the highest revision number wins. The host that wrote an older revision keeps
+publishing it until that host sees the newer one. A removal is also a revision, so a returning host cannot resurrect a
+service.
 """
 
 from __future__ import annotations

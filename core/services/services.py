@@ -1,13 +1,14 @@
 """Coordinates this host's part in services: its endpoints, its listeners, and the overlay address that they need.
 
-There are two roles, which communicate only through facts. The host of a target container runs health checks and
-publishes the results. A host that serves the service forwards connections to the published endpoints. Services
-therefore work on any host and survive the loss of any host, unlike Weave Net's manual DNAT recipes.
+A service is a named port that forwards connections to a set of endpoints. There are two roles, which communicate only
+through facts (replicated records). The host of a backend container runs health checks and publishes the results. A host
+that serves the service forwards connections to the published endpoints. Services therefore work on any host and survive
+the loss of any host, unlike Weave Net's manual DNAT recipes.
 
-A participating host needs an overlay address to exchange traffic with endpoints. It gets one like an exposed host, but
-in closed mode, which forwards no other external traffic.
+A participating host needs an overlay address to exchange traffic with endpoints. It gets one as with `weave expose`,
+but forwards no other external traffic.
 
-The replica reports health check results and calls `facts_changed` after each change. `desired_objects` returns the
+`core.replica` reports health check results and calls `facts_changed` after each change. `desired_objects` returns the
 desired kernel state, and `commands` executes user commands.
 """
 

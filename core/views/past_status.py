@@ -1,8 +1,8 @@
-"""Reconstructs a host's status at an earlier time from the facts that it had then, for `weave at` and `weave why`.
+"""Reconstructs a host's status at an earlier time, for `weave at` and `weave why`.
 
-Views are functions of facts, so the same views work for past states. Anything that is not stored as a fact is
-unavailable: connection errors, pending requests, kernel state and transient alarms. The IP range and nickname come from
-the facts; other settings have their current values.
+The status is computed from facts (replicated records), so the same code works on the facts that the host had then.
+Anything that is not stored as a fact is unavailable: connection errors, pending requests, kernel state and transient
+alarms. The IP range and nickname come from the facts; other settings have their current values.
 """
 
 from __future__ import annotations

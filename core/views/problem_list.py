@@ -1,8 +1,8 @@
 """Lists the problems in the status of a host, each with a code (`core.health.problems`) and with advice. Pure.
 
-The alarms, `weave doctor`, `weave ls` and the messages of `weave launch` all start from this list. A problem with the
-verdict `wrong` is an alarm, unless the status has a section for it. One that may be intended or transient has the
-verdict `look`. Verdict and advice depend on codes only, never on the wording of a message.
+The alarms, `weave doctor`, `weave ls` and the messages of `weave launch` all start from this list. A definite fault has
+the verdict `wrong`, and is shown as an alarm unless the status has a section for it. A problem that may be intended or
+transient has the verdict `look`. Verdict and advice depend on codes only, never on the wording of a message.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Builds a snapshot of the topology map from a status and its facts. Pure, so it also works for past states.
+"""Builds a snapshot of the web UI's topology map from a host's status and replicated records.
+
+It is pure, so it also works for past states. A snapshot has these sections, each of which maps IDs to items:
 
 | Section | Id | Fields |
 |---|---|---|

@@ -1,6 +1,6 @@
 """Chooses a display name, namespace and ports for each container in the topology map. Runtime IDs are never shown.
 
-`draw` creates one `ContainerNames` per snapshot, from the same status and facts, and queries it for each container.
+`draw` creates one `ContainerNames` per snapshot, from the snapshot's own inputs, and queries it for each container.
 """
 
 from __future__ import annotations

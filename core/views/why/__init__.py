@@ -1,1 +1,1 @@
-"""`weave why`: explains the current state of an address, name, peer, container or service from the facts behind it."""
+"""`weave why`: explains the state of an address, name, peer, container or service from the records behind it."""

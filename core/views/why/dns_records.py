@@ -1,4 +1,4 @@
-"""Explains a DNS name: which hosts registered its records, when, and which records are withheld."""
+"""Explains a DNS name: which hosts registered its records and when, and which records are currently not served."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The input of all explanations: one host's facts at one time, and the superseded facts from its history.
+"""The input of `weave why`: one host's facts (replicated records) at one time, and older versions from its history.
 
-Each sibling module turns it into steps for one kind of subject. A step cites its fact by peer, incarnation and sequence
-number. Times come from the writers' wall clocks and are for display only. If a fact has no timestamp, the step shows
-when this host received it.
+Each sibling module turns this input into the steps of an explanation for one kind of subject. A step cites its fact by
+writer, incarnation (which changes when the writer loses its disk) and sequence number. Times come from the writers'
+wall clocks and are for display only. If a fact has no timestamp, the step shows when this host received it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The data type of the past facts that `weave why` reads from the history file."""
+"""The data type of one entry that `weave why` reads from a host's history file.
+
+Hosts share their state as facts: replicated records, such as an address lease. The history file logs each version of a
+fact with the time when this host received it, so `weave why` can show earlier states, such as an address's previous
+holders. `adapters/agent/storage/history_reader.py` reads the file.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Explains a peer: its route, its removal, its incarnations, its links and the addresses that it owns."""
+"""Explains a peer for `weave why`: its route, its removal, any loss of its saved state, its links and its addresses."""
 
 from __future__ import annotations
 
