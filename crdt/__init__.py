@@ -1,1 +1,1 @@
-"""The replicated state: facts, the per-host streams that contain them, and the store that merges streams."""
+"""The replicated state: key-value records (facts), each host's log of them (a stream), and the store of streams."""

@@ -1,7 +1,8 @@
 """A compact summary of a store for anti-entropy: two hosts compare digests to find the streams that differ.
 
-Each stream is assigned to one of 64 buckets by a hash of its origin. A bucket is the 64-bit sum of its streams'
-checksums, and the root is a hash over all buckets. Barring hash collisions, equal digests imply equal stores.
+A store holds one stream (a log of replicated records) per writing host. Each stream is assigned to one of 64 buckets by
+a hash of its writer's ID. A bucket is the 64-bit sum of its streams' checksums, and the root is a hash over all
+buckets. Barring hash collisions, equal digests imply equal stores.
 
 The store updates its digest incrementally whenever a stream changes, in constant time.
 

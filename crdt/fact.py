@@ -1,8 +1,8 @@
-"""Immutable types for facts and for the deltas that replicate them, with their size limits.
+"""Immutable types for facts (replicated records) and for the batches that carry them (deltas), with their size limits.
 
-A fact is one origin's value for one key. Its sequence number identifies it permanently: an origin never issues two
-facts with the same number. To guarantee this, an origin writes its facts to disk before it publishes them, and
-starts a new incarnation if its journal is lost.
+A fact is one origin's value for one key. An origin is the writer: a host together with its incarnation number. A fact's
+sequence number identifies it permanently: an origin never issues two facts with the same number. To guarantee this, a
+host writes its facts to disk before it publishes them, and starts a new incarnation if it loses that disk.
 
 Source: Scuttlebutt reconciliation (van Renesse et al., 2008); the chitchat gossip library.
 """

@@ -1,7 +1,7 @@
 """An interval map in which each integer keeps the greatest value that was ever assigned to it.
 
 Ranges are half-open. Taking the maximum is commutative, associative and idempotent, so the result does not depend on
-the order or repetition of assignments. All hosts therefore derive the same owner of an address from the same facts,
+the order or repetition of assignments. All hosts therefore derive the same owner of an address from the same records,
 without coordination (`core/ipam`).
 """
 

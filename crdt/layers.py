@@ -1,8 +1,8 @@
 """Overlapping integer ranges, stacked as layers. Each point belongs to the group of its highest-ranked layer.
 
 Unlike `intervals.IntervalMap`, which keeps only the maximum, this structure also supports removal, at a cost
-proportional to the affected ranges. The result does not depend on the order of changes. The IPAM ring stores hosts'
-ownership claims in it (`core/ipam/ring.py`).
+proportional to the affected ranges. The result does not depend on the order of changes. IPAM uses it to find the owner
+of each address (`core/ipam/ring.py`): a layer is a record of who owns a range, and its group is that owner.
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
-"""The replicated state: one fact stream per origin. Every host has a full copy.
+"""The replicated state: one log (stream) of key-value records (facts) per writer (origin). Every host has a full copy.
 
-The store has only two inputs. `write` appends this host's own facts, and `join` merges a delta from another host by
-keeping the stream with the higher sequence number.
+The store has only two inputs. `write` appends this host's own facts, and `join` merges a batch of facts (a delta) from
+another host by keeping the stream with the higher sequence number.
 
 Rules:
 - This module is independent of fact types. If a merge seems to need them, the key or the writer is wrong.
 - The store is a join-semilattice, because sequence numbers are never reused and a stream's content is determined
   by `(origin, seq)`.
-- Every join verifies its result against the fingerprint in the delta's head, so corruption, incorrect compaction and
-  reused sequence numbers are detected at the first exchange.
+- Every join verifies its result against the checksum (fingerprint) in the delta's header (`head`), so corruption,
+  incorrect compaction and reused sequence numbers are detected at the first exchange.
 
-Results of `join`, where `h` is the local sequence number:
+Results of `join`, where `h` is the local sequence number and the delta holds the facts after `since`:
 
     head.seq < h, or = h with equal fingerprint     Stale
     head.seq = h, fingerprint differs               Equivocation

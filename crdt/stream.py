@@ -1,9 +1,10 @@
-"""An immutable snapshot of one origin's facts at one sequence number.
+"""A stream: an immutable snapshot of the facts (replicated records) of one writer (origin) at one sequence number.
 
 Rules:
-- A stream's content is a function of `(origin, seq)`. The floor therefore advances only together with an
-  append, and deltas are applied atomically.
-- Only the newest fact for each key is kept. A tombstone (a fact without a body) is kept until the floor passes it.
+- A stream's content is a function of `(origin, seq)`. The floor, the sequence number below which deletions are
+  forgotten, therefore advances only together with an append, and batches of facts (deltas) are applied atomically.
+- Only the newest fact for each key is kept. A deletion is a tombstone (a fact without a body), which is kept until the
+  floor passes it.
 - Facts are stored in sequence order, so those newer than a given number are found at the end.
 """
 
